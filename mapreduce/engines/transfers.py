@@ -34,7 +34,7 @@ def download_inputs(store: UrlStore, order: Order, directory: str) -> Order:
         return local
 
     def download_run(run: RunRange) -> RunRange:
-        return replace(run, path=download(run.path, run.offset, run.offset + run.length))
+        return run._replace(path=download(run.path, run.offset, run.offset + run.length))
 
     if isinstance(order, ReduceOrder):
         with ThreadPoolExecutor(PARALLEL_DOWNLOADS) as threads:

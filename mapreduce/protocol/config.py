@@ -24,7 +24,8 @@ class JobsConfig:
         report_window_s: how long a busy worker collects reports.
         push_window_s: how long a busy worker collects small outputs for one place.
         push_batch: the most attempts in one push.
-        push_pending: the most attempts awaiting acknowledgement; beyond that no task is started.
+        push_pending: the most attempts awaiting acknowledgement; beyond that no task is claimed.
+            Attempts with many partitions reach a limit sooner (`mapreduce.worker.claiming`).
         push_retry_s: the delay before a failed push is retried.
         queue_s: the seconds of work that a worker keeps queued, if task durations are known.
         queue_most: the most queued tasks per slot.

@@ -8,9 +8,8 @@ choose between gathering it in memory and merging before a byte is read.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from itertools import islice
-from typing import Any, BinaryIO, Protocol
+from typing import Any, BinaryIO, NamedTuple, Protocol
 
 from mapreduce.shuffle.groups import Rows
 from mapreduce.shuffle.runs import RunWriter
@@ -24,8 +23,7 @@ VALUE_OVERHEAD_BYTES = 40
 HELD_VALUES = 4096
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RunRange:
+class RunRange(NamedTuple):
     """Where a run lies: one partition's share of a map task's file.
 
     Attributes:

@@ -25,6 +25,8 @@ NOTHING_CLAIMED = (-1, False)
 SMOOTHING = 0.3
 # All held attempts must fit in one message, however many slots there are.
 MAX_QUEUED = 2_048
+# Of outputs that await acknowledgement. Each run takes some hundred bytes for each place until it is sent.
+MAX_PENDING_RUNS = 32_768
 
 
 class Wanted(NamedTuple):
@@ -63,12 +65,14 @@ class Claiming:
         self._claimed_at = -inf
         self._asks_until = -inf
         self._task_s = inf
+        self._most_pending = config.push_pending
 
     # -- what is known -------------------------------------------------------------------------------------
 
     def begin_stage(self) -> None:
         """Another stage: how long its tasks take is not known yet."""
         self._task_s = inf
+        self._most_pending = self._config.push_pending
 
     def anew(self, now: float) -> None:
         """Claim immediately, since earlier claims may have been lost."""
@@ -79,8 +83,10 @@ class Claiming:
         """Claim these by name, in this order."""
         self._own = deque(tasks)
 
-    def took(self, took_s: float) -> None:
-        """Record the duration of a task."""
+    def took(self, took_s: float, runs: int = 0) -> None:
+        """Record the duration of a task, and how many runs it wrote."""
+        if runs:
+            self._most_pending = min(self._most_pending, max(self.share + 1, MAX_PENDING_RUNS // runs))
         before_s = self._task_s
         self._task_s = took_s if before_s == inf else (1 - SMOOTHING) * before_s + SMOOTHING * took_s
 
@@ -107,7 +113,7 @@ class Claiming:
     def room(self) -> int:
         """How many more attempts the job could use here."""
         hands = self._hands
-        if not self.may_claim or hands.pushing >= self._config.push_pending:
+        if not self.may_claim or hands.pushing >= self._most_pending:
             return 0
         used = ceil(hands.running / self.depth)
         slots = max(self.share - used, self._idle)

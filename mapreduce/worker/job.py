@@ -336,7 +336,7 @@ class WorkerJob:
             self.task_failed(attempt, Failure(kind="JobDefinitionError", message=problem), (), now)
             return
         self.hands.push(held)
-        self.claiming.took(output.result.took_s)
+        self.claiming.took(output.result.took_s, len(output.partitions))
         held.output = output
         self._owe(held, now)
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
+from math import inf
 
 from mapreduce.protocol import effects as e
 from membership.consensus.register import Record
@@ -20,7 +21,7 @@ __all__ = ["EffectQueue"]
 
 # The rest waits for the next turn, so that other services can run.
 MAX_PER_TURN = 100_000
-MAX_TURN_S = 0.1
+MAX_TURN_S = 0.04
 
 Work = Callable[[float], None]
 
@@ -44,6 +45,8 @@ class EffectQueue:
         self._caught = caught
         self._stopwatch = stopwatch
         self._waiting: deque[tuple[object, Work]] = deque()
+        self._turn_at = -inf
+        self._left_s = MAX_TURN_S
 
     @property
     def is_waiting(self) -> bool:
@@ -79,14 +82,19 @@ class EffectQueue:
         return try_change
 
     def run(self, now: float) -> None:
-        """Run the queued work, including any that it adds."""
+        """Run the queued work, including any that it adds. Calls with the same `now` share one budget."""
         waiting = self._waiting
-        ends_at = self._stopwatch() + MAX_TURN_S
+        if not waiting:
+            return
+        if now != self._turn_at:
+            self._turn_at, self._left_s = now, MAX_TURN_S
+        ends_at = self._stopwatch() + self._left_s
         for _ in range(MAX_PER_TURN):
-            if not waiting or self._stopwatch() > ends_at:
+            if not waiting or self._left_s < 0:
                 return
             subject, work = waiting.popleft()
             try:
                 work(now)
             except Exception as error:
                 self._caught(error, subject, now)
+            self._left_s = ends_at - self._stopwatch()

@@ -374,6 +374,7 @@ class JobService:
             self._queue.guard(None, tick, now)
         for part in self._parts:
             self._queue.guard(None, part.tick, now)
+        self.store.sweep()
         if now >= self._next_housekeeping:
             self._next_housekeeping = now + HOUSEKEEPING_S
             self._keep_house(now)
@@ -392,7 +393,7 @@ class JobService:
         """See `Service.next_deadline`."""
         due = min(
             self._next_housekeeping,
-            self._ticked_at if self._queue.is_waiting else inf,
+            self._ticked_at if self._queue.is_waiting or self.store.needs_sweeping else inf,
             self._warm_at if self.warmth_is_wanted else inf,
             self.registers.next_deadline(),
             self.worker.next_deadline(),

@@ -28,7 +28,7 @@ WHOLE: Final = -1
 ENTRY_FIELDS: Final = 8
 
 
-class Entry(Struct, frozen=True, kw_only=True):
+class Entry(Struct, frozen=True, kw_only=True, gc=False):
     """One output, or one partition of a map task's output, within a body.
 
     Attributes:

@@ -57,6 +57,7 @@ class SegmentWriter:
         self._syncing: Syncing | None = None
         self._digest = xxhash.xxh3_128()
         self.received = 0
+        self.rows = len(parsed.entries)
         try:
             disk.write_all(self._file, with_head(header))
         except OSError:

@@ -117,7 +117,7 @@ class OwnFile(Struct, frozen=True, kw_only=True):
     digest: bytes
 
 
-class Source(Struct, frozen=True, kw_only=True):
+class Source(Struct, frozen=True, kw_only=True, gc=False):
     """Where to read an entry's bytes. `entry.offset` is not yet an offset in the new body.
 
     Attributes:
@@ -130,7 +130,7 @@ class Source(Struct, frozen=True, kw_only=True):
     own: OwnFile | None = None
 
 
-class Located(Struct, frozen=True, kw_only=True):
+class Located(Struct, frozen=True, kw_only=True, gc=False):
     """The location of an entry in a file of the store."""
 
     path: str
@@ -376,8 +376,11 @@ def read_checksum(path: str) -> bytes:
     Raises:
         OSError: it cannot be read.
     """
-    with open(path, "rb", buffering=0) as file:
-        return file.read(HEAD_BYTES)[-16:]
+    descriptor = os.open(path, os.O_RDONLY)  # a file object would double the time
+    try:
+        return os.read(descriptor, HEAD_BYTES)[-16:]
+    finally:
+        os.close(descriptor)
 
 
 def read_covers(path: str) -> tuple[int, Covers]:

@@ -18,6 +18,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from typing import Final
 
@@ -53,6 +54,8 @@ __all__ = ["Store", "StoreFull"]
 
 AT_MOST: Final = "it may store no more (--max-disk)"
 AT_ONCE: Final = SyncAtOnce()
+# Removing a file may wait milliseconds for the disk, and a stage may have thousands.
+REMOVALS_PER_STEP: Final = 16
 
 
 class StoreFull(Exception):
@@ -94,6 +97,8 @@ class Store:
         self._number = 0
         # Whether a task's output file can be hard-linked into the store.
         self._knows_links = True
+        # (job, path) of the segments that have left the index and are still on disk.
+        self._dropped: deque[tuple[str, str]] = deque()
         self.touched: set[str] = set()
         """The jobs whose segments have changed. The consumer removes them from the set."""
         os.makedirs(directory, mode=0o700, exist_ok=True)
@@ -310,12 +315,25 @@ class Store:
             incoming.abort()
 
     def drop(self, job: str, stages: Iterable[int]) -> None:
-        """Remove the segments of some stages."""
+        """Remove the segments of some stages. If they are many, their files are left to `sweep`."""
         self.touched.add(job)
         for stage in tuple(stages):
-            for path in self._index.drop(job, stage):
-                self._unlink(path)
+            self._dropped.extend((job, path) for path in self._index.drop(job, stage))
+        self.sweep()
         self._leave_if_empty(job)
+
+    @property
+    def needs_sweeping(self) -> bool:
+        """Whether files of dropped segments are left."""
+        return bool(self._dropped)
+
+    def sweep(self) -> None:
+        """Remove a few files of dropped segments. Those that a crash leaves expire with their job."""
+        for _ in range(min(REMOVALS_PER_STEP, len(self._dropped))):
+            job, path = self._dropped.popleft()
+            self._unlink(path)
+            if not self._dropped or self._dropped[0][0] != job:
+                self._leave_if_empty(job)
 
     def drop_job(self, job: str, keep_stages: Iterable[int] = ()) -> None:
         """Remove a job's segments, except those of `keep_stages`."""
@@ -426,7 +444,9 @@ class Store:
             self._syncs.take_finished()
 
     def close(self) -> None:
-        """Wait for the pending syncs."""
+        """Finish the pending removals and syncs."""
+        while self._dropped:
+            self.sweep()
         if self._syncs is not None:
             self._syncs.close()
 

@@ -55,7 +55,7 @@ import msgpack
 from mapreduce.failpoints import failpoint
 from membership.view import NodeId
 from p2p.storage.file_ranges import FileRange, read_ranges
-from p2p.storage.segments import Covers, DamagedSegment, Source, known_digest, ranges_of
+from p2p.storage.segments import ROW_COST_BYTES, Covers, DamagedSegment, Source, known_digest, ranges_of
 from p2p.storage.store import Store
 from p2p.transfers.inbound import Answer, Inbound, NotReadable, Received, Stored
 from p2p.transfers.repair_budget import RepairBudget
@@ -229,6 +229,7 @@ class Bulk:
         events: list[BulkEvent] = []
         while self._preparing and self._step_left > 0:
             one = self._preparing.popleft()
+            self._step_left -= len(one.sources) * ROW_COST_BYTES  # tiny runs take time too
             try:
                 self._step_left -= next(one.steps)
                 self._preparing.append(one)
@@ -262,7 +263,8 @@ class Bulk:
     def _begin(self, one: _Preparing, header: bytes, size: int, now: float) -> None:
         failpoint("push.begin")
         self._number += 1
-        ranges = [one._replace(path=os.path.abspath(one.path)) for one in ranges_of(one.sources)]
+        absolute = {path: os.path.abspath(path) for path in {source.path for source in one.sources}}
+        ranges = [FileRange(absolute[path], offset, size) for path, offset, size in ranges_of(one.sources)]
         self._transfers[self._number] = _Transfer(
             number=self._number,
             to=one.to,

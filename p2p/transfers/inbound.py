@@ -34,7 +34,7 @@ from membership.bounds import Text, UInt
 from membership.view import NodeId
 from p2p.storage.file_ranges import FileRange
 from p2p.storage.segment_writer import SegmentWriter
-from p2p.storage.segments import COPY_BYTES, DamagedSegment, parse_header
+from p2p.storage.segments import COPY_BYTES, ROW_COST_BYTES, DamagedSegment, parse_header
 from p2p.storage.store import Store, StoreFull
 from p2p.transfers.short_circuit import parse_ranges, read_here
 
@@ -210,7 +210,7 @@ class Inbound:
                 self._abandon(key)
                 answers.append((key[0], _not_readable(key)))
                 continue
-            read_bytes += len(data)
+            read_bytes += len(data) + ROW_COST_BYTES * self._incoming[key].rows
             try:
                 answer = self._written(key, data)
             except DamagedSegment:

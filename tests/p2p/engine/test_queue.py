@@ -5,7 +5,7 @@ from __future__ import annotations
 from p2p.engine.queue import MAX_TURN_S, EffectQueue
 
 
-def test_long_work_is_cut_into_turns_and_stays_in_order() -> None:
+def test_long_work_is_cut_into_turns_however_many_messages_each_has() -> None:
     now, done = 100.0, list[int]()
 
     def work(number: int) -> None:
@@ -18,7 +18,9 @@ def test_long_work_is_cut_into_turns_and_stays_in_order() -> None:
         queue.add(None, lambda _now, number=number: work(number))
     turns = []
     while queue.is_waiting:
-        queue.run(0.0)
+        turn_at = now
+        for _message in range(3):
+            queue.run(turn_at)
         turns.append(len(done))
     assert turns == [2, 4, 5]
     assert done == [0, 1, 2, 3, 4]

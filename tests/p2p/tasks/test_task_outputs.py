@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -48,7 +47,7 @@ def sources(outputs: TaskOutputs, done: TaskDone, task: RunTask = TASK) -> list[
 def mapped(path: str) -> TaskDone:
     run = RunRange(path=path, offset=HEAD_BYTES, length=5, keys=1, values=1, is_sorted=True)
     return TaskDone(
-        task=4, attempt=9, path=path, bytes_out=10, ranges=[(0, run), (1, replace(run, offset=33))]
+        task=4, attempt=9, path=path, bytes_out=10, ranges=[(0, run), (1, run._replace(offset=33))]
     )
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgpack
 import pytest
+from msgspec.structs import replace
 
 from mapreduce.protocol.messages import MAX_TRANSFER_ROWS
 from membership.view import NodeId
@@ -359,3 +360,22 @@ def test_who_cannot_send_a_damaged_segment_says_that_it_is_damaged(
     (failed,) = pair.ends[A].send(JOB, 0, stored, B, "one", pair.now)
     assert isinstance(failed, SendFailed)
     assert "is damaged" in failed.reason
+
+
+def test_transfers_of_many_tiny_runs_are_copied_one_a_turn(tmp_path, linked):
+    pair = linked(beside=True)
+    for attempt in (1, 2):
+        run = source(tmp_path, f"{attempt}", bytes(400), attempt)
+        runs = [
+            replace(run, entry=replace(run.entry, partition=number), offset=400 * number)
+            for number in range(3_000)
+        ]
+        Path(run.path).write_bytes(bytes(400 * len(runs)))
+        pair.ends[A].send(JOB, 0, runs, B, attempt, pair.now)
+    while pair.ends[A]._preparing:
+        pair.now += STEP_PAUSE_S
+        pair.ends[A].tick(pair.now)
+    pair.step()
+    assert pair.events == []  # by their bytes alone, both would fit into this turn
+    pair.run()
+    assert [event.tag for event in pair.events if isinstance(event, Sent)] == [1, 2]

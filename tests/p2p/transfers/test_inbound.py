@@ -22,6 +22,8 @@ SIZE = 10
 class File:
     """A segment of ten bytes on its way."""
 
+    rows = 0
+
     def __init__(self) -> None:
         self.size, self.received = SIZE, 0
         self.place = ("job", 2, SimpleNamespace(attempts=(7,)))

@@ -1,0 +1,29 @@
+"""When a worker stops claiming tasks."""
+
+from mapreduce.protocol.config import JobsConfig
+from mapreduce.worker.claiming import Claiming
+from mapreduce.worker.held import HeldAttempts
+
+
+def has_room(*, pushing, runs, slots=1, in_next_stage=False):
+    hands = HeldAttempts()
+    hands.pushing = pushing
+    claiming = Claiming(hands, slots, JobsConfig())
+    claiming.took(0.5, runs)
+    if in_next_stage:
+        claiming.begin_stage()
+    return claiming.room > 0
+
+
+def test_outputs_with_many_runs_hold_back_claims_until_they_are_acknowledged():
+    assert has_room(pushing=20, runs=16)
+    assert not has_room(pushing=20, runs=5_000)
+    assert has_room(pushing=2, runs=5_000)
+
+
+def test_each_slot_may_have_an_output_under_way_however_many_runs_it_has():
+    assert has_room(pushing=32, runs=16_384, slots=32)
+
+
+def test_the_next_stage_is_not_held_back():
+    assert has_room(pushing=20, runs=5_000, in_next_stage=True)
