@@ -29,7 +29,7 @@ SAMPLE_SPLITS = 32
 SAMPLE_SPLIT_BYTES = 1 << 20
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class Split:
     """A map task's share of the input.
 
@@ -52,16 +52,12 @@ class Split:
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Half the time of what dataclasses do, and a task may read hundreds of files.
-        return _split, (self.path, self.name, self.start, self.end, self.size_bytes, self.files)
+        return Split, (self.path, self.name, self.start, self.end, self.size_bytes, self.files)
 
     def __str__(self) -> str:
         if self.files:
             return f"{self.name} to {self.files[-1].name}, {len(self.files):,} files"
         return self.name if self.end < 0 else f"{self.name}, bytes {self.start:,} to {self.end:,}"
-
-
-def _split(path: str, name: str, start: int, end: int, size_bytes: int, files: tuple[Split, ...]) -> Split:
-    return Split(path=path, name=name, start=start, end=end, size_bytes=size_bytes, files=files)
 
 
 def default_partitions(input_bytes: int) -> int:

@@ -17,6 +17,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from functools import cached_property
 from typing import TYPE_CHECKING, TextIO
 
 from mapreduce.errors import InputError, OutputError
@@ -42,12 +43,11 @@ class BadRecords:
     """
 
     def __init__(self, work_dir: str, name: str) -> None:
-        self._path = os.path.join(work_dir, FOLDER, name)
+        self._path = f"{work_dir}/{FOLDER}/{name}"
         self.lines: list[str] = []
         self._room_chars = MAX_REPORTED_CHARS
         # Records that were looked at for a sample are mapped, and noted, again.
         self._is_sample = ".sample-" in name
-        self._has_folder = not self._is_sample and os.path.isdir(os.path.dirname(self._path))
         self._file: TextIO | None = None
         self._batch: Batch | None = None
         self._places: list[str] = []
@@ -59,6 +59,10 @@ class BadRecords:
         if batch is not self._batch:  # finding one place takes as long as finding all
             self._batch, self._places = batch, batch.record_places()
         self.add(self._places[index] if self._places else batch.locate(0), problem)
+
+    @cached_property
+    def _has_folder(self) -> bool:
+        return os.path.isdir(os.path.dirname(self._path))
 
     def _has_room(self) -> bool:
         return not self._is_sample and (self._has_folder or self._room_chars > 0)

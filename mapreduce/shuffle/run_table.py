@@ -14,7 +14,7 @@ from typing import Any
 
 from mapreduce.shuffle.run_ranges import RunRange
 
-__all__ = ["RunTable"]
+__all__ = ["NO_RUNS", "RunTable"]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -52,8 +52,10 @@ class RunTable(Sequence[tuple[int, RunRange]]):
     @classmethod
     def of(cls, runs: Sequence[tuple[int, RunRange]]) -> RunTable:
         """Return the columns of (partition, run)."""
-        if isinstance(runs, RunTable) or not runs:
-            return runs if isinstance(runs, RunTable) else cls("")
+        if type(runs) is RunTable:
+            return runs
+        if not runs:
+            return NO_RUNS
         path = runs[0][1].path
         assert all(run.path == path for _, run in runs), "an attempt's runs lie in one file"
         rows = [
@@ -91,3 +93,6 @@ class RunTable(Sequence[tuple[int, RunRange]]):
         return isinstance(other, Sequence) and list(self) == list(other)
 
     __hash__ = None  # type: ignore[assignment]
+
+
+NO_RUNS = RunTable("")

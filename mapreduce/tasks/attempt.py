@@ -61,6 +61,8 @@ if TYPE_CHECKING:
 CHUNK_PAIRS = 4096
 MAX_SAMPLE_BYTES = 512 << 10
 
+# Formats in which a part without pairs has nothing to keep, unlike a gzip or Parquet file.
+_WITHOUT_FRAME = (None, "text", "jsonl", "msgpack")
 _DictItems: Any = type({}.items())
 
 
@@ -345,15 +347,20 @@ class Attempt(AttemptInput):
 
     def _write_part(self, pairs: Iterator[Pair], out_path: str) -> None:
         """Write a part under its attempt's name; the engine's rename makes it visible."""
-        with OutputFile(out_path, self._setup.head_bytes) as file:
+        try:
+            # Making and removing a file is a fifth of what such a task costs.
+            is_plain = self._setup.out_format in _WITHOUT_FRAME and not self._step.uses_tables
+            if self._setup.omits_empty_parts and is_plain:
+                first = list(islice(pairs, 1))
+                pairs, out_path = chain(first, pairs), out_path if first else ""
             stay_one()
-            try:
+            with OutputFile(out_path, self._setup.head_bytes) as file:
                 self._write(pairs, file)
-            except BadValue:
-                self._forget_position()  # it names its key; what was read last is another one
-                raise
-            self._done.bytes_out = file.tell() - self._setup.head_bytes
-            self._done.digest = file.digest
+                self._done.bytes_out = file.tell() - self._setup.head_bytes
+                self._done.digest = file.digest
+        except BadValue:
+            self._forget_position()  # it names its key; what was read last is another one
+            raise
         failpoint("attempt.written")
         self._done.path = out_path
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from mapreduce.plan import Split
 from mapreduce.shuffle.run_ranges import RunRange
-from mapreduce.shuffle.run_table import RunTable
+from mapreduce.shuffle.run_table import NO_RUNS, RunTable
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,6 +34,7 @@ class StepSetup:
             `work_dir`, which exclude all tasks on this machine.
         head_bytes: left free at the beginning of each file that holds the output of one attempt alone.
         reports_imports: tasks report the installed modules that they import, for other children to preload.
+        omits_empty_parts: nobody opens a part without pairs, so its file need not be made.
     """
 
     step: str
@@ -47,9 +49,10 @@ class StepSetup:
     asks_for_locks: bool = False
     head_bytes: int = 0
     reports_imports: bool = False
+    omits_empty_parts: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class MapOrder:
     """Run one attempt of a map task; `out_path` is where the part of a map-only step goes.
 
@@ -63,6 +66,9 @@ class MapOrder:
     out_path: str = ""
     number: int = 0
     limit: int = 0
+
+    def __reduce__(self) -> tuple[Any, ...]:  # see `Split.__reduce__`
+        return MapOrder, (self.task, self.attempt, self.split, self.out_path, self.number, self.limit)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -134,7 +140,7 @@ def crash_path(work_dir: str, pid: int) -> str:
     return f"{work_dir}/crash.{pid}"
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TaskDone:
     """An attempt succeeded; its files are complete.
 
@@ -166,7 +172,7 @@ class TaskDone:
     measures: bytes = b""
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TaskError:
     """An attempt failed by an exception.
 
@@ -188,7 +194,7 @@ class TaskError:
     measures: bytes = b""
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TaskProgress:
     """A sign of life of the running attempt: bytes of input read so far, and what user code says it does.
 
@@ -207,7 +213,7 @@ class TaskProgress:
     imports: list[str] = field(default_factory=list)
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class TaskLock:
     """The running attempt wants a named lock, or lets go of it.
 
@@ -225,16 +231,18 @@ class TaskLock:
 
 Report = TaskDone | TaskError | TaskProgress | TaskLock
 _TAGS: tuple[type[Report], ...] = (TaskDone, TaskError, TaskProgress, TaskLock)
+_FIELDS_OF = {kind: attrgetter(*kind.__slots__) for kind in _TAGS}
+_RANGES, _SAMPLE = map(list(TaskDone.__slots__).index, ("ranges", "sample"))
 
 
 def pack_report(report: Report) -> bytes:
-    """Encode a report."""
+    """Encode a report: the number of its type, and its fields in order."""
     import msgpack
 
-    fields = {name: getattr(report, name) for name in type(report).__slots__}
+    fields = list(_FIELDS_OF[type(report)](report))
     if isinstance(report, TaskDone):
         table = RunTable.of(report.ranges)
-        fields["ranges"] = [table.path, *table.columns]
+        fields[_RANGES] = [table.path, *table.columns] if table is not NO_RUNS else None
     packed: bytes = msgpack.packb([_TAGS.index(type(report)), fields], unicode_errors="surrogatepass")
     return packed
 
@@ -245,7 +253,7 @@ def unpack_report(data: bytes) -> Report:
 
     tag, fields = msgpack.unpackb(data, unicode_errors="surrogatepass")
     if _TAGS[tag] is TaskDone:
-        fields["ranges"] = RunTable(*fields["ranges"])
-        fields["sample"] = tuple(fields["sample"])
-    report: Report = _TAGS[tag](**fields)
+        fields[_RANGES] = NO_RUNS if fields[_RANGES] is None else RunTable(*fields[_RANGES])
+        fields[_SAMPLE] = tuple(fields[_SAMPLE])
+    report: Report = _TAGS[tag](*fields)
     return report

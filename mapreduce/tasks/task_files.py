@@ -11,7 +11,7 @@ import io
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO, cast
 
 from xxhash import xxh3_128
 
@@ -65,12 +65,14 @@ class OutputFile(io.BufferedWriter):
     written, and not of what is read back: what a disk makes of it meanwhile has another one.
 
     Args:
-        path: the file.
+        path: the file; "" if only the size and the digest are wanted.
         head_bytes: left free before the output, which begins behind them.
     """
 
     def __init__(self, path: str, head_bytes: int = 0) -> None:
-        super().__init__(io.FileIO(path, "wb"), OUTPUT_BUFFER_BYTES)
+        super().__init__(
+            io.FileIO(path, "wb") if path else cast(io.RawIOBase, io.BytesIO()), OUTPUT_BUFFER_BYTES
+        )
         self._digest = xxh3_128()
         super().write(bytes(head_bytes))
 

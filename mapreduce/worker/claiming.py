@@ -50,6 +50,7 @@ class Claiming:
         share: how many slots the job should claim for.
         seen: the number of the last grant that is counted.
         due_at: when to claim.
+        depth: how many attempts a slot should be given at a time, so that it never waits for the next.
     """
 
     def __init__(self, hands: HeldAttempts, slots: int, config: JobsConfig) -> None:
@@ -64,14 +65,14 @@ class Claiming:
         self._claimed = NOTHING_CLAIMED
         self._claimed_at = -inf
         self._asks_until = -inf
-        self._task_s = inf
+        self._task_s, self._per_queue, self.depth = inf, 0.0, 1
         self._most_pending = config.push_pending
 
     # -- what is known -------------------------------------------------------------------------------------
 
     def begin_stage(self) -> None:
         """Another stage: how long its tasks take is not known yet."""
-        self._task_s = inf
+        self._task_s, self._per_queue, self.depth = inf, 0.0, 1
         self._most_pending = self._config.push_pending
 
     def anew(self, now: float) -> None:
@@ -89,6 +90,8 @@ class Claiming:
             self._most_pending = min(self._most_pending, max(self.share + 1, MAX_PENDING_RUNS // runs))
         before_s = self._task_s
         self._task_s = took_s if before_s == inf else (1 - SMOOTHING) * before_s + SMOOTHING * took_s
+        self._per_queue = self._config.queue_s / max(self._task_s, 1e-6)
+        self.depth = max(1, min(self._config.queue_most, int(self._per_queue / 2)))
 
     def granted(self, number: int, *, is_empty: bool) -> None:
         """A claim is answered, with the grant of this number."""
@@ -122,17 +125,7 @@ class Claiming:
     @property
     def _queue_goal(self) -> int:
         """How many attempts to keep queued behind the running ones."""
-        if self._task_s == inf:
-            return 1
-        by_time = int(self._config.queue_s / max(self._task_s, 1e-6) * self.share)
-        return max(1, min(self._config.queue_most * self.share, by_time, MAX_QUEUED))
-
-    @property
-    def depth(self) -> int:
-        """How many attempts a slot should be given at a time, so that it never waits for the next."""
-        if self._task_s == inf:
-            return 1
-        return max(1, min(self._config.queue_most, int(self._config.queue_s / 2 / max(self._task_s, 1e-6))))
+        return max(1, min(int(min(self._per_queue, self._config.queue_most) * self.share), MAX_QUEUED))
 
     @property
     def _idle_slots(self) -> int:

@@ -13,7 +13,7 @@ fetch a block.  A user's class of that name has none.
 
 from __future__ import annotations
 
-from dataclasses import fields, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -21,8 +21,8 @@ import msgspec
 from mapreduce.errors import from_record
 from mapreduce.inputs.pieces import BlockDamaged, BlockNotHere
 from mapreduce.protocol.outcome import FailureKind
-from mapreduce.shuffle.run_table import RunTable
-from mapreduce.tasks.orders import Report, TaskDone, TaskError
+from mapreduce.shuffle.run_table import NO_RUNS, RunTable
+from mapreduce.tasks.orders import Report, TaskError
 from p2p.blocks import RingPath
 
 if TYPE_CHECKING:
@@ -36,10 +36,6 @@ _BY_THE_PEER = (FailureKind.USER_CODE, FailureKind.DIED)
 def fault_in(report: Report) -> str:
     """Return why a report cannot be used, "" if it can: a field is of another type, or negative."""
     try:
-        if isinstance(report, TaskDone):
-            if not isinstance(report.ranges, RunTable):
-                raise ValueError("its runs are not in columns")  # those have been checked
-            report = replace(report, ranges=())
         _check(report)
     except (msgspec.ValidationError, ValueError) as error:
         return f"its process sent an invalid report ({error}); does user code write to its descriptors?"
@@ -47,7 +43,9 @@ def fault_in(report: Report) -> str:
 
 
 def _check(found: Report) -> None:
-    values = {field.name: getattr(found, field.name) for field in fields(found)}
+    values = {name: getattr(found, name) for name in type(found).__slots__}
+    if type(values.pop("ranges", NO_RUNS)) is not RunTable:  # which checks itself
+        raise ValueError("its runs are not in columns")
     msgspec.convert(values, type(found), builtin_types=(bytes,))  # else a text could stand for bytes
     for name, value in values.items():
         if isinstance(value, int) and value < 0:

@@ -113,6 +113,7 @@ class TaskOrders:
             asks_for_locks=True,
             head_bytes=HEAD_BYTES,
             reports_imports=True,
+            omits_empty_parts=True,
         )
         plan = opened.plan
         load = Load(

@@ -79,7 +79,8 @@ class TaskOutputs:
         if setup.kind is not StageKind.SAMPLE:
             if is_part:
                 is_empty = not (done.bytes_out if setup.out_format else done.records_out)
-            self._keep(effect, done, is_part=is_part)
+            if done.path:
+                self._keep(effect, done, is_part=is_part)
         sample = PackedColumn(form=done.sample[0], data=done.sample[1])
         return TaskOutput(
             partitions=tuple(RunTable.of(done.ranges).partitions),
@@ -95,13 +96,13 @@ class TaskOutputs:
                 bad_records=done.bad_records,
                 took_s=took_s,
                 cpu_ms=int(done.cpu_s * 1000),
-                left_out=bounded(done.left_out),
+                left_out=bounded(done.left_out) if done.left_out else (),
                 measures=done.measures[:MAX_MEASURES_BYTES],
             ),
         )
 
     def _keep(self, effect: RunTask, done: TaskDone, *, is_part: bool) -> None:
-        is_own = done.path and not done.path.endswith(".runs")
+        is_own = not done.path.endswith(".runs")
         own = OwnFile(size_bytes=done.bytes_out, digest=done.digest) if is_own else None
         if is_part:
             rows = [(effect.task, effect.attempt, WHOLE, HEAD_BYTES, done.bytes_out, 0, 0, 0)]

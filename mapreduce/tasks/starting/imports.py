@@ -32,12 +32,15 @@ class Imports:
         self._path = sys.path[:]
         self._environment = dict(os.environ)
         self._seen = set(sys.modules)
+        self._count = 0
+        self._counted_for: Code | None = None
         self.has_preloaded = False
 
     def take_new(self, code: Code) -> list[str]:
         """Return the installed modules that were imported since the last call; `code` is the loaded job."""
-        if self._seen.issuperset(sys.modules):
+        if len(sys.modules) == self._count and code is self._counted_for:
             return []
+        self._count, self._counted_for = len(sys.modules), code
         new = [name for name in list(sys.modules) if name not in self._seen]
         self._seen.update(new)
         installed = [name for name in new if self._is_installed(name)]
