@@ -20,6 +20,8 @@ from mapreduce.values.keys import Partitions
 
 # The temporary arrays of this many rows stay in the processor's cache.
 CACHED_ROWS = 16_000
+# From this mean size on, offset included, too few strings are short to be worth picking out.
+LONG_ROW_BYTES = 24
 _STRING_TAG = 0xA0  # msgpack writes a short string as this plus its length, and its bytes
 _LOW = (1 << 32) - 1
 
@@ -27,7 +29,7 @@ _LOW = (1 << 32) - 1
 def partitions_of(table: pa.Table, key: Names, count: int) -> Numbers:
     """Return each row's partition."""
     keys = table.select(key)
-    if keys.schema.types != [pa.string()]:
+    if keys.schema.types != [pa.string()] or keys.nbytes > LONG_ROW_BYTES * len(keys):
         return _of_values(keys, count)
     found = np.full(len(keys), -1)
     for start in range(0, len(keys), CACHED_ROWS):

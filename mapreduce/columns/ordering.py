@@ -15,14 +15,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow import types
 
+from mapreduce import compiled
 from mapreduce.columns.arrays import (
     Numbers,
     array_of,
+    buffers_of,
     bytes_of,
     contiguous,
     is_bytes,
     is_valid,
     numbers,
+    table_of,
     taken,
 )
 from mapreduce.columns.rows import Names, check_columns
@@ -31,6 +34,8 @@ from mapreduce.errors import BadKey
 # A string's sort word holds this many of its bytes, and in its last byte the length, capped at 8.
 _WORD_BYTES = 7
 _MASKS = np.array([(1 << 64) - (1 << 64 - 8 * min(count, _WORD_BYTES)) for count in range(9)], np.uint64)
+# If half of the first rows are repeats, it pays to sort only the distinct strings.
+_SAMPLE_ROWS = 4096
 
 Codes = tuple[Numbers, int]
 """An integer for each row, and a bound above all of them."""
@@ -124,7 +129,11 @@ def ranks(column: Any) -> Codes:
         codes[is_valid(array)] = found + 1
         return codes, bound + 1
     if is_bytes(array.type):
-        return _string_ranks(array)
+        if len(array) < 4 * _SAMPLE_ROWS or _hashed(array[:_SAMPLE_ROWS])[1] > _SAMPLE_ROWS // 2:
+            return _string_ranks(array)
+        ids, rows = group(table_of({"value": array}), ("value",))
+        codes, bound = _string_ranks(taken(array, rows))
+        return codes[ids], bound
     if types.is_decimal(array.type):
         return _compared(array)
     if types.is_floating(array.type):
@@ -153,10 +162,18 @@ def _combined(
     return first or (np.zeros(len(table), np.int64), 1)
 
 
+def _by_core(function: Callable[[Any], tuple[bytes, int] | None], array: pa.Array) -> Codes | None:
+    is_plain = array.type in (pa.string(), pa.binary()) and not array.null_count
+    found = function(buffers_of(array)) if is_plain else None
+    return found and (np.frombuffer(found[0], np.int64), found[1])
+
+
 def _hashed(column: Any) -> Codes:
     array = _stored(column)
     if array.null_count == len(array):
         return np.zeros(len(array), np.int64), 1
+    if compiled.core and (codes := _by_core(compiled.core.group_strings, array)):
+        return codes
     if types.is_floating(array.type):
         array = array.cast(pa.float64()).view(pa.int64())
     encoded = array.dictionary_encode(null_encoding="encode")
@@ -187,6 +204,8 @@ def _compared(array: pa.Array) -> Codes:
 
 
 def _string_ranks(array: pa.Array) -> Codes:
+    if compiled.core and (codes := _by_core(compiled.core.rank_strings, array)):
+        return codes
     words = _sort_words(array)
     order = np.argsort(words)
     words = words[order]

@@ -65,6 +65,11 @@ static inline uint64_t float_bits(PyObject *exact_float) {
     return bits;
 }
 
+static inline uint64_t mix(uint64_t bits) {
+    bits *= 0x9E3779B97F4A7C15u; /* 2^64 divided by the golden ratio */
+    return bits ^ bits >> 32;
+}
+
 typedef struct {
     const unsigned char *data;
     size_t size;
@@ -149,11 +154,45 @@ bool check_iterator(PyObject *object);
 bool read_pair(PairReader *reader, PyObject **key, PyObject **value);
 PyObject *finish_reading(PairReader *reader);
 
+/* A column of strings; see strings.c. */
+typedef struct {
+    Py_buffer offsets, data;
+    size_t count;
+} Column;
+
+static inline bool open_column(PyObject *pair, Column *column) {
+    if (!PyArg_Parse(pair, "(y*y*)", &column->offsets, &column->data)) return false;
+    column->count = column->offsets.len < 4 ? 0 : column->offsets.len / 4 - 1;
+    return true;
+}
+
+static inline void close_column(Column *column) {
+    PyBuffer_Release(&column->offsets);
+    PyBuffer_Release(&column->data);
+}
+
+static inline Outcome value_at(const Column *column, uint64_t row, Span *value) {
+    uint32_t ends[2];
+    if (row >= column->count) return DECLINED;
+    memcpy(ends, (char *)column->offsets.buf + 4 * row, sizeof ends);
+    if (ends[0] > ends[1] || ends[1] > (size_t)column->data.len) return DECLINED;
+    *value = (Span){(unsigned char *)column->data.buf + ends[0], ends[1] - ends[0]};
+    return DONE;
+}
+
+/* Return (codes, count) if all went well.  Takes the reference to `codes`. */
+static inline PyObject *finish_codes(PyObject *codes, size_t count, Outcome outcome) {
+    if (outcome == DONE) return Py_BuildValue("Nn", codes, (Py_ssize_t)count);
+    Py_XDECREF(codes);
+    return none_unless_failed(outcome);
+}
+
 typedef PyObject *Function(PyObject *module, PyObject *args);
 Function core_pile, core_kept_pairs, core_kept_lists, core_are_plain_pairs;    /* pairs.c */
 Function core_pack_column, core_encode_msgpack, core_partitions, core_divided; /* packing.c */
 Function core_use_huge_pages;                                                  /* buffer.c */
-Function core_sort;                                                            /* sorting.c */
+Function core_group_strings;                                                   /* grouping.c */
+Function core_sort, core_rank_strings;                                         /* sorting.c */
 Function core_take_strings, core_join_strings, core_split_fields;              /* strings.c */
 Function core_encode_text, core_encode_jsonl, core_lines;                      /* text.c */
 extern PyType_Spec table_spec;                                                 /* table.c */

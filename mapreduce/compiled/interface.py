@@ -94,6 +94,12 @@ class Core(Protocol):
     def join_strings(self, columns: tuple[tuple[Any, Any], ...], rows: int, /) -> tuple[bytes, bytes] | None:
         """Concatenate columns row by row. A column of one value gives it to every row."""
 
+    def group_strings(self, column: tuple[Any, Any], /) -> tuple[bytes, int] | None:
+        """Number the distinct values by first appearance; return each row's 64-bit number, and the count."""
+
+    def rank_strings(self, column: tuple[Any, Any], /) -> tuple[bytes, int] | None:
+        """Like `group_strings`, but number the values in the order of their bytes."""
+
     def split_fields(
         self, text: str, delimiter: int, quote: int, is_wanted: bytes, /
     ) -> list[tuple[bytes, bytes]] | None:

@@ -13,7 +13,7 @@
 
 /* Every C file of this folder, in alphabetical order. */
 __asm__(".pushsection " READ_ONLY_SECTION "\n" LABEL("ringreduce_sources")
-        EMBED("buffer.c") EMBED("core.h") EMBED("module.c") EMBED("packing.c")
+        EMBED("buffer.c") EMBED("core.h") EMBED("grouping.c") EMBED("module.c") EMBED("packing.c")
         EMBED("pairs.c") EMBED("sorting.c") EMBED("strings.c") EMBED("table.c") EMBED("text.c")
         ".byte 0\n.popsection\n");
 extern const char sources[] __asm__("ringreduce_sources") __attribute__((visibility("hidden")));
@@ -30,6 +30,7 @@ static PyMethodDef functions[] = {
     FUNCTION(encode_jsonl),
     FUNCTION(encode_msgpack),
     FUNCTION(encode_text),
+    FUNCTION(group_strings),
     FUNCTION(join_strings),
     FUNCTION(kept_lists),
     FUNCTION(kept_pairs),
@@ -37,6 +38,7 @@ static PyMethodDef functions[] = {
     FUNCTION(pack_column),
     FUNCTION(partitions),
     FUNCTION(pile),
+    FUNCTION(rank_strings),
     FUNCTION(sort),
     FUNCTION(sources),
     FUNCTION(split_fields),

@@ -1,4 +1,4 @@
-/* A stable sort of plain keys in the order of values/keys.py.
+/* A stable sort of plain keys, or of a column of strings, in the order of values/keys.py.
  *
  * Each key gets an *image*: bytes that compare as the key does.  In a column of only bytes or only strings,
  * most keys are their own image.  A most-significant-digit radix sort then works on seven bytes of each image
@@ -19,9 +19,20 @@ typedef struct {
     union {
         uint64_t head;   /* seven bytes, padded with zeros, then how many are left (at most 8) */
         PyObject *image; /* for qsort, whose comparison has no context */
+        const Span *span;
     };
     Py_ssize_t index;
 } Item;
+
+/* One of the two is NULL. */
+typedef struct {
+    PyObject **objects;
+    const Span *spans;
+} Images;
+
+static inline Span image_at(Images images, Py_ssize_t index) {
+    return images.objects != NULL ? span_of(images.objects[index]) : images.spans[index];
+}
 
 /* -- images ------------------------------------------------------------------------------------------ */
 
@@ -57,10 +68,13 @@ static Outcome put_image(Buffer *buffer, PyObject *key) {
     return put_byte(buffer, END);
 }
 
-static inline uint64_t head_of(PyObject *image, size_t offset) {
-    Span span = span_of(image);
+static inline uint64_t head_of(Span span, size_t offset) {
     size_t left = span.size - offset;
     uint64_t head = 0;
+    if (PY_LITTLE_ENDIAN && left > HEAD_BYTES) {
+        memcpy(&head, span.data + offset, sizeof head);
+        return __builtin_bswap64(head) >> 8 << 8 | (HEAD_BYTES + 1);
+    }
     for (size_t i = 0; i < HEAD_BYTES; i++) head = head << 8 | (i < left ? span.data[offset + i] : 0);
     return head << 8 | Py_MIN(left, HEAD_BYTES + 1);
 }
@@ -81,27 +95,30 @@ static inline Outcome make_image(PyObject *key, PyTypeObject *only, Buffer *scra
 
 /* -- sorting ----------------------------------------------------------------------------------------- */
 
-static int compare_images(PyObject *left, PyObject *right) {
-    Span one = span_of(left), other = span_of(right);
+static int compare_images(Span one, Span other) {
     int order = memcmp(one.data, other.data, Py_MIN(one.size, other.size));
     return order ? order : (one.size > other.size) - (one.size < other.size);
 }
 
 static int compare_items(const void *left, const void *right) {
     const Item *one = left, *other = right;
-    int order = compare_images(one->image, other->image);
+    int order = compare_images(span_of(one->image), span_of(other->image));
     return order ? order : (one->index > other->index) - (one->index < other->index);
+}
+
+static int compare_spans(const void *left, const void *right) {
+    return compare_images(*((const Item *)left)->span, *((const Item *)right)->span);
 }
 
 static inline bool continues(Item item) { return (item.head & 0xFF) > HEAD_BYTES; }
 
-static inline bool is_before(Item one, Item other, PyObject **images) {
+static inline bool is_before(Item one, Item other, Images images) {
     if (one.head != other.head) return one.head < other.head;
-    int order = continues(one) ? compare_images(images[one.index], images[other.index]) : 0;
+    int order = continues(one) ? compare_images(image_at(images, one.index), image_at(images, other.index)) : 0;
     return order ? order < 0 : one.index < other.index;
 }
 
-static void insertion_sort(Item *items, size_t count, PyObject **images) {
+static void insertion_sort(Item *items, size_t count, Images images) {
     for (size_t i = 1; i < count; i++) {
         Item item = items[i];
         size_t at = i;
@@ -142,7 +159,7 @@ static __attribute__((noinline)) void distribute(Item *items, Item *spare, size_
 }
 
 /* Sort items whose images agree before `offset`, where their heads begin. */
-static void radix_sort(Item *items, Item *spare, size_t count, PyObject **images, size_t offset) {
+static void radix_sort(Item *items, Item *spare, size_t count, Images images, size_t offset) {
     if (count <= FEW_ITEMS) {
         insertion_sort(items, count, images);
         return;
@@ -150,18 +167,20 @@ static void radix_sort(Item *items, Item *spare, size_t count, PyObject **images
     uint64_t bits;
     while ((bits = differing_bits(items, count)) == 0) {
         if (!continues(items[0])) {
-            if (are_in_index_order(items, count)) return;
+            if (images.objects == NULL || are_in_index_order(items, count)) return; /* ranks need no stability */
             for (size_t i = 0; i < count; i++) items[i].head = (uint64_t)items[i].index << 8;
             continue;
         }
         if ((offset += HEAD_BYTES) > MAX_OFFSET) {
-            for (size_t i = 0; i < count; i++) items[i].image = images[items[i].index];
-            qsort(items, count, sizeof(Item), compare_items);
+            for (Item *item = items; item < items + count; item++)
+                if (images.objects != NULL) item->image = images.objects[item->index];
+                else item->span = &images.spans[item->index];
+            qsort(items, count, sizeof(Item), images.objects != NULL ? compare_items : compare_spans);
             return;
         }
         for (size_t i = 0; i < count; i++) {
-            if (i + AHEAD < count) __builtin_prefetch(images[items[i + AHEAD].index]);
-            items[i].head = head_of(images[items[i].index], offset);
+            if (i + AHEAD < count && images.objects != NULL) __builtin_prefetch(images.objects[items[i + AHEAD].index]);
+            items[i].head = head_of(image_at(images, items[i].index), offset);
         }
     }
     int shift = Py_MAX(0, 56 - __builtin_clzll(bits));
@@ -184,9 +203,9 @@ static Outcome sort_items(PyObject *keys, PyTypeObject *only, Item *items) {
     if (outcome == FAILED) PyErr_NoMemory();
     for (; outcome == DONE && made < count; made++) {
         if ((outcome = make_image(streamed_item(keys, made), only, &scratch, &images[made])) != DONE) break;
-        items[made] = (Item){.head = head_of(images[made], 0), .index = made};
+        items[made] = (Item){.head = head_of(span_of(images[made]), 0), .index = made};
     }
-    if (outcome == DONE) radix_sort(items, spare, count, images, 0);
+    if (outcome == DONE) radix_sort(items, spare, count, (Images){.objects = images}, 0);
     for (Py_ssize_t i = 0; i < made; i++)
         if (images[i] != PyList_GET_ITEM(keys, i)) Py_DECREF(images[i]);
     PyMem_Free(scratch.data);
@@ -219,4 +238,44 @@ PyObject *core_sort(PyObject *Py_UNUSED(module), PyObject *args) {
     }
     PyMem_Free(items);
     return outcome == FAILED ? NULL : PyBool_FromLong(outcome == DONE);
+}
+
+/* -- columns of strings ------------------------------------------------------------------------------ */
+
+/* `items` is followed by its spare ones. */
+static Outcome rank(const Column *column, Span *spans, Item *items, char *out, int64_t *highest) {
+    size_t count = column->count;
+    if (!count || !column->data.len) return DECLINED;
+    for (size_t i = 0; i < count; i++) {
+        TRY(value_at(column, i, &spans[i]));
+        items[i] = (Item){.head = head_of(spans[i], 0), .index = i};
+    }
+    radix_sort(items, items + count, count, (Images){.spans = spans}, 0);
+    Span before = spans[items[0].index];
+    for (size_t i = 0; i < count; i++) {
+        if (i + 2 * AHEAD < count) {
+            __builtin_prefetch(&spans[items[i + 2 * AHEAD].index]);
+            __builtin_prefetch(spans[items[i + AHEAD].index].data);
+        }
+        Span value = spans[items[i].index];
+        *highest += value.size != before.size || memcmp(value.data, before.data, value.size);
+        memcpy(out + items[i].index * sizeof *highest, highest, sizeof *highest);
+        before = value;
+    }
+    return DONE;
+}
+
+PyObject *core_rank_strings(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *pair;
+    Column column = {0};
+    int64_t highest = 0;
+    if (!PyArg_ParseTuple(args, "O", &pair) || !open_column(pair, &column)) return NULL;
+    Span *spans = PyMem_New(Span, column.count);
+    Item *items = PyMem_New(Item, column.count + Py_MIN(column.count, SPARE_ITEMS));
+    PyObject *ranks = spans && items ? PyBytes_FromStringAndSize(NULL, column.count * sizeof highest) : PyErr_NoMemory();
+    Outcome outcome = ranks == NULL ? FAILED : rank(&column, spans, items, PyBytes_AS_STRING(ranks), &highest);
+    PyMem_Free(spans);
+    PyMem_Free(items);
+    close_column(&column);
+    return finish_codes(ranks, highest + 1, outcome);
 }

@@ -4,37 +4,16 @@
  */
 #include "core.h"
 
-/* Values up to this size are copied by one fixed move, which is far cheaper than a call. */
-#define MOVE_BYTES 16
+#ifdef __SSE2__
+#include <emmintrin.h>
+#endif
 
-typedef struct {
-    Py_buffer offsets, data;
-    size_t count;
-} Column;
+/* Values up to this size are copied by one fixed move, which is far cheaper than a call. */
+#define MOVE_BYTES 48
 
 typedef struct {
     Buffer offsets, data;
 } Builder;
-
-static bool open_column(PyObject *pair, Column *column) {
-    if (!PyArg_Parse(pair, "(y*y*)", &column->offsets, &column->data)) return false;
-    column->count = column->offsets.len < 4 ? 0 : column->offsets.len / 4 - 1;
-    return true;
-}
-
-static void close_column(Column *column) {
-    PyBuffer_Release(&column->offsets);
-    PyBuffer_Release(&column->data);
-}
-
-static inline Outcome value_at(const Column *column, uint64_t row, Span *value) {
-    uint32_t ends[2];
-    if (row >= column->count) return DECLINED;
-    memcpy(ends, (char *)column->offsets.buf + 4 * row, sizeof ends);
-    if (ends[0] > ends[1] || ends[1] > (size_t)column->data.len) return DECLINED;
-    *value = (Span){(unsigned char *)column->data.buf + ends[0], ends[1] - ends[0]};
-    return DONE;
-}
 
 /* Append bytes that lie within `source`. */
 static inline Outcome append(Buffer *buffer, Span value, const Py_buffer *source) {
@@ -135,19 +114,36 @@ typedef struct {
     Py_ssize_t width;
 } Csv;
 
+/* Return the first newline or `wanted` byte from `at` on.  The text ends with a newline. */
+static inline const unsigned char *find(const unsigned char *at, const unsigned char *end, unsigned char wanted) {
+#ifdef __SSE2__ /* most fields are so short that calling memchr would cost more than the search */
+    for (; end - at >= 16; at += 16) {
+        __m128i bytes = _mm_loadu_si128((const __m128i *)at);
+        int found = _mm_movemask_epi8(
+            _mm_or_si128(_mm_cmpeq_epi8(bytes, _mm_set1_epi8(wanted)), _mm_cmpeq_epi8(bytes, _mm_set1_epi8('\n'))));
+        if (found) return at + __builtin_ctz(found);
+    }
+#endif
+    for (uint64_t word, ones = UINT64_MAX / 0xFF; end - at >= 8; at += 8) {
+        memcpy(&word, at, sizeof word);
+        uint64_t one = word ^ ones * wanted, other = word ^ ones * '\n';
+        if ((((one - ones) & ~one) | ((other - ones) & ~other)) & ones << 7) break; /* either has a zero byte */
+    }
+    while (*at != wanted && *at != '\n') at++;
+    return at;
+}
+
 /* Move `*at` to the end of the field that begins there, and append its value unless `kept` is NULL. */
-static inline Outcome read_field(const Csv *csv, const unsigned char **at, const unsigned char *newline,
-                                 Buffer *kept) {
+static inline Outcome read_field(const Csv *csv, const unsigned char **at, const unsigned char *end, Buffer *kept) {
     const unsigned char *start = *at;
     if (*start != csv->quote) {
-        const unsigned char *end = memchr(start, csv->delimiter, newline - start);
-        *at = end != NULL ? end : newline;
+        *at = find(start, end, csv->delimiter);
         return kept != NULL ? append(kept, (Span){start, *at - start}, &csv->text) : DONE;
     }
     for (bool is_doubled = true; is_doubled;) {
         start = *at + 1;
-        const unsigned char *quote = memchr(start, csv->quote, newline - start);
-        if (quote == NULL) return DECLINED;
+        const unsigned char *quote = find(start, end, csv->quote);
+        if (*quote == '\n') return DECLINED;
         *at = quote + 1;
         is_doubled = **at == csv->quote;
         if (kept != NULL) TRY(append(kept, (Span){start, quote - start + is_doubled}, &csv->text));
@@ -155,19 +151,17 @@ static inline Outcome read_field(const Csv *csv, const unsigned char **at, const
     return DONE;
 }
 
-static Outcome split(const Csv *csv, Builder *builders) {
-    const unsigned char *at = csv->text.buf, *end = at + csv->text.len;
-    if (at == end || !csv->width || csv->delimiter == '\n' || csv->quote == '\n') return DECLINED;
+/* `csv` is a copy, so that the compiler keeps it in registers while bytes are written. */
+static Outcome split(const Csv csv, Builder *builders) {
+    const unsigned char *at = csv.text.buf, *end = at + csv.text.len;
+    if (at == end || end[-1] != '\n' || !csv.width || csv.delimiter == '\n' || csv.quote == '\n') return DECLINED;
     if (memchr(at, '\r', end - at) || memchr(at, 0, end - at)) return DECLINED;
-    while (at < end) {
-        const unsigned char *newline = memchr(at, '\n', end - at);
-        if (newline == NULL) return DECLINED;
-        for (Py_ssize_t i = 0; i < csv->width; i++) {
-            if (csv->is_wanted[i]) TRY(put_offset(&builders[i]));
-            TRY(read_field(csv, &at, newline, csv->is_wanted[i] ? &builders[i].data : NULL));
-            if (*at++ != (i + 1 < csv->width ? csv->delimiter : '\n')) return DECLINED;
+    while (at < end)
+        for (Py_ssize_t i = 0; i < csv.width; i++) {
+            if (csv.is_wanted[i]) TRY(put_offset(&builders[i]));
+            TRY(read_field(&csv, &at, end, csv.is_wanted[i] ? &builders[i].data : NULL));
+            if (*at++ != (i + 1 < csv.width ? csv.delimiter : '\n')) return DECLINED;
         }
-    }
     return DONE;
 }
 
@@ -177,7 +171,7 @@ PyObject *core_split_fields(PyObject *Py_UNUSED(module), PyObject *args) {
         return NULL;
     Builder *builders = PyMem_Calloc(csv.width, sizeof *builders);
     PyObject *columns = builders != NULL ? PyList_New(0) : PyErr_NoMemory();
-    Outcome outcome = columns == NULL ? FAILED : csv.text.len > INT32_MAX ? DECLINED : split(&csv, builders);
+    Outcome outcome = columns == NULL ? FAILED : csv.text.len > INT32_MAX ? DECLINED : split(csv, builders);
     for (Py_ssize_t i = 0; builders != NULL && i < csv.width; i++)
         if (csv.is_wanted[i] && append_new(columns, finish_column(&builders[i], outcome)) == FAILED)
             outcome = FAILED;

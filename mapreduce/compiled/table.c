@@ -56,11 +56,6 @@ typedef struct {
 
 /* -- keys -------------------------------------------------------------------------------------------- */
 
-static inline uint64_t mix(uint64_t bits) {
-    bits *= 0x9E3779B97F4A7C15u; /* 2^64 divided by the golden ratio */
-    return bits ^ bits >> 32;
-}
-
 static inline uint64_t hash_of(Tag tag) { return mix(mix(mix(tag.low) + tag.high)); }
 
 static inline uint64_t four_bytes(const unsigned char *data) {

@@ -30,6 +30,7 @@ from mapreduce.shuffle.runs import read_blocks
 from mapreduce.values.columns import pack_column, unpack_column
 from mapreduce.values.keeping import ATOMS, kept_lists
 from mapreduce.values.keys import in_key_order
+from tools.core import strings
 from tools.core.data import Data
 
 Check = Callable[[list[Any]], Any]
@@ -178,7 +179,7 @@ def check_memory(seed: int) -> None:
     blocks = []
     for _ in range(6):
         # New objects each time, so that a leaked reference is leaked memory.
-        for call in _direct_calls(Data(Random(seed)).pairs()):
+        for call in _direct_calls(Data(Random(seed)).pairs()) + strings.direct_calls(Random(seed)):
             call()
             if hooks is not None:
                 failing = int(2 ** rng.uniform(0, 9))
@@ -200,5 +201,6 @@ def run_case(seed: int) -> None:
     pairs = Data(Random(seed)).pairs()
     for check in CHECKS:
         compare(check, pairs)
+    strings.compare(seed)
     if seed % 20 == 0:  # slow in pure Python
         compare(sorting_many, pairs)

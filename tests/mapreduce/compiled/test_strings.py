@@ -14,6 +14,8 @@ import pytest
 from mapreduce import compiled
 from mapreduce.columns.arrays import strings_of, taken
 from mapreduce.columns.encoding import encoded_table
+from mapreduce.columns.ordering import sort
+from tools.core import strings
 
 core: Any = compiled.core
 pytestmark = pytest.mark.skipif(core is None, reason=compiled.status)
@@ -55,3 +57,17 @@ def test_offsets_outside_the_data_are_declined(offsets: list[int]) -> None:
     column = array("i", offsets), b"ab"
     assert core.take_strings(column, array("q", [0])) is None
     assert core.join_strings((column,), 1) is None
+    assert core.group_strings(column) is None
+    assert core.rank_strings(column) is None
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_random_columns_give_what_lists_give(seed: int) -> None:
+    strings.compare(seed)
+
+
+@pytest.mark.parametrize("distinct", [50, 19_997])
+def test_long_columns_are_sorted_stably_whether_or_not_values_repeat(distinct: int) -> None:
+    values = [f"/a/common/prefix/{row * 7919 % distinct}" for row in range(20_000)]
+    order = sort(pa.table({"k": ["cut off", *values]}).slice(1), ("k",)).order
+    assert order.tolist() == sorted(range(len(values)), key=values.__getitem__)

@@ -75,7 +75,7 @@ def url_and_size(requests: Table) -> Any:
     import pyarrow.compute as pc
 
     table = with_url(requests)
-    size = pc.if_else(pc.equal(table["size"], "-"), "0", table["size"])
+    size = pc.replace_substring(table["size"], "-", "0")
     return pa.table({"url": table["url"], "size": size.cast(pa.int64())})
 
 
