@@ -33,7 +33,9 @@ would have refused, unless the second put was a replacement. This argument needs
 
 *An interrupted put* that has its grants may write its entry to a few peers, from which it spreads. That entry
 must not replace a later file. So a coordinator writes only within `WRITE_WITHIN_S`, and a peer that grants a
-name again after a claim has expired replies with a higher version.
+name again after a claim has expired replies with a higher version. For this to exceed the interrupted put's,
+a majority must know that version. If too few grants name the highest one, the coordinator claims again with
+it. A peer keeps a claim's version, also on disk, until it has stored a later entry (for up to `MAX_CLAIMS`).
 
 *A peer that has just started* knows neither all members nor all names, and would be a majority of one. It
 takes no part until it has compared catalogues with all members or that wait times out
@@ -41,7 +43,8 @@ takes no part until it has compared catalogues with all members or that wait tim
 
 *Not prevented:* two sides of a partition that each consider themselves the whole ring can both assign a name.
 The greater version then wins at all peers, and the two files are never mixed. Jobs are unaffected, because
-they refer to their input files by id.
+they refer to their input files by id. An interrupted put can also win if the majority includes peers of a
+release without `ClaimName.least_version`.
 
 `p2p.files.service` does the I/O, and `p2p.files.name_files` stores the entries.
 
@@ -52,7 +55,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 from math import inf
 
@@ -107,6 +110,7 @@ class _Claim:
     put: str
     until: float
     version: int
+    may_have_written: bool = False  # the put has claimed before, perhaps through another coordinator
 
 
 class Catalogue:
@@ -226,41 +230,43 @@ class Catalogue:
 
     # -- claims ----------------------------------------------------------------------------------------
 
-    def claim(self, name: str, put: str, now: float, *, replaces: bool) -> tuple[FileReason, int]:
+    def claim(
+        self, name: str, put: str, now: float, *, replaces: bool, least_version: int = 0
+    ) -> tuple[FileReason, int]:
         """Reserve a name for one put, for `CLAIM_S`.
 
         Args:
             put: its id; the same one may claim again.
             replaces: the put may replace an existing file.
+            least_version: one that other peers know.
 
         Returns:
             (NONE, the version that is known) if granted; EXISTS, BUSY or FULL if not.
         """
         known = self._entries.get(name)
-        version = known.version if known is not None else 0
+        version = max(least_version, known.version if known is not None else 0)
         claim = self._claims.get(name)
         if claim is not None:
             version = max(version, claim.version + (claim.put != put))
-        if known is not None and known.file == put:
-            return (
-                FileReason.NONE,
-                known.version - 1,
-            )  # a repeated claim of a put whose entry is already written
+        if known is not None and known.file == put and least_version < known.version:
+            return FileReason.NONE, known.version - 1  # the put repeats its claim; its entry is written
         if claim is not None and claim.put != put and claim.until > now:
             return FileReason.BUSY, version
-        if known is not None and self._stands(known) and not replaces:
+        if known is not None and self._stands(known) and not replaces and known.file != put:
             return FileReason.EXISTS, version
         if claim is None and len(self._claims) >= MAX_CLAIMS:
             over = next((other for other, one in self._claims.items() if one.until <= now), None)
             if over is None:
                 return FileReason.FULL, version
             del self._claims[over]
-        self._claims[name] = _Claim(put, now + CLAIM_S, version)
+        self._claims[name] = _Claim(put, now + CLAIM_S, version, self.is_claimed_by(name, put))
         return FileReason.NONE, version
 
     def restore_claim(self, name: str, put: str, version: int, now: float) -> None:
         """Restore a claim that this peer granted before its restart."""
-        self._claims[name] = _Claim(put, now + CLAIM_S, version)
+        known = self._entries.get(name)
+        if known is None or known.version <= version:
+            self._claims[name] = _Claim(put, now + CLAIM_S if put else -inf, version, may_have_written=True)
 
     def is_claimed_by(self, name: str, put: str) -> bool:
         """Return whether a put holds the latest claim on a name, even an expired one."""
@@ -272,16 +278,26 @@ class Catalogue:
         claim, known = self._claims.get(name), self._entries.get(name)
         if claim is None or claim.put != put:
             return
-        if claim.version > (known.version if known is not None else 0):
-            self._claims[name] = _Claim("", -inf, claim.version - 1)
+        written = claim.version + claim.may_have_written
+        if written > (known.version if known is not None else 0):
+            self._claims[name] = _Claim("", -inf, written - 1)
         else:
             del self._claims[name]
 
+    def end_claim(self, name: str, put: str, *, has_failed: bool) -> None:
+        """Drop a put's claim if a later entry is known. If saving that has failed, let the claim expire."""
+        claim, known = self._claims.get(name), self._entries.get(name)
+        if claim is None or claim.put != put:
+            return
+        if known is not None and known.version > claim.version:
+            del self._claims[name]
+        elif has_failed:
+            self._claims[name] = replace(claim, until=-inf)
+
     def claims(self, now: float) -> Iterator[tuple[str, str, int]]:
-        """Yield (name, put, version) for each unexpired claim."""
+        """Yield (name, put, version) for each claim; the put is "" if only the version still matters."""
         for name, claim in self._claims.items():
-            if claim.until > now:
-                yield name, claim.put, claim.version
+            yield name, claim.put if claim.until > now else "", claim.version
 
     def drop_claims(self, now: float) -> None:
         """Drop each expired claim once an entry with a version above the claim's is known."""

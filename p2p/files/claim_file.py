@@ -4,7 +4,7 @@ A grant promises that no other put gets the name for a while (`p2p.files.catalog
 restart. Each claim is appended to one file as a line and synced before the grant is sent; a torn line was
 therefore never granted. The file is emptied when no claim is left. It is compacted when it reaches both
 `LARGE_BYTES` and twice its size after the last compaction. Claims read at start last at most another
-`CLAIM_S`, so nothing in the file matters for long.
+`CLAIM_S`. A line without a put keeps only the version of a claim that has ended.
 
 This module reads, writes and syncs a file.
 """
@@ -102,7 +102,7 @@ class ClaimFile:
 
     def clear(self) -> None:
         """Drop all claims. If they reappear after a power cut, some names are merely blocked briefly."""
-        if self._file is not None:
+        if self._file is not None and os.fstat(self._file).st_size:
             os.ftruncate(self._file, 0)
 
     def close(self) -> None:

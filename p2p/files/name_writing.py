@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import Final
 
 from membership.view import NodeId
@@ -56,6 +57,7 @@ class NameWriting:
         self._claims = ClaimFile(os.path.join(names.directory, CLAIMS)) if names is not None else None
         for name, put, version in self._claims.load() if self._claims is not None else ():
             catalogue.restore_claim(name, put, version, now)
+        self._tidied: list[tuple[str, str, int]] | None = None
         self._waiting: list[tuple[ToWrite, NodeId]] = []
 
     def __bool__(self) -> bool:
@@ -84,7 +86,9 @@ class NameWriting:
     def unclaim(self, name: str, put: str, now: float) -> None:
         """Release a put's claim."""
         self.write(now)  # its claim may still be queued
-        self._unclaim(name, put, now)
+        self._catalogue.unclaim(name, put)
+        self._tidied = None
+        self.tidy_claims(now)
 
     def remove(self, name: str) -> None:
         """Forget a name on disk; see `NameFiles.remove`."""
@@ -99,7 +103,9 @@ class NameWriting:
         granted: list[tuple[str, str, int]] = []
         for message, sender in messages:
             name, put = message.name, message.put
-            reason, version = self._catalogue.claim(name, put, now, replaces=message.replaces)
+            reason, version = self._catalogue.claim(
+                name, put, now, replaces=message.replaces, least_version=message.least_version
+            )
             if not reason and self._catalogue.is_claimed_by(name, put):
                 granted.append((name, put, version))
             answers.append((message, sender, reason, version))
@@ -125,10 +131,17 @@ class NameWriting:
             return False
         return True
 
-    def _unclaim(self, name: str, put: str, now: float) -> None:
-        self._catalogue.unclaim(name, put)
-        if self._claims is not None and not any(self._catalogue.claims(now)):
-            self._claims.clear()
+    def tidy_claims(self, now: float) -> None:
+        """Once no claim is live, keep only their versions on disk, so that a restart blocks no name."""
+        if self._claims is None or any(put for _, put, _ in self._catalogue.claims(now)):
+            return
+        ended = list(self._catalogue.claims(now))
+        with suppress(OSError):  # the file then holds more than it needs
+            if not ended:
+                self._claims.clear()
+            elif ended != self._tidied:
+                self._claims.rewrite(ended)
+            self._tidied = ended
 
     # -- entries ---------------------------------------------------------------------------------------
 
@@ -145,10 +158,15 @@ class NameWriting:
         if kept:
             self._on_news(entry.file for entry in kept)
         for (message, sender), reason in zip(messages, reasons, strict=True):
+            # Only now: until the entry is on disk, the claim is all that remembers its version.
+            name = message.entry.name
+            self._catalogue.end_claim(name, message.entry.file, has_failed=name in failed)
             if message.number >= 0:
-                error = failed.get(message.entry.name)
+                error = failed.get(name)
                 why = reason or (f"{error.strerror or error}" if error is not None else "")
                 self._context.say(sender, f.NameKept(number=message.number, reason=why))
+        if messages:
+            self.tidy_claims(now)
 
     def _why_not(self, message: f.KeepName, now: float) -> str:
         """Return why an entry may not be written, "" if it may."""
@@ -162,7 +180,6 @@ class NameWriting:
                 return "its claim has expired: try again"
         if is_forgotten(entry, self._context.clock.expires(now)):
             return ""
-        self._unclaim(entry.name, entry.file, now)
         is_same = known is not None and known.file == entry.file
         if known is not None and not is_same and (known.version, known.file) > (entry.version, entry.file):
             return "a later one is known"

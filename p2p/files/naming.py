@@ -2,6 +2,7 @@
 
     claim the name at all peers  ->  a majority grants  ->  send the entry to all  ->  a majority has it
                                  ->  too few            ->  release the grants; retry later or refuse
+                                 ->  too few know the highest version  ->  claim again with that version
 
 A peer that leaves gracefully hands over only the blocks of named files. So before the entry is written, each
 block must be held by a peer that is staying. The put succeeds only when a holder of each block has the entry,
@@ -78,7 +79,8 @@ class Naming:
     is_paused: bool = False
     waiting: set[NodeId] = field(default_factory=set)
     agreed: set[NodeId] = field(default_factory=set)
-    versions: int = 0
+    versions: dict[NodeId, int] = field(default_factory=dict)
+    least_version: int = 0
     reasons: list[str] = field(default_factory=list)
 
     @property
@@ -140,7 +142,8 @@ class Namings:
         if naming is None or naming.is_writing or sender not in naming.waiting:
             return []
         naming.waiting.discard(sender)
-        naming.versions = max(naming.versions, message.version)
+        # Peers of earlier releases ignore `least_version`; asking them again would not end.
+        naming.versions[sender] = max(naming.least_version, message.version)
         if message.reason:
             naming.reasons.append(message.reason)
         else:
@@ -211,6 +214,7 @@ class Namings:
             name=entry.name,
             put=entry.file,
             replaces=naming.replaces or entry.is_removal,
+            least_version=naming.least_version,
         )
         if not naming.peers:
             return self._ended_round(naming, now)
@@ -248,8 +252,14 @@ class Namings:
             return self._refused(naming, FileReason.QUORUM, "this peer was too slow: try again")
         if lacking := self._lacking(naming.entry, naming.peers):
             return self._refused(naming, FileReason.LACKING, lacking=lacking)
+        version = max(naming.versions.values())
+        if sum(naming.versions[node] == version for node in naming.agreed) < naming.majority:
+            del self._open[naming.number]
+            again = self._opened(naming.entry, naming.replaces, naming.client, naming.peers, now)
+            again.tries, again.least_version = naming.tries, version
+            return self._claim(again, now)
         naming.is_writing = True
-        naming.entry = replace(naming.entry, version=naming.versions + 1)
+        naming.entry = replace(naming.entry, version=version + 1)
         naming.agreed = set()
         naming.waiting = set(naming.peers)
         naming.reasons = []
@@ -281,4 +291,5 @@ class Namings:
 
     def _given_back(self, naming: Naming) -> list[Step]:
         unclaim = UnclaimName(name=naming.entry.name, put=naming.entry.file)
-        return [Told(node, unclaim) for node in sorted(naming.agreed)]
+        granted = naming.peers if naming.least_version else naming.agreed  # in either round
+        return [Told(node, unclaim) for node in sorted(granted)]

@@ -365,6 +365,7 @@ class RingFiles(JobPart):
 
     def _forget_old(self, now: float) -> None:
         self.catalogue.drop_claims(now)
+        self._writing.tidy_claims(now)
         for entry in self.catalogue.expire(self._context.clock.expires(now)):
             try:
                 self._writing.remove(entry.name)

@@ -261,6 +261,7 @@ class ClaimName(Struct, frozen=True, kw_only=True, array_like=True):
     name: FileName
     put: FileId
     replaces: bool
+    least_version: Version = 0
 
 
 class NameClaimed(Struct, frozen=True, kw_only=True, array_like=True):

@@ -383,6 +383,11 @@ def test_a_version_is_chosen_when_everybody_who_is_here_has_said_what_it_knows()
     for node in most:
         assert namings.on_claimed(granted(), node, 0.1) == []  # a majority, but the last may know more
     steps = namings.on_claimed(granted(version=8), last, 0.2)
+    # Only a minority knows version 8. Should this put be cut off, the next must still get a higher one.
+    ((number, least_version),) = {(step.message.number, step.message.least_version) for step in steps}
+    assert least_version == 8
+    for node in PEERS:
+        steps = namings.on_claimed(NameClaimed(number=number, version=8), node, 0.3)
     assert {step.message.entry.version for step in steps if isinstance(step, Told)} == {9}  # type: ignore[union-attr]
 
     namings, _ = claiming()

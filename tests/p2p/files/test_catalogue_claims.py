@@ -78,11 +78,12 @@ def claims(catalogue: Catalogue, now: float) -> Iterator[tuple[str, str, int]]:
 
 
 def test_claims_that_have_run_out_are_dropped_when_a_later_entry_is_known() -> None:
-    catalogue = Catalogue([entry("behind", 2), entry("same", 1)])
+    catalogue = Catalogue([entry("same", 1)])
     for name in ("behind", "same", "unknown"):
         catalogue.restore_claim(name, "1", 1, 0.0)
+    catalogue.learn(entry("behind", 2))
     assert list(claims(catalogue, CLAIM_S - 1)) == [("behind", "1", 1), ("same", "1", 1), ("unknown", "1", 1)]
-    assert list(claims(catalogue, CLAIM_S)) == []
+    assert {put for _, put, _ in claims(catalogue, CLAIM_S)} == {""}
     catalogue.drop_claims(CLAIM_S - 1)
     assert catalogue.is_claimed_by("behind", "1")
     catalogue.drop_claims(CLAIM_S)

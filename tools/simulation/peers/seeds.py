@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cache
 from time import process_time
+from typing import Any
 
 from membership.consensus import effects as reg
 from p2p.engine.registers import JobRegisters
@@ -121,8 +122,8 @@ def _watch_registers(interception: Interception, world: PeersWorld) -> None:
 def _watch_names(interception: Interception, world: PeersWorld) -> None:
     real = Catalogue.claim
 
-    def claim(self: Catalogue, name: str, put: str, now: float, *, replaces: bool) -> tuple[str, int]:
-        answer = real(self, name, put, now, replaces=replaces)
+    def claim(self: Catalogue, name: str, put: str, now: float, **options: Any) -> tuple[str, int]:
+        answer = real(self, name, put, now, **options)
         if not answer[0]:
             world.misfortunes.name_is_granted(name)
         return answer
