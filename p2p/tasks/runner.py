@@ -90,6 +90,8 @@ MAX_CHECKERS = 4
 ANOTHER_CHECKER_S = 0.5
 KEEP_CHECKER_S = 5.0
 MAX_CHECKS = 256
+# Letting a short attempt finish is cheaper than replacing its child. Checked at each `pump`.
+CANCELLED_GRACE_S = 0.2
 
 
 class TaskFinished(Struct, frozen=True):
@@ -237,6 +239,8 @@ class TaskRunner:
                 self._submit(self._executor.idle_child(load.code) or self._executor.start(), run)
             else:
                 self._waiting.append(run)
+                if len(self._waiting) > 1:
+                    return  # all children are busy; the next `pump` hands out many at once
             self._hand_out()
 
     def cancel(self, job: str, attempt: int) -> None:
@@ -277,6 +281,7 @@ class TaskRunner:
         """Take what is new, give out what waits."""
         for child, event in self._executor.wait(0.0):
             self._take(child, event)
+        self._end_cancelled()
         self._hand_out()
         self._check_on()
         events, self._events = self._events, []
@@ -356,6 +361,14 @@ class TaskRunner:
         while len(executor.children) > kept and (idle := executor.idle_child()) is not None:
             executor.dismiss(idle)
         self._preloading.hand_out(executor, time.monotonic())
+
+    def _end_cancelled(self) -> None:
+        """End attempts that were cancelled while queued in a child; they may wait for a lock for ever."""
+        for child in self._executor.children:
+            run = self._under_way.get(id(child.orders[0])) if child.orders else None
+            is_unwanted = run is not None and run.is_cancelled and not child.killed_for
+            if is_unwanted and time.monotonic() - child.busy_since >= CANCELLED_GRACE_S:
+                self._executor.kill(child, "its attempt is not wanted any more")
 
     def _may_start_checker(self) -> bool:
         extra = len(self._executor.children) - self._slots

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -42,6 +43,8 @@ class HeldAttempts(Executor):
             answered=None,
             is_alive=True,
             takes_more=True,
+            killed_for="",
+            busy_since=time.monotonic(),
         )
         self.children.append(child)
         return child
@@ -190,3 +193,17 @@ def test_checks_of_a_job_that_is_dropped_are_not_made(runner: TaskRunner) -> Non
         checked += [event.job for event in answer(runner, next(c for c in children(runner) if c.orders))]
     assert JOBS[15] not in checked
     assert len(checked) == 19
+
+
+def test_an_attempt_that_was_cancelled_behind_another_is_ended_when_it_runs(runner):
+    for _ in range(SLOTS + 1):
+        give_task(runner)
+    child, killed = children(runner)[0], []
+    child.kill = killed.append
+    child.busy_since -= task_runner.CANCELLED_GRACE_S
+    runner.cancel(JOBS[0], child.orders[1].attempt)
+    runner.pump()
+    assert not killed
+    answer(runner, child)
+    runner.pump()
+    assert killed
