@@ -78,10 +78,13 @@ def check_sortable(name: str, kind: pa.DataType) -> None:
         raise BadKey(f"column {name!r} is {kind}, which has no order; use one column for each of its fields")
 
 
-def sort(table: pa.Table, key: Names, then: Names = ()) -> Sorted:
-    """Sort rows by key and secondary columns. Equal rows keep their order."""
+def sort(table: pa.Table, key: Names, then: Names = (), *, only_groups: bool = False) -> Sorted:
+    """Sort rows by key and secondary columns. Equal rows keep their order.
+
+    With `only_groups`, equal secondary values come together in any order, which is faster.
+    """
     by_key = _combined(table, key, ranks)
-    by_all = _combined(table, then, ranks, by_key)
+    by_all = _combined(table, then, _hashed if only_groups else ranks, by_key)
     order = stable_order(by_all)
     is_first = changes(by_key[0][order])
     return Sorted(table, order, is_first, changes(by_all[0][order]) if then else is_first)

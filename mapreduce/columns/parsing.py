@@ -144,10 +144,14 @@ class TableParser(Parser):
 
     def _may_leave_out(self, fields: pa.Table) -> bool:
         """Whether a row may be empty or repeat the header, which the reader leaves out and counts."""
-        if not reduce(np.bitwise_or, (np.diff(bytes_of(column)[0]) for column in fields.columns)).all():
+        lengths = (np.diff(bytes_of(column)[0]) for column in fields.columns)
+        first = next(lengths)
+        if not (first.all() or reduce(np.bitwise_or, lengths, first).all()):
             return True
-        header = self.beginning.header
-        return bool(header and pc.any(pc.equal(fields[0], constant(header[0].encode()))).as_py())
+        name = self.beginning.header[0].encode() if self.beginning.header else None
+        if name is None or len(name) not in first:
+            return False
+        return bool(pc.any(pc.equal(contiguous(fields[0]).view(pa.binary()), constant(name))).as_py())
 
 
 def _quotes_enclose_fields(data: bytes, quote: int, delimiter: int) -> bool:

@@ -29,7 +29,7 @@ from mapreduce.readers.selection import SelectedBatch
 from mapreduce.readers.table_rows import RowBatch
 from mapreduce.readers.tables import Csv, row_batches
 
-BATCH_BYTES = 1 << 20
+BATCH_BYTES = 2 << 20
 INFERRED_FROM_BYTES = 1 << 20
 
 

@@ -29,7 +29,10 @@ class Reduction:
     Attributes:
         key: the columns that partition and sort the rows.
         then: the columns that sort the rows of a key.
+        only_groups: their order does not matter, as long as equal rows are adjacent.
     """
+
+    only_groups = False
 
     def __init__(self, key: Names, then: Names = ()) -> None:
         self.key = key

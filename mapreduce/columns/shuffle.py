@@ -89,9 +89,10 @@ def rounds(tables: Iterable[pa.Table], key: Names, size_bytes: int) -> Iterator[
     held: list[pa.Table] = []
     held_bytes = 0
     for table in tables:
-        for some in slices(table, max(1, size_bytes // 2)):
+        whole_bytes = size_of(table)
+        for some in [table] if whole_bytes < size_bytes else slices(table, max(1, size_bytes // 2)):
             held.append(some)
-            held_bytes += size_of(some) + TABLE_BYTES
+            held_bytes += (whole_bytes if some is table else size_of(some)) + TABLE_BYTES
             if held_bytes >= size_bytes:
                 yield _drained(held, key)
                 held_bytes = 0
@@ -197,10 +198,10 @@ class Sorter:
         self._schema = pa.schema([])
         self.spilled_bytes = 0
 
-    def sorted(self, tables: Iterable[pa.Table]) -> Iterator[Sorted]:
+    def sorted(self, tables: Iterable[pa.Table], *, only_groups: bool = False) -> Iterator[Sorted]:
         """Yield all rows in order, in chunks of one schema. A key may continue in the next chunk.
 
-        Tables without rows give one empty chunk, which carries their schema.
+        Tables without rows give one empty chunk, which carries their schema. See `sort` for `only_groups`.
         """
         runs: list[Spill] = []
         table = None
@@ -213,7 +214,7 @@ class Sorter:
         if table is None:
             return
         if not runs:
-            yield self._sort(conformed(table, self._schema))
+            yield sort(conformed(table, self._schema), self._key, self._then, only_groups=only_groups)
             return
         runs.append(self._spill([self._sort(table)]))
         del table

@@ -39,7 +39,7 @@ static inline uint32_t hash_of(Span value) {
     return (uint32_t)mix(mix(bits ^ last_word(value)));
 }
 
-static inline bool is_number(const Distinct *distinct, uint32_t number, Span value) {
+static inline bool equals(const Distinct *distinct, uint32_t number, Span value) {
     const uint32_t *ends = (uint32_t *)distinct->ends.data + number;
     return ends[0] - ends[-1] == value.size && !memcmp(distinct->data.data + ends[-1], value.data, value.size);
 }
@@ -74,7 +74,7 @@ static inline Outcome find(Distinct *distinct, Span value, uint32_t hash, int64_
             TRY(put(&distinct->data, value.data, value.size));
             TRY(put_end(distinct));
             *slot = (Slot){hash, (uint32_t)++distinct->count};
-        } else if (slot->hash != hash || !is_number(distinct, slot->number, value)) {
+        } else if (slot->hash != hash || !equals(distinct, slot->number, value)) {
             continue;
         }
         *id = slot->number - 1;

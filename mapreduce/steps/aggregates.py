@@ -103,6 +103,8 @@ class DistinctColumns(Reduction):
 class CountDistinctColumns(Reduction):
     """Counts changes among the sorted values of a key, so they need not fit in memory."""
 
+    only_groups = True
+
     def __init__(self, operation: CountDistinct) -> None:
         super().__init__(operation.key, (operation.column,))
         self._counts = AggregateColumns(Aggregate(key=self.key, results=(("count", "count", None),)))

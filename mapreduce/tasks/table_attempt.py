@@ -138,7 +138,7 @@ class TableAttempt(RowAttempt):
         blocks = chain.from_iterable(read_tables(run, self._files) for run in order.runs)
         tables = _begun(map(reduction.receive, blocks))
         sorter = Sorter(reduction.key, reduction.then, self._files, self._held_bytes)
-        chunks = _begun(sorter.sorted(tables))
+        chunks = _begun(sorter.sorted(tables, only_groups=reduction.only_groups))
         self._meter.input_read()
         self._write_part(reduction.reduce(chunks), order.out_path)
         self._done.records_in = sum(run.values for run in order.runs)

@@ -122,17 +122,20 @@ QUESTIONS = {
 }
 
 
-def _on_columns(name: str, job: str, targets: tuple[float, float]) -> Question:
+def _on_columns(name: str, job: str, targets: tuple[float, float], *options: str) -> Question:
     title = QUESTIONS[name].title.partition(",")[0] + ", columns"
     job = f"tools/benchmarks/columns/{job}"
-    return replace(QUESTIONS[name], title=title, job=job, targets=targets, on_columns=True)
+    options = (*QUESTIONS[name].options, *options)
+    return replace(QUESTIONS[name], title=title, job=job, options=options, targets=targets, on_columns=True)
 
 
 QUESTIONS |= {
     "wordcount-columns": _on_columns("wordcount-batch", "jobs.py:wordcount", (0.33, 0.30)),
     "inverted-index-columns": _on_columns("inverted-index", "jobs.py:inverted_index", (0.54, 0.55)),
     "sort-columns": _on_columns("sort", "jobs.py:sort", (0.50, 0.50)),
-    "log-hits-columns": _on_columns("log-hits", "jobs.py:log_hits", (0.42, 0.30)),
+    "log-hits-columns": _on_columns(
+        "log-hits", "jobs.py:log_hits", (0.42, 0.30), "--split-size", "128M", "--partitions", "2"
+    ),
     "log-visitors-columns": _on_columns("log-visitors", "jobs.py:log_visitors", (0.76, 0.45)),
     "join-columns": _on_columns("join", "jobs.py:join", (0.45, 0.42)),
     "pagerank-columns": _on_columns("pagerank", "pagerank.py", (0.50, 0.55)),
