@@ -134,6 +134,13 @@ class _Preparing:
     sources: Sequence[Source]
     is_repair: bool
     steps: Generator[int, None, tuple[bytes, int] | None]
+    size_bytes: int
+
+    def row_cost(self, read_bytes: int) -> int:
+        """Return what the runs in so many bytes cost besides, in bytes: tiny runs take time too."""
+        return (
+            ROW_COST_BYTES * len(self.sources) * min(read_bytes, self.size_bytes) // max(1, self.size_bytes)
+        )
 
 
 @dataclass(slots=True)
@@ -219,7 +226,10 @@ class Bulk:
             steps = self._store.taking(job, stage, sources, covers)
         else:
             steps = self._store.offering(job, stage, sources, covers)
-        self._preparing.append(_Preparing(to=to, tag=tag, sources=sources, is_repair=is_repair, steps=steps))
+        size = sum(source.entry.length for source in sources)
+        self._preparing.append(
+            _Preparing(to=to, tag=tag, sources=sources, is_repair=is_repair, steps=steps, size_bytes=size)
+        )
         return self.pump(now)
 
     def _prepare(self, now: float) -> list[BulkEvent]:
@@ -229,11 +239,12 @@ class Bulk:
         events: list[BulkEvent] = []
         while self._preparing and self._step_left > 0:
             one = self._preparing.popleft()
-            self._step_left -= len(one.sources) * ROW_COST_BYTES  # tiny runs take time too
             try:
-                self._step_left -= next(one.steps)
+                step_bytes = next(one.steps)
+                self._step_left -= step_bytes + one.row_cost(step_bytes)
                 self._preparing.append(one)
             except StopIteration as end:
+                self._step_left -= len(one.sources) * ROW_COST_BYTES
                 if end.value is None:
                     events.append(Sent(tag=one.tag, size_bytes=0))
                 else:

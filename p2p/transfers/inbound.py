@@ -210,7 +210,8 @@ class Inbound:
                 self._abandon(key)
                 answers.append((key[0], _not_readable(key)))
                 continue
-            read_bytes += len(data) + ROW_COST_BYTES * self._incoming[key].rows
+            incoming = self._incoming[key]
+            read_bytes += len(data) + ROW_COST_BYTES * incoming.rows * len(data) // max(1, incoming.size)
             try:
                 answer = self._written(key, data)
             except DamagedSegment:
