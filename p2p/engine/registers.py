@@ -26,9 +26,10 @@ from membership.consensus import effects as reg
 from membership.consensus.acceptor import Acceptor
 from membership.consensus.config import RegisterConfig
 from membership.consensus.locks import locks_in
-from membership.consensus.messages import RegisterMessage
+from membership.consensus.messages import Hearing, RegisterMessage
 from membership.consensus.register import AcceptorId, Change, Group, Record
 from membership.consensus.registers import Registers
+from membership.consensus.roll_call import RollCall
 from membership.consensus.vote_format import decode_vote
 from membership.errors import DamagedVote, TooManyProposals, UnknownRegister
 from membership.view import NodeId
@@ -84,6 +85,7 @@ class JobRegisters:
         self._saved = saved
         self._told = told
         self._forgotten = votes.forgotten()
+        self._roll_calls: dict[str, RollCall] = {}
         self.machine = self._open(config, now)
 
     def start(self, now: float) -> None:
@@ -147,12 +149,25 @@ class JobRegisters:
         self._do(self.machine.learn(group, now))
 
     def seal(self, key: str, members: Sequence[AcceptorId], now: float) -> None:
-        """Give a register another group, see `Registers.seal`.
+        """Give a register another group if enough peers answer a `RollCall`. Repeat until it has changed.
 
         Raises:
             UnknownRegister: the register has expired.
         """
-        self._do(self.machine.seal(key, members, now))
+        group, call = self.group(key), self._roll_calls.get(key)
+        if group is None:
+            raise UnknownRegister(f"{key} has expired")
+        if call is None or call.members != tuple(members) or not call.is_current(group, now):
+            call = RollCall(group, members, self.me.node, self._context.fresh_number(), now)
+            self._roll_calls[key] = call
+        self._do(call.questions())
+        self._seal_if_answered(key, call, now)
+
+    def _seal_if_answered(self, key: str, call: RollCall, now: float) -> None:
+        if call.is_complete:
+            del self._roll_calls[key]
+            if call.is_current(self.group(key), now):
+                self._do(self.machine.seal(key, call.members, now))
 
     def begin(self, key: str, now: float) -> None:
         """Take part in the election of a job that waited for its turn, see `Registers.begin`."""
@@ -160,19 +175,25 @@ class JobRegisters:
 
     def resign(self, key: str, now: float) -> None:
         """Stop leading a register."""
+        self._roll_calls.pop(key, None)
         self._do(self.machine.resign(key, now))
 
     def close(self, key: str) -> None:
         """Drop a register's proposer."""
+        self._roll_calls.pop(key, None)
         self.machine.close(key)
 
     def forget(self, key: str) -> None:
         """Forget an expired register."""
+        self._roll_calls.pop(key, None)
         self._do(self.machine.forget(key))
 
     def receive(self, message: RegisterMessage, sender: NodeId, now: float) -> None:
         """Handle a peer's register message."""
         self._do(self.machine.receive(message, sender, now))
+        if isinstance(message, Hearing) and (call := self._roll_calls.get(message.key)) is not None:
+            call.receive(message, sender)
+            self._seal_if_answered(message.key, call, now)
 
     def observe(
         self, suspected: Collection[NodeId], health: int, now: float, gone: Collection[NodeId]

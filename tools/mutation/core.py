@@ -14,6 +14,7 @@ SAFETY_CORE = (
     "membership/consensus/locks.py",
     "membership/consensus/proposer.py",
     "membership/consensus/registers.py",
+    "membership/consensus/roll_call.py",
     "membership/consensus/succession.py",
     "membership/consensus/tally.py",
     "mapreduce/protocol/changes.py",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -13,8 +14,9 @@ from membership.consensus import effects as reg
 from membership.consensus.acceptor import Vote, encode_vote
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.locks import first_table
-from membership.consensus.messages import Prepare
+from membership.consensus.messages import Birth, Hearing, Prepare
 from membership.consensus.register import AcceptorId, Ballot, Group, Place, Record
+from membership.consensus.roll_call import PATIENCE_S
 from membership.view import Member, NodeId
 from p2p.engine.queue import EffectQueue
 from p2p.engine.registers import JobRegisters
@@ -43,6 +45,7 @@ class House:
             swim=SimpleNamespace(me=me),
             say=lambda to, message: self.told.append((to, type(message).__name__)),
             say_of_ourselves=lambda meta, _now: self.told.append(dict(meta)),
+            fresh_number=itertools.count(1).__next__,
             warn=self.told.append,
         )
         store: Any = SimpleNamespace(find=lambda *_: None)
@@ -174,7 +177,7 @@ def test_votes_outlive_a_process_and_a_job_that_was_forgotten_stays_so(tmp_path:
 
 @pytest.mark.parametrize(
     "call",
-    ["found", "learn", "seal", "begin", "resign", "forget", "receive", "observe", "tick", "propose_to"],
+    ["found", "learn", "begin", "resign", "forget", "receive", "observe", "tick", "propose_to"],
 )
 def test_whatever_the_machine_wants_is_done_in_its_turn(tmp_path: Path, call: str) -> None:
     house = House(tmp_path)
@@ -186,3 +189,51 @@ def test_whatever_the_machine_wants_is_done_in_its_turn(tmp_path: Path, call: st
     getattr(house.registers, call)(*["x"] * count)
     assert house.told == []
     assert house.run() == ["QuorumRegained"]
+
+
+class Sealing(House):
+    """Peer a wants to hand a register from {a, b, c} to {a, c, d}."""
+
+    def __init__(self, directory):
+        super().__init__(directory)
+        me, c, d = self.registers.me, AcceptorId("c", B.disk), AcceptorId("d", B.disk)
+        self.key, self.members = LOCK_KEY + JOB, (me, c, d)
+        record = Record(generation=0, epoch=0, members=(me, B, c), payload=PAYLOAD)
+        self.registers.receive(Birth(key=self.key, record=record, to=me), B.node, 0.0)
+        self.run()
+        assert self.ask() == [(node, "AskHearing") for node in "bcd"]
+
+    def ask(self, now=0.0):
+        self.registers.seal(self.key, self.members, now)
+        return self.run()
+
+    def seals_after(self, nodes, now=0.0, number=1):
+        for node in nodes:
+            self.registers.receive(Hearing(key=self.key, number=number, leader=None, fence=None), node, now)
+        return ("b", "Prepare") in self.run()
+
+
+@pytest.mark.parametrize(("answering", "seals"), [("bb", False), ("d", False), ("bd", True), ("c", True)])
+def test_a_group_is_replaced_only_when_majorities_of_both_groups_answer(tmp_path, answering, seals):
+    assert Sealing(tmp_path).seals_after(answering) is seals
+
+
+def test_answers_that_waited_through_a_pause_do_not_replace_a_group(tmp_path):
+    house = Sealing(tmp_path)
+    assert not house.seals_after("bcd", PATIENCE_S)
+    house.ask(PATIENCE_S)
+    assert not house.seals_after("bcd", PATIENCE_S)
+    assert house.seals_after("bcd", PATIENCE_S, number=2)
+
+
+def test_a_repeated_roll_call_keeps_the_answers_so_far(tmp_path):
+    house = Sealing(tmp_path)
+    assert not house.seals_after("b")
+    assert house.ask(1.0) == [(node, "AskHearing") for node in "cd"]
+    assert house.seals_after("d", 1.0)
+
+
+def test_a_peer_that_has_resigned_replaces_no_group(tmp_path):
+    house = Sealing(tmp_path)
+    house.registers.resign(house.key, 0.0)
+    assert not house.seals_after("bcd")
