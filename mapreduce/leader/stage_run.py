@@ -151,11 +151,13 @@ class StageRun:
 
     def feed(self, seat: Seat, now: float) -> Letters:
         """Give a worker with room whatever waits."""
+        # The last tasks would only queue behind its others, while their home may be about to claim them.
+        would_hoard = seat.attempts and not seat.idle and self.pool.waiting_count < len(self.workers)
         tasks = self.pool.take(
             seat.node,
             self._most(seat),
             lambda task: self._may_run(seat.node, task),
-            may_steal=now >= self._steal_at,
+            may_steal=now >= self._steal_at and not would_hoard,
         )
         return [self._grant(seat, tasks, now)] if tasks else []
 

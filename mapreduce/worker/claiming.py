@@ -63,16 +63,17 @@ class Claiming:
         self._own: deque[int] = deque()
         self._idle = slots
         self._claimed = NOTHING_CLAIMED
+        self._claimed_by_name = False
         self._claimed_at = -inf
         self._asks_until = -inf
-        self._task_s, self._per_queue, self.depth = inf, 0.0, 1
+        self._task_s, self._queued_per_slot, self.depth = inf, 0.0, 1
         self._most_pending = config.push_pending
 
     # -- what is known -------------------------------------------------------------------------------------
 
     def begin_stage(self) -> None:
         """Another stage: how long its tasks take is not known yet."""
-        self._task_s, self._per_queue, self.depth = inf, 0.0, 1
+        self._task_s, self._queued_per_slot, self.depth = inf, 0.0, 1
         self._most_pending = self._config.push_pending
 
     def anew(self, now: float) -> None:
@@ -90,14 +91,14 @@ class Claiming:
             self._most_pending = min(self._most_pending, max(self.share + 1, MAX_PENDING_RUNS // runs))
         before_s = self._task_s
         self._task_s = took_s if before_s == inf else (1 - SMOOTHING) * before_s + SMOOTHING * took_s
-        self._per_queue = self._config.queue_s / max(self._task_s, 1e-6)
-        self.depth = max(1, min(self._config.queue_most, int(self._per_queue / 2)))
+        self._queued_per_slot = self._config.queue_s / max(self._task_s, 1e-6)
+        self.depth = max(1, min(self._config.queue_most, int(self._queued_per_slot / 2)))
 
     def granted(self, number: int, *, is_empty: bool) -> None:
         """A claim is answered, with the grant of this number."""
         self.seen = max(self.seen, number)
         self._asks_until = -inf
-        if self._own or not is_empty:
+        if self._own or self._claimed_by_name or not is_empty:
             self._claimed = NOTHING_CLAIMED  # the leader may have more
 
     def may_use(self, idle: int, now: float) -> None:
@@ -125,7 +126,7 @@ class Claiming:
     @property
     def _queue_goal(self) -> int:
         """How many attempts to keep queued behind the running ones."""
-        return max(1, min(int(min(self._per_queue, self._config.queue_most) * self.share), MAX_QUEUED))
+        return max(1, min(int(min(self._queued_per_slot, self._config.queue_most) * self.share), MAX_QUEUED))
 
     @property
     def _idle_slots(self) -> int:
@@ -152,6 +153,7 @@ class Claiming:
             return None
         tasks = tuple([self._own.popleft() for _ in range(min(room, len(self._own)))])
         self._claimed = (room, idle > 0)
+        self._claimed_by_name = bool(tasks)
         self._claimed_at = now
         self._asks_until = now + self._config.asking_s
         return Wanted(room, min(idle, room), tasks)

@@ -18,7 +18,7 @@ from tools.simulation.peers.seeds import run_seed
 ROOT = Path(__file__).parents[2]
 
 
-@pytest.mark.parametrize("seed", [15, 16, 78, 116, 173, 353, 382])
+@pytest.mark.parametrize("seed", [15, 16, 148, 116, 173, 353, 382, 908, 1252, 1607])
 def test_peers_keep_their_promises(seed: int) -> None:
     assert run_seed(seed).violation == ""
 
@@ -26,7 +26,7 @@ def test_peers_keep_their_promises(seed: int) -> None:
 @pytest.mark.parametrize(
     ("plant", "seed"),
     [
-        ("leavers-do-not-wait", 78),
+        ("leavers-do-not-wait", 148),
         ("names-from-the-start", 116),
         ("claims-forgotten", 15),
         ("own-clock-counts", 173),

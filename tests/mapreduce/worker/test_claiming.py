@@ -27,3 +27,14 @@ def test_each_slot_may_have_an_output_under_way_however_many_runs_it_has():
 
 def test_the_next_stage_is_not_held_back():
     assert has_room(pushing=20, runs=5_000, in_next_stage=True)
+
+
+def test_a_worker_whose_own_tasks_were_taken_asks_for_any_at_once_and_then_waits():
+    config = JobsConfig()
+    claiming = Claiming(HeldAttempts(), 1, config)
+    claiming.own([3])
+    for number, (named, pause_s) in enumerate([((3,), config.report_window_s), ((), config.retry_s)], 1):
+        assert claiming.claim(0.0).tasks == named
+        claiming.granted(number, is_empty=True)
+        claiming.may_use(1, 0.0)
+        assert claiming.due_at == pause_s

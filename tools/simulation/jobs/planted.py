@@ -120,7 +120,7 @@ _plant(
     "one-copy-less", "an attempt is reported when one place is missing", worker=_worker_with(_ForgetsOnePlace)
 )
 _plant("no-slots", "a worker runs whatever it is granted at once", worker=_RunsEverythingAtOnce)
-_plant("orphans-forgotten", "a worker never asks what became of a job", first_seed=29, worker=_AsksNobody)
+_plant("orphans-forgotten", "a worker never asks what became of a job", first_seed=106, worker=_AsksNobody)
 
 
 # -- leaders ---------------------------------------------------------------------------------------------
@@ -175,7 +175,7 @@ _plant(
 _plant(
     "dead-holders",
     "a leader counts on the copies of the dead",
-    first_seed=540,
+    first_seed=949,
     leader=_leader_with(keeper_type=_TrustsTheDead),
 )
 _plant(
