@@ -212,12 +212,13 @@ class FileClient(JobClient):
 
         Raises:
             FileUnknown: there is none of that name.
+            FileRefused: it was replaced meanwhile.
             NoPeerReached: nobody answered, or no majority has agreed.
         """
         now = time.time()
         entry = Entry(
             name=name,
-            version=0,
+            version=self.file(name).version,
             file=secrets.token_hex(20),
             is_removal=True,
             made_at_s=now,

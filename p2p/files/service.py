@@ -248,21 +248,9 @@ class RingFiles(JobPart):
 
     def _name(self, question: f.NameFile, connection: Connection, now: float) -> None:
         entry = question.entry
-        reason = why_no_name(entry.name)
+        reason, text = self._refusal(entry)
         if reason:
-            text = f"{entry.name!r} is not a valid file name: {reason}"
-            self._context.answer(
-                connection, f.FileNamed(number=question.number, reason=FileReason.NAME, text=text)
-            )
-            return
-        known = self.catalogue.known(entry.name)
-        is_said_again = known is not None and known.file == entry.file
-        if entry.is_removal and not is_said_again and self.catalogue.get(entry.name) is None:
-            near = self.catalogue.near(entry.name)
-            text = f"no file {entry.name} is on the ring" + (f"; did you mean {near}?" if near else "")
-            self._context.answer(
-                connection, f.FileNamed(number=question.number, reason=FileReason.UNKNOWN, text=text)
-            )
+            self._context.answer(connection, f.FileNamed(number=question.number, reason=reason, text=text))
             return
         peers = [member.id for member in self._context.view.ring_members]
         client = (connection, question.number)
@@ -274,6 +262,21 @@ class RingFiles(JobPart):
         lasts_s = entry.expires_at_s - entry.made_at_s
         entry = replace(entry, made_at_s=wall_s, expires_at_s=wall_s + lasts_s if entry.expires_at_s else 0.0)
         self._perform(self._namings.begin(entry, question.replaces, client, peers, now))
+
+    def _refusal(self, entry: Entry) -> tuple[FileReason, str]:
+        name = entry.name
+        if why := why_no_name(name):
+            return FileReason.NAME, f"{name!r} is not a valid file name: {why}"
+        known, standing = self.catalogue.known(name), self.catalogue.get(name)
+        is_said_again = known is not None and known.file == entry.file
+        if entry.is_removal and not is_said_again:
+            if standing is None:
+                near = self.catalogue.near(name)
+                hint = f"; did you mean {near}?" if near else ""
+                return FileReason.UNKNOWN, f"no file {name} is on the ring{hint}"
+            if 0 < entry.version < standing.version:
+                return FileReason.BUSY, f"{name} has just been replaced: try again to remove the new file"
+        return FileReason.NONE, ""
 
     def _tell_names(self, after: str, to: NodeId) -> None:
         rows = self.catalogue.rows(after, f.NAMES_AT_A_TIME)

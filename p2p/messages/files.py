@@ -183,7 +183,11 @@ class BlockPut(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class NameFile(Struct, frozen=True, kw_only=True, array_like=True):
-    """Assign a name to a file. The peers choose the version."""
+    """Assign a name to a file. The peers choose the version.
+
+    In a removal, a version other than 0 is that of the file to remove: a request that arrives long after its
+    client has given up must not remove a later file.
+    """
 
     number: UInt
     entry: Entry

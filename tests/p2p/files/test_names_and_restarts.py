@@ -234,3 +234,13 @@ def test_a_peer_that_is_alone_waits_for_others_but_not_for_ever(
     assert not known.is_made
     known.look([], until, is_joining=is_joining)
     assert known.is_made
+
+
+def test_a_removal_that_arrives_late_spares_a_later_file(swarm: MemorySwarm) -> None:
+    a, *_ = swarm.start("a", "b", "c")
+    asker = Asker(swarm)
+    for file in "12":
+        assert not asker.ask(a, naming(file, replaces=True)).reason
+    for version, reason in ((1, "busy"), (2, "")):
+        removal = Entry(name="x", version=version, file="c" * 40, is_removal=True)
+        assert asker.ask(a, f.NameFile(number=1, entry=removal, replaces=True)).reason == reason

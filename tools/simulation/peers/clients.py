@@ -273,6 +273,6 @@ class Users:
                         continue
                     if found not in expected(name):
                         what = "nothing" if found is None else f"{len(found):,} other bytes"
-                        self._fail(f"{name} after healing: it stands for {what} than it was told to")
+                        self._fail(f"{name} after healing: it unexpectedly stands for {what}")
 
         return self._spawn("check", main)
