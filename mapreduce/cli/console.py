@@ -30,7 +30,7 @@ from typing import Any, ClassVar
 import click
 
 from mapreduce.cli import settings
-from mapreduce.errors import Interrupted, UsageError
+from mapreduce.errors import EnvironmentFailed, Interrupted, UsageError
 from mapreduce.interrupts import INTERRUPTED, Interruption, wait_for_exec
 from mapreduce.plain_text import plain, plain_lines
 
@@ -342,3 +342,18 @@ def undisturbed() -> Iterator[None]:
         yield
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, held)
+
+
+@contextlib.contextmanager
+def told_if_full() -> Iterator[None]:
+    """Within the block an OSError is one of standard output, and is told as such; a closed pipe stays one.
+
+    Raises:
+        EnvironmentFailed: nothing more can be written to it.
+    """
+    try:
+        yield
+    except (BrokenPipeError, EnvironmentFailed):
+        raise
+    except OSError as error:
+        raise EnvironmentFailed(f"cannot write to standard output: {error.strerror}") from None

@@ -8,7 +8,8 @@ Shell: the command line of jobs.
 from __future__ import annotations
 
 import sys
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, fields, is_dataclass, replace
 from typing import Any
 
 import click
@@ -17,6 +18,7 @@ from mapreduce.cli.console import Seconds, Size
 from mapreduce.errors import UsageError
 from mapreduce.job import Job
 from mapreduce.loading import finding
+from mapreduce.loading.code import Code, repack
 from mapreduce.outputs.styles import COMPRESSIONS, OUT_FORMATS
 from mapreduce.plan import DEFAULT_SPLIT_BYTES
 
@@ -29,6 +31,7 @@ __all__ = [
     "reading_options",
     "run_options",
     "with_limits",
+    "with_options",
 ]
 
 
@@ -192,7 +195,7 @@ def check_output_options(output: str | None, *, by_key: bool, overwrite: bool) -
 
 
 def reading_options() -> list[click.Parameter]:
-    """Return the options that say how a job reads its records, wherever it runs; see `with_reading`."""
+    """Return the options that say how a job reads its records, wherever it runs; see `with_options`."""
     return [
         click.Option(["--encoding"], metavar="NAME", help="Of text inputs.  [default: utf-8]"),
         click.Option(["--errors"], metavar="NAME", help="For undecodable bytes: strict, replace, ignore, …"),
@@ -246,3 +249,43 @@ def run_options() -> list[click.Parameter]:
             help="Record the run for 'ringreduce history' and 'ringreduce tasks'.  [default: yes]",
         ),
     ]
+
+
+def with_options(job: Job, code: Code, given: Mapping[str, Any]) -> tuple[Job, Code]:
+    """Return a job and its code as the options for reading and for time limits change them."""
+    changed = _with_reading(job, given["encoding"], given["errors"], given["on_bad_record"])
+    if changed is not job:
+        code = repack(changed, code)
+    return with_limits(changed, given["max_runtime"], given["task_timeout"]), code
+
+
+def _with_reading(job: Job, encoding: str | None, errors: str | None, on_bad_record: str | None) -> Job:
+    """Return the job with another way to read text, and to meet bad records.
+
+    Raises:
+        UsageError: a step's reader decodes no text.
+        JobDefinitionError: there is no such encoding or error handler, or `on_bad_record` is neither "fail"
+            nor "skip:N".
+    """
+    given = {"encoding": encoding, "errors": errors}
+    changes = {option: value for option, value in given.items() if value is not None}
+    if not changes and on_bad_record is None:
+        return job
+    steps = {}
+    for name, step in job.steps.items():
+        if changes and not step.after:
+            step = replace(step, reader=_reader_with(name, step.reader, changes))
+        steps[name] = replace(step, on_bad_record=on_bad_record) if on_bad_record is not None else step
+    return replace(job, steps=steps)
+
+
+def _reader_with(step: str, reader: Any, changes: Mapping[str, str]) -> Any:
+    if reader is None:
+        from mapreduce.readers import Text
+
+        reader = Text()
+    known = {field.name for field in fields(reader)} if is_dataclass(reader) else set()
+    for option in changes:
+        if option not in known:
+            raise UsageError(f"--{option}: the reader of step {step!r} takes no {option}")
+    return replace(reader, **changes)

@@ -16,11 +16,17 @@ import contextlib
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import fields, is_dataclass, replace
+from dataclasses import asdict
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
-from mapreduce.cli.console import Command, interruptible, iterate_sets_as_children_do, undisturbed
+from mapreduce.cli.console import (
+    Command,
+    interruptible,
+    iterate_sets_as_children_do,
+    told_if_full,
+    undisturbed,
+)
 from mapreduce.cli.options import (
     InputsArgument,
     JobArgument,
@@ -29,9 +35,9 @@ from mapreduce.cli.options import (
     job_options,
     reading_options,
     run_options,
-    with_limits,
+    with_options,
 )
-from mapreduce.errors import EnvironmentFailed, InputError, OutputError, UsageError
+from mapreduce.errors import InputError, OutputError
 from mapreduce.inputs.streams import is_url
 from mapreduce.job import Job
 from mapreduce.loading import code as loading
@@ -58,8 +64,6 @@ __all__ = [
     "run_as_script",
     "summary",
     "tell_of_nothing",
-    "told_if_full",
-    "with_reading",
     "write_report",
 ]
 
@@ -161,10 +165,7 @@ def execute(
         contextlib.redirect_stdout(sys.stderr),
     ):  # a job file that prints must not print into the results
         job, code, params = source(options.param)
-        changed = with_reading(job, options.encoding, options.errors, options.on_bad_record)
-        if changed is not job:
-            job, code = changed, loading.repack(changed, code)
-        job = with_limits(job, options.max_runtime, options.task_timeout)
+        job, code = with_options(job, code, asdict(options))
     with interruptible(), contextlib.ExitStack() as stack:
         output = options.output
         if output is None:
@@ -279,53 +280,6 @@ def _private_directory(parent: str | None) -> Iterator[str]:
     finally:
         with undisturbed():
             work.remove()
-
-
-def with_reading(job: Job, encoding: str | None, errors: str | None, on_bad_record: str | None) -> Job:
-    """Return the job with another way to read text, and to meet bad records.
-
-    Raises:
-        UsageError: a step's reader decodes no text.
-        JobDefinitionError: there is no such encoding or error handler, or `on_bad_record` is neither "fail"
-            nor "skip:N".
-    """
-    given = {"encoding": encoding, "errors": errors}
-    changes = {option: value for option, value in given.items() if value is not None}
-    if not changes and on_bad_record is None:
-        return job
-    steps = {}
-    for name, step in job.steps.items():
-        if changes and not step.after:
-            step = replace(step, reader=_reader_with(name, step.reader, changes))
-        steps[name] = replace(step, on_bad_record=on_bad_record) if on_bad_record is not None else step
-    return replace(job, steps=steps)
-
-
-def _reader_with(step: str, reader: Any, changes: Mapping[str, str]) -> Any:
-    if reader is None:
-        from mapreduce.readers import Text
-
-        reader = Text()
-    known = {field.name for field in fields(reader)} if is_dataclass(reader) else set()
-    for option in changes:
-        if option not in known:
-            raise UsageError(f"--{option}: the reader of step {step!r} takes no {option}")
-    return replace(reader, **changes)
-
-
-@contextlib.contextmanager
-def told_if_full() -> Iterator[None]:
-    """Within the block an OSError is one of standard output, and is told as such; a closed pipe stays one.
-
-    Raises:
-        EnvironmentFailed: nothing more can be written to it.
-    """
-    try:
-        yield
-    except (BrokenPipeError, EnvironmentFailed):
-        raise
-    except OSError as error:
-        raise EnvironmentFailed(f"cannot write to standard output: {error.strerror}") from None
 
 
 def _copy_parts(directory: str) -> None:

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "check_report",
+    "counted",
     "is_page",
     "page_writer",
     "summary",
@@ -132,14 +133,14 @@ def summary(
     """
     read = size_text(report["input_bytes"]) if limit is None else f"at most {limit:,} records"
     tasks = [
-        f"{report[key]} {name} task{'s' if report[key] != 1 else ''}"
+        counted(report[key], f"{name} task")
         for key, name in (("map_tasks", "map"), ("reduce_tasks", "reduce"))
         if report[key]
     ]
     parts = [f"{read} in {report['wall_s']:.2f} s", *tasks]
     # Not what is left of `attempts`: looking at samples takes attempts too.
     if failed := report["failed_attempts"]:
-        parts.append(f"{failed} failed attempt{'s' if failed != 1 else ''}")
+        parts.append(counted(failed, "failed attempt"))
     where = f" -> {plain(str(output))}" if output is not None else ""
     lines = [f"{plain(label)}: {', '.join(parts)}{where}"]
     if left_out := report.get("inputs_left_out"):
@@ -151,4 +152,15 @@ def summary(
     lines += [f"  {plain(name)} = {value:,}" for name, value in counters[:COUNTERS_SHOWN]]
     if len(counters) > COUNTERS_SHOWN:
         lines.append(f"  and {len(counters) - COUNTERS_SHOWN} more counters, in --report")
+    if report.get("leader_changes") or report.get("peers_lost"):
+        lines.append(
+            f"  {counted(report['peers_lost'], 'peer')} lost, "
+            f"{counted(report['leader_changes'], 'takeover')}, "
+            f"maps run again: {report['maps_run_again']}"
+        )
     return "\n".join(lines)
+
+
+def counted(count: int, noun: str) -> str:
+    """Say how many there are of something, one in the singular."""
+    return f"{count} {noun}{'s' if count != 1 else ''}"

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.cli.console import Command
-from p2p.cli.jobs.following import counted
+from mapreduce.local.summaries import counted
 from p2p.cli.options import asked_options, key_source, same_swarm, split_addresses
 
 if TYPE_CHECKING:

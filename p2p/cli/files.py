@@ -187,7 +187,7 @@ def _file(client: FileClient, name: str) -> Entry:
 
 
 def _to_stdout(data: bytes, *, flushes: bool = False) -> None:
-    from mapreduce.cli.run import told_if_full
+    from mapreduce.cli.console import told_if_full
 
     with told_if_full():
         sys.stdout.buffer.write(data)

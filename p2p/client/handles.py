@@ -205,7 +205,11 @@ class JobHandle:
         view = self.wait(timeout_s)
         if view.state is not JobStatus.COMMITTED:
             raise _failure_of(view)
-        return SwarmResult(self, view)
+        if view.out_format:
+            return SwarmResult(self, view)
+        from p2p.client.pair_results import PairResult
+
+        return PairResult(self, view)
 
     def cancel(self) -> q.JobView | None:
         """End the job; returns how it is then, None if nobody who leads it was reached."""

@@ -1,4 +1,4 @@
-"""A finished job's result: reads its parts from their holders, and iterates, saves or prints them.
+"""A finished job's result: reads its parts from their holders, and saves or prints them.
 
 Parts are read several chunks at a time and verified against the digest in the job's record. If a holder is
 gone or its bytes are wrong, the next one is tried. So a part becomes visible only when it is complete: by a
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import xxhash
 
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError
+from mapreduce.outputs.styles import Style, style_of
 from p2p.client.connection import Client
 from p2p.client.submit_protocol import RENEW_S, SILENCE_S
 from p2p.errors import NoPeerReached
@@ -47,7 +48,9 @@ class TemporaryFileFailed(EnvironmentFailed, OSError):
 
 
 class SwarmResult:
-    """A finished job's output: iterate it for (key, value) pairs, in part and key order.
+    """A finished job's output, to save or print.
+
+    If the job has no `out_format`, this is a `p2p.client.pair_results.PairResult`, which is also iterable.
 
     Attributes:
         counters: {name: value}, summed over all tasks.
@@ -71,17 +74,12 @@ class SwarmResult:
         return f"<SwarmResult of {self._view.name}, {self._name}: {count:,} pair{'s' * (count != 1)}{kept}>"
 
     def __iter__(self) -> Iterator[Pair]:
-        for file in self._runs():
-            yield from _pairs_in(file)
+        """Yield (key, value) pairs, in part and key order."""
+        raise self._only_bytes()
 
     def to_arrow(self) -> Table:
         """Return all rows as one table; pairs give the columns `key` and `value`. Needs `[arrow]`."""
-        from mapreduce.columns.table import table_of_result
-        from mapreduce.shuffle.runs import read_payloads
-
-        return table_of_result(
-            block for file in self._runs() for block in read_payloads(file, 0, file.seek(0, os.SEEK_END))
-        )
+        raise self._only_bytes()
 
     def report(self) -> dict[str, Any]:
         """Return what the job did and cost, as `--report` writes it."""
@@ -102,18 +100,14 @@ class SwarmResult:
         """
         from mapreduce.outputs.part_writing import writing
         from mapreduce.outputs.places import place_of
-        from mapreduce.outputs.styles import style_of
 
-        place = place_of(os.fspath(path), style_of(self._view.out_format or "text"), overwrite=overwrite)
+        place = place_of(os.fspath(path), self._style, overwrite=overwrite)
         place.prepare()
         try:
             for row in self._rows():
                 attempt_path = place.attempt_path(row.part, 1)
                 with writing(attempt_path):
-                    with open(attempt_path, "wb") as file:
-                        self._fetch(row, file)
-                    if not self._view.out_format:
-                        _make_text(attempt_path)
+                    self._save_part(row, attempt_path)
                 place.commit(row.part, 1)
             place.finish()
         except BaseException:
@@ -127,25 +121,29 @@ class SwarmResult:
             UsageError: the result's format needs a directory.
             JobError, PeerError, OSError: a part cannot be fetched or written.
         """
-        from mapreduce.outputs.part_writing import write_part
-        from mapreduce.outputs.styles import style_of
 
-        style = style_of(self._view.out_format or "text")
+        style = self._style
         if style.by_key or style.format == "parquet":
             files = "a file for each key" if style.by_key else "Parquet files"
             raise UsageError(f"{self._name} has {files}: name a directory with -o")
         for file in self._files():
-            if self._view.out_format:
-                while block := file.read(COPIED_BYTES):
-                    stream.write(block)
-            else:
-                write_part("text", stream, _pairs_in(file))
+            self._print_part(file, stream)
         stream.flush()
 
-    def _runs(self) -> Iterator[BinaryIO]:
-        if self._view.out_format:
-            raise ResultGone(f"{self._name} was submitted for {self._view.out_format} output: use save()")
-        return self._files()
+    @property
+    def _style(self) -> Style:
+        return style_of(self._view.out_format or "text")
+
+    def _only_bytes(self) -> ResultGone:
+        return ResultGone(f"{self._name} was submitted for {self._view.out_format} output: use save()")
+
+    def _save_part(self, row: q.PartRow, path: str) -> None:
+        with open(path, "wb") as file:
+            self._fetch(row, file)
+
+    def _print_part(self, file: BinaryIO, stream: BinaryIO) -> None:
+        while block := file.read(COPIED_BYTES):
+            stream.write(block)
 
     def _files(self) -> Iterator[BinaryIO]:
         """Yield each part that is not empty as a temporary file."""
@@ -301,21 +299,3 @@ class PartClient(Client):
             if address in self._failed or time.monotonic() - heard_at > SILENCE_S:
                 return None
         return digest.digest() == row.digest
-
-
-def _make_text(path: str) -> None:
-    """Replace a file's run of pairs by their lines."""
-    from mapreduce.outputs.part_writing import write_part
-
-    with open(path, "rb") as file, open(f"{path}.text", "wb") as target:
-        write_part("text", target, _pairs_in(file))
-    os.replace(f"{path}.text", path)
-
-
-def _pairs_in(file: BinaryIO) -> Iterator[tuple[Any, Any]]:
-    """Yield the pairs of a file that holds one run, or nothing."""
-    from mapreduce.shuffle.runs import read_blocks
-
-    if size_bytes := file.seek(0, 2):
-        for keys, _, values in read_blocks(file, 0, size_bytes):
-            yield from zip(keys, values, strict=True)

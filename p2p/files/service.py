@@ -34,6 +34,7 @@ from p2p.files.name_files import NameFiles
 from p2p.files.name_writing import NameWriting
 from p2p.files.naming import Named, Namings, Step, Told
 from p2p.messages import files as f
+from p2p.messages.entries import Entry
 from p2p.messages.ring import AskScrub
 from p2p.reasons import FileReason
 from p2p.storage.store import Store

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from p2p.client.results import SwarmResult
     from p2p.messages.jobs import JobView
 
-__all__ = ["ID_CHARS", "INTERRUPTED", "attach_command", "check_output", "counted", "deliver", "follow_job"]
+__all__ = ["ID_CHARS", "INTERRUPTED", "attach_command", "check_output", "deliver", "follow_job"]
 
 INTERRUPTED = 130
 ID_CHARS = 12
@@ -65,7 +65,7 @@ def check_output(
 
 def deliver(result: SwarmResult, output: str | None, *, overwrite: bool) -> None:
     """Write a result into a directory, or to standard output."""
-    from mapreduce.cli.run import told_if_full
+    from mapreduce.cli.console import told_if_full
 
     if output is not None:
         result.save(output, overwrite=overwrite)
@@ -139,16 +139,10 @@ def follow_job(
         fetching = same_swarm("result", handle.id, "-o", "DIR")
         error.add_note(f"the job is done; fetch its result with  {fetching}")
         raise
+    shown = given.get("told_output", output)
+    reporter.message(summary(label, report, shown, note=note))
     if given.get("quiet"):
         tell_of_nothing(label, report)
-    lines = summary(label, report, given.get("told_output", output), note=note)
-    if report["leader_changes"] or report["peers_lost"]:
-        lines += (
-            f"\n  {counted(report['peers_lost'], 'peer')} lost, "
-            f"{counted(report['leader_changes'], 'takeover')}, maps run again: "
-            f"{report['maps_run_again']}"
-        )
-    reporter.message(lines)
     return 0
 
 
@@ -196,8 +190,3 @@ def _progress(view: JobView) -> Any:
             kind, _, step = stage.name.partition(" ")
             return Progress(stage=kind, step=step, done=stage.done, total=max(stage.total, 0))
     return None
-
-
-def counted(count: int, noun: str) -> str:
-    """Say how many there are of something, one in the singular."""
-    return f"{count} {noun}{'s' if count != 1 else ''}"

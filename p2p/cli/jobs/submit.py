@@ -19,8 +19,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.cli.console import Command
-from mapreduce.cli.options import with_limits
-from mapreduce.cli.run import job_options, reading_options
+from mapreduce.cli.options import job_options, reading_options, with_options
 from mapreduce.plan import DEFAULT_REPLICAS, DEFAULT_TTL_S
 from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, attach_command, check_output, follow_job
 from p2p.cli.options import DEFAULT_ADDRESS, Seconds, Where, some_peer
@@ -91,16 +90,12 @@ def _submit_parameters() -> list[click.Parameter]:
 
 
 def _submit(job_argument: str, inputs: tuple[str, ...], **given: Any) -> int:
-    from mapreduce.cli.run import with_reading
     from mapreduce.loading import code as loading
     from mapreduce.loading import finding
 
     def load() -> tuple[Any, Any, Mapping[str, Any]]:
         job, code, params = finding.load(job_argument, given["param"])
-        changed = with_reading(job, given["encoding"], given["errors"], given["on_bad_record"])
-        if changed is not job:
-            job, code = changed, loading.repack(changed, code)
-        return with_limits(job, given["max_runtime"], given["task_timeout"]), code, params
+        return *with_options(job, code, given), params
 
     given["name"] = loading.name_of(job_argument)
     return run_on_swarm(load, inputs, given, label=job_argument)
@@ -125,9 +120,9 @@ def run_on_swarm(
         The exit code.
     """
     from mapreduce.cli.console import interruptible
-    from mapreduce.cli.run import check_report
     from mapreduce.loading import finding
     from mapreduce.local.progress import Reporter
+    from mapreduce.local.summaries import check_report
 
     if given["detach"]:
         _refuse_what_only_a_follower_does()

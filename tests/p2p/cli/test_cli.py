@@ -15,10 +15,11 @@ import pytest
 from click.testing import CliRunner
 
 from mapreduce.errors import EnvironmentFailed
+from mapreduce.local.summaries import counted
 from mapreduce.protocol.outcome import NOBODY, JobStatus, Totals
 from p2p.cli import COMMANDS, cli
 from p2p.cli import files as commands_files
-from p2p.cli.jobs.following import check_output, counted
+from p2p.cli.jobs.following import check_output
 from p2p.cli.options import Where
 from p2p.client.swarm import Swarm
 from p2p.errors import BadAddress
