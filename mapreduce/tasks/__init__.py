@@ -1,1 +1,1 @@
-"""One attempt of a task: user code in a child process."""
+"""The child processes that run user code, their orders and their reports."""

@@ -34,6 +34,8 @@ from mapreduce.errors import EnvironmentFailed, JobError, told
 from mapreduce.inputs.streams import is_url, shown
 from mapreduce.job import Job
 from mapreduce.loading.code import Code, unpack
+from mapreduce.tasks.attempts.running import run_order
+from mapreduce.tasks.attempts.task_errors import no_debugger
 from mapreduce.tasks.copied import CopyEnded, can_be_copied, end_as, flush_streams, run_in_copy
 from mapreduce.tasks.descendants import Descendants
 from mapreduce.tasks.order_stream import OrderStream
@@ -52,10 +54,8 @@ from mapreduce.tasks.orders import (
 )
 from mapreduce.tasks.output_drain import OutputDrain
 from mapreduce.tasks.ranges.reducing import Cores
-from mapreduce.tasks.running import run_order
 from mapreduce.tasks.starting import LIMIT_BYTES
 from mapreduce.tasks.starting.imports import Imports
-from mapreduce.tasks.task_errors import no_debugger
 from mapreduce.tasks.task_files import SharedRuns
 from mapreduce.traces.meter import keep_status_open
 from mapreduce.values import classes
@@ -267,7 +267,7 @@ def _load(code: Code) -> Job | JobError:
         job = unpack(code)
         for name, step in job.steps.items():
             if step.uses_tables:  # import Arrow now, so that a peer can preload it, or say that it is missing
-                from mapreduce.tasks.row_attempt import attempt_class
+                from mapreduce.tasks.attempts.row_attempt import attempt_class
 
                 attempt_class(job, name)
         return job

@@ -18,11 +18,11 @@ from mapreduce.context import task as context
 from mapreduce.errors import Interrupted
 from mapreduce.job import Job
 from mapreduce.tasks import task_files
+from mapreduce.tasks.attempts.running import run_order
+from mapreduce.tasks.attempts.task_errors import is_of_debugger
 from mapreduce.tasks.child_process import how_it_ended
 from mapreduce.tasks.copied import CopyEnded, run_in_copy
 from mapreduce.tasks.orders import Order, Report, StepSetup, TaskError, unpack_report
-from mapreduce.tasks.running import run_order
-from mapreduce.tasks.task_errors import is_of_debugger
 from mapreduce.tasks.task_files import SharedRuns
 
 __all__ = ["InlineExecutor", "InlineWorker"]

@@ -3,9 +3,9 @@
 Theory
 ------
 User code runs in the child.  It names locks and counters, raises exceptions of its own classes, and may write
-to the child's socket.  `mapreduce.context` and `mapreduce.tasks.user_results` refuse mistaken values there,
-with the line of the input; here each field is checked once more, since a value of another type would end the
-peer and not the task.
+to the child's socket.  `mapreduce.context` and `mapreduce.tasks.attempts.user_results` refuse mistaken values
+there, with the line of the input; here each field is checked once more, since a value of another type would
+end the peer and not the task.
 
 An exception's class travels as its name, and some names have a meaning for the peer: `BlockNotHere` has it
 fetch a block.  A user's class of that name has none.

@@ -22,10 +22,10 @@ import numpy as np
 import pytest
 
 from mapreduce import Job, batch
-from mapreduce.tasks.attempt import MapOutput
+from mapreduce.tasks.attempts.attempt import MapOutput
 from mapreduce.tasks.orders import ReduceOrder
 from tests.mapreduce.conftest import Place
-from tests.mapreduce.tasks.test_attempt import PLENTY, Child, fresh_context, map_order, pairs_of
+from tests.mapreduce.tasks.attempts.test_attempt import PLENTY, Child, fresh_context, map_order, pairs_of
 from tests.mapreduce.values.test_kinds import Colour, Level, Word, looks
 
 __all__ = ["fresh_context"]  # a fixture that holds here, too
@@ -165,7 +165,7 @@ def test_splits_memory_and_combiners_change_no_answer(
             path.write_text("".join(f"{line}\n" for line in lines[start:end]))
             orders.append(map_order(path, number))
         sizes = {"round_bytes": random.choice([500, 1 << 40]), "chunk_pairs": random.choice([3, 1 << 14])}
-        monkeypatch.setattr("mapreduce.tasks.attempt.MapOutput", partial(MapOutput, **sizes))
+        monkeypatch.setattr("mapreduce.tasks.attempts.attempt.MapOutput", partial(MapOutput, **sizes))
         job = Job(mapper, random.choice([added, all_added]), combiner=random.choice([added, None]))
         mapped = Child(job, directory, memory_bytes=random.choice([1, 2000, PLENTY])).run(*orders)
         order = ReduceOrder(

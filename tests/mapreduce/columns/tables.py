@@ -67,7 +67,7 @@ def tables(draw: st.DrawFn, **columns: dict[Any, Any]) -> pa.Table:
 def little_memory() -> Iterator[None]:
     """Make tasks in this process spill after a few rows, and merge in several passes."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("mapreduce.tasks.table_attempt.MAX_HELD_BYTES", 300)
+        patch.setattr("mapreduce.tasks.attempts.table_attempt.MAX_HELD_BYTES", 300)
         patch.setattr("mapreduce.columns.shuffle.TABLE_BYTES", 1)
         patch.setattr("mapreduce.columns.shuffle.FAN_IN", 3)
         yield

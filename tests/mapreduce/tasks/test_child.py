@@ -11,15 +11,15 @@ from typing import Any
 
 import pytest
 
-import mapreduce.tasks.attempt
+import mapreduce.tasks.attempts.attempt
 from mapreduce.loading.code import pack
+from mapreduce.tasks.attempts.task_errors import describe
 from mapreduce.tasks.loads import Load, packed_code
 from mapreduce.tasks.orders import TaskDone, TaskError
-from mapreduce.tasks.task_errors import describe
 from tests.mapreduce.conftest import Place, ones
 from tests.mapreduce.tasks.test_executor import Pool
 
-OURS = mapreduce.tasks.attempt.__file__
+OURS = mapreduce.tasks.attempts.attempt.__file__
 
 
 def raised(source: str, file: str) -> BaseException:
@@ -77,7 +77,7 @@ def test_a_step_whose_place_is_missing_is_told_and_the_child_goes_on(place: Plac
 
 def test_a_report_that_cannot_be_packed_is_the_failure_of_its_task(place: Place) -> None:
     def mapper(line: str) -> Any:
-        from mapreduce.tasks import running
+        from mapreduce.tasks.attempts import running
 
         packed = vars(running)["pack_report"]
 

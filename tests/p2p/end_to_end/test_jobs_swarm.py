@@ -280,7 +280,7 @@ def test_a_failing_mapper_fails_the_job_with_the_users_own_traceback(
     assert "ZeroDivisionError" in done.stderr
     assert "yield line, 1 // int(line)" in done.stderr
     assert f'File "{tmp_path / "bad.py"}", line 2' in done.stderr
-    assert "mapreduce/tasks/attempt.py" not in done.stderr
+    assert "mapreduce/tasks/attempts/attempt.py" not in done.stderr
 
 
 def test_a_module_that_no_peer_has_is_named_at_submission(

@@ -15,6 +15,7 @@ from mapreduce.protocol.effects import RunTask, StageSetup
 from mapreduce.protocol.record import StageKind
 from mapreduce.shuffle.run_ranges import RunRange
 from mapreduce.shuffle.run_table import RunTable
+from mapreduce.tasks.attempts.task_errors import _kind_of
 from mapreduce.tasks.orders import (
     Report,
     TaskDone,
@@ -24,7 +25,6 @@ from mapreduce.tasks.orders import (
     pack_report,
     unpack_report,
 )
-from mapreduce.tasks.task_errors import _kind_of
 from p2p.blocks import RingPath
 from p2p.tasks.child_reports import fault_in, with_known_kind
 

@@ -89,7 +89,7 @@ def main() -> None:
     parser.add_argument("--cache", type=Path, default=REPOSITORY / ".bench", help="where inputs are kept")
     options = parser.parse_args()
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # as in a child process
-    import mapreduce.tasks.table_attempt  # noqa: F401  # imports are not part of the profile
+    import mapreduce.tasks.attempts.table_attempt  # noqa: F401  # imports are not part of the profile
 
     rows: list[Row] = [("", "CPU", *PHASES, "shuffled")]
     for question in (QUESTIONS[name] for name in options.rows):

@@ -1,4 +1,4 @@
-"""Runs attempts for the simulated swarm: the real `mapreduce.tasks.attempt`, on real bytes, in this process.
+"""Runs attempts for the simulated swarm: the real `Attempt`, on real bytes, in this process.
 
 What an attempt makes follows from the job and from the bytes it reads, so each distinct attempt is run once
 a process and then remembered by the digest of its input.  A reduce that is given other runs, or the same
@@ -19,7 +19,7 @@ from mapreduce.protocol.effects import RunTask, StageSetup
 from mapreduce.protocol.record import StageKind
 from mapreduce.shuffle.run_ranges import RunRange
 from mapreduce.specs.spec import PackedColumn
-from mapreduce.tasks.attempt import Attempt
+from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.orders import MapOrder, Order, ReduceOrder, SampleOrder, StepSetup, TaskDone
 from mapreduce.tasks.task_files import SharedRuns
 from mapreduce.values.columns import unpack_column

@@ -26,7 +26,7 @@ from mapreduce import Job, batch, task
 
 in_child = "pytest" not in sys.modules
 if in_child:
-    from mapreduce.tasks import attempt
+    from mapreduce.tasks.attempts import attempt
     from mapreduce.tasks.ranges import reducing
     reducing.CHECK_INTERVAL_S = reducing.MIN_REMAINING_S = reducing.MIN_REDUCING_PER_WRITING = 0
     reducing.SLOW_KEY_S = reducing.SLOW_VALUE_S = reducing.SLOW_STREAMED_VALUE_S = 0

@@ -28,7 +28,15 @@ from mapreduce.shuffle.merging import fan_in_for, gather, gather_sorted, merge_r
 from mapreduce.shuffle.partitioner import Splitter, split_by_borders, split_by_function, split_by_hash
 from mapreduce.shuffle.run_ranges import memory_needed
 from mapreduce.shuffle.runs import RunWriter
-from mapreduce.tasks.attempt_input import AttemptInput
+from mapreduce.tasks.attempts.attempt_input import AttemptInput
+from mapreduce.tasks.attempts.user_results import (
+    checked_counters,
+    is_pair,
+    iterable_results,
+    one_at_a_time,
+    refuse_pairs,
+    value_order_of,
+)
 from mapreduce.tasks.orders import (
     MapOrder,
     Order,
@@ -41,14 +49,6 @@ from mapreduce.tasks.orders import (
 )
 from mapreduce.tasks.ranges.reducing import Cores, RangeReducer
 from mapreduce.tasks.task_files import OutputFile, SharedRuns, TaskFiles, file_lock, resident_bytes, stay_one
-from mapreduce.tasks.user_results import (
-    checked_counters,
-    is_pair,
-    iterable_results,
-    one_at_a_time,
-    refuse_pairs,
-    value_order_of,
-)
 from mapreduce.values import classes
 from mapreduce.values.columns import pack_column, short_repr
 from mapreduce.values.keeping import kept_lists, kept_pairs

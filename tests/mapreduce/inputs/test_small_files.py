@@ -17,7 +17,7 @@ from mapreduce.errors import InputError, TaskFailed
 from mapreduce.inputs.planning import SMALL_FILE_TASKS, Source, expand, plan_splits
 from mapreduce.plan import Split
 from mapreduce.tasks.orders import MapOrder
-from tests.mapreduce.tasks.test_attempt import Child, pairs_of
+from tests.mapreduce.tasks.attempts.test_attempt import Child, pairs_of
 
 
 def source(number: int, size_bytes: int, *, splittable: bool = True) -> Source:

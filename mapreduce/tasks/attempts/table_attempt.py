@@ -38,8 +38,8 @@ from mapreduce.plan import Split
 from mapreduce.shuffle.heavy_keys import LEAST_IN_SAMPLE, SAMPLE_KEYS, HeavyKeys
 from mapreduce.shuffle.runs import BLOCK_BYTES, RunWriter
 from mapreduce.steps import aggregates, joins, operations
+from mapreduce.tasks.attempts.row_attempt import RowAttempt
 from mapreduce.tasks.orders import MapOrder, ReduceOrder, SampleOrder
-from mapreduce.tasks.row_attempt import RowAttempt
 from mapreduce.tasks.task_files import stay_one
 from mapreduce.values.keys import Pair
 

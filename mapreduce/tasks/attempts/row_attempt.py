@@ -23,7 +23,7 @@ from mapreduce.readers import Text
 from mapreduce.readers.batches import Batch, ListBatch
 from mapreduce.readers.first_records import FirstRecords, whole_batch
 from mapreduce.shuffle.runs import ARROW_CODEC, ROWS_CODEC, RunWriter, decode_block, read_payloads
-from mapreduce.tasks.attempt import CHUNK_PAIRS, Attempt, cuts_of
+from mapreduce.tasks.attempts.attempt import CHUNK_PAIRS, Attempt, cuts_of
 from mapreduce.values.columns import short_repr
 from mapreduce.values.keeping import keep
 from mapreduce.values.keys import Pair
@@ -41,7 +41,7 @@ def attempt_class(job: Job, name: str) -> type[Attempt]:
     if not runs_on_arrow(job, step):
         return PlainAttempt
     require_arrow(f"step {name!r}, unless it is given plain=True,")
-    from mapreduce.tasks.table_attempt import TableAttempt
+    from mapreduce.tasks.attempts.table_attempt import TableAttempt
 
     return TableAttempt
 

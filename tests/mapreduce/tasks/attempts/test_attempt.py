@@ -19,7 +19,7 @@ from mapreduce.context import TaskContext
 from mapreduce.plan import Split
 from mapreduce.shuffle.run_ranges import RunRange
 from mapreduce.shuffle.runs import read_blocks
-from mapreduce.tasks.attempt import Attempt
+from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.orders import (
     MapOrder,
     Order,

@@ -23,6 +23,11 @@ from mapreduce.plan import Split, task_name
 from mapreduce.readers.bad_records import BadRecords
 from mapreduce.readers.batches import Batch, ListBatch
 from mapreduce.shuffle.runs import read_blocks
+from mapreduce.tasks.attempts.user_results import (
+    items_of,
+    iterable_results,
+    refuse_pairs,
+)
 from mapreduce.tasks.orders import (
     MapOrder,
     Order,
@@ -33,11 +38,6 @@ from mapreduce.tasks.orders import (
     task_kind,
 )
 from mapreduce.tasks.task_files import stay_one
-from mapreduce.tasks.user_results import (
-    items_of,
-    iterable_results,
-    refuse_pairs,
-)
 from mapreduce.traces.meter import Meter
 from mapreduce.values.columns import short_repr
 from mapreduce.values.keeping import kept_pairs
@@ -51,7 +51,7 @@ PROGRESS_INTERVAL_S = 0.2
 
 
 class AttemptInput:
-    """The base of `mapreduce.tasks.attempt.Attempt`, which describes the arguments."""
+    """The base of `mapreduce.tasks.attempts.attempt.Attempt`, which describes the arguments."""
 
     def __init__(
         self, job: Job, setup: StepSetup, order: Order, tell: Callable[[TaskProgress], None]

@@ -9,10 +9,10 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 
 from mapreduce.job import Job
-from mapreduce.tasks.attempt import Attempt
+from mapreduce.tasks.attempts.attempt import Attempt
+from mapreduce.tasks.attempts.task_errors import describe
 from mapreduce.tasks.orders import Order, ReduceOrder, StepSetup, TaskProgress, pack_report
 from mapreduce.tasks.ranges.reducing import Cores
-from mapreduce.tasks.task_errors import describe
 from mapreduce.tasks.task_files import SharedRuns, stay_one
 
 __all__ = ["run_order"]
@@ -46,7 +46,7 @@ def run_order(
             job, first = limited(job, setup.step, order.limit)
         kind = Attempt
         if job.steps[setup.step].uses_tables:
-            from mapreduce.tasks.row_attempt import attempt_class
+            from mapreduce.tasks.attempts.row_attempt import attempt_class
 
             kind = attempt_class(job, setup.step)
         attempt = kind(job, setup, order, shared(), tell, ask_lock, cores)

@@ -14,7 +14,7 @@ import pytest
 from mapreduce import Job, identity, task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.plan import Split
-from mapreduce.tasks.attempt import MAX_SAMPLE_BYTES, Attempt
+from mapreduce.tasks.attempts.attempt import MAX_SAMPLE_BYTES, Attempt
 from mapreduce.tasks.orders import MapOrder, SampleOrder, StepSetup, TaskDone, pack_report
 from mapreduce.tasks.task_files import SharedRuns, file_lock
 from mapreduce.values.columns import unpack_column

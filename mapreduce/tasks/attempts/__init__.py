@@ -1,0 +1,1 @@
+"""What runs inside a child process. Begin with `mapreduce.tasks.attempts.attempt`."""
