@@ -24,9 +24,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from mapreduce.copies.copies import Copies, Kept
 from mapreduce.copies.holdings import WHOLE, Coverage, Holdings, bits_of, tasks_in
 from mapreduce.copies.placement import Row, Rows, holders_ring, mend_rows, output_places
+from mapreduce.copies.restoring import Copies, Kept
 from mapreduce.protocol.changes import Change, Lost, LostTask, Place
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import CopyOrder, HeldGroup

@@ -52,7 +52,7 @@ class Parquet:
         from mapreduce.columns import require_arrow
 
         require_arrow("Parquet()")
-        from mapreduce.columns.parquet import read_parquet
+        from mapreduce.columns.parquet_io import read_parquet
         from mapreduce.columns.reading import TableBatch
 
         for row, size_bytes, table in read_parquet(split, tuple(self.columns or ()), batch_bytes):

@@ -28,6 +28,7 @@ from msgspec import structs
 from membership.probing.roster import Roster
 from membership.swim.awareness import Awareness
 from membership.swim.config import SwimConfig
+from membership.swim.death_timers import Suspicion, Suspicions
 from membership.swim.effects import (
     Announce,
     Effect,
@@ -43,7 +44,6 @@ from membership.swim.effects import (
 from membership.swim.gossip import GossipQueue, transmissions_max
 from membership.swim.history import Cause, History, WhyEntry
 from membership.swim.messages import Rumour
-from membership.swim.suspicion import Suspicion, Suspicions
 from membership.swim.table import Members, MemberTable
 from membership.view import Member, NodeId, Status, supersedes
 

@@ -153,7 +153,7 @@ class TableAttempt(RowAttempt):
         if style is None or style.by_key:
             self._write_run(tables, file)
         elif style.format == PARQUET:
-            from mapreduce.columns.parquet import write_parquet
+            from mapreduce.columns.parquet_io import write_parquet
 
             write_parquet(tables, file, style.compress)
         else:
