@@ -22,9 +22,10 @@ no keepers of locks. Its lock register is founded again in that same generation,
 The register has no election: the job's leader alone proposes to it, as long as it is the only one to think
 that it leads. The keeper goes with the leadership; a later leader finds the group's name in the record.
 
-*The end.* Votes on locks are forgotten when the job has ended, never earlier (`p2p.jobs.lifetimes`). A
-deposed leader that missed the end may then found the register again, with low tokens. These go to tasks of an
-ended job, and any resource that has seen one of the job's tokens fences them out.
+*The end.* Votes on locks are forgotten when the job has ended, never earlier (`p2p.jobs.lifetimes`). From
+then on this peer ignores the register (`p2p.peer.routing`), so a deposed leader that missed the end gets no
+majority. A peer that has restarted and does not know of the end could still vote for a repeated token; that
+would go to a task of an ended job.
 """
 
 from __future__ import annotations

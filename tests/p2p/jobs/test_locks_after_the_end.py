@@ -1,0 +1,28 @@
+"""A deposed leader cannot bring the lock register of an ended job back."""
+
+from contextlib import closing
+
+import pytest
+
+from membership.consensus.messages import Birth
+from membership.consensus.register import Record
+from p2p.engine.service import Origin
+from p2p.messages.keys import LOCK_KEY
+from p2p.messages.roles import Role
+from tests.p2p.memory_swarm import MemorySwarm
+
+JOB = "0" * 32
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_peer_votes_on_locks_only_until_it_knows_of_the_end(tmp_path, has_ended):
+    with closing(MemorySwarm(tmp_path)) as swarm:
+        engine = swarm.start("a")[0].engine
+        if has_ended:
+            engine.lifetimes.keep_result(JOB, swarm.now + 60)
+        me = engine.registers.me
+        birth = Birth(
+            key=LOCK_KEY + JOB, record=Record(generation=0, epoch=0, members=(me,), payload=b""), to=me
+        )
+        engine.receive(birth, Origin("b", 1, Role.PEER, None), swarm.now)
+        assert (engine.registers.acceptor.get(birth.key) is None) == has_ended
