@@ -103,13 +103,17 @@ class Copies:
         self._machines = machines
         self._fail = fail
         self.items: dict[tuple[str, int, int], Item] = {}
+        self._hit: dict[str, tuple[float, tuple[str, ...]]] = {}  # by machine: when, and whose segments
 
     def watch(self, item: Item) -> None:
-        """Begin to watch something that was reported done."""
+        """Begin to watch something that was reported done. A fault may have hit it before that."""
+        item.taken_at |= {machine: at for machine, (at, jobs) in self._hit.items() if item.job in jobs}
         self.items.setdefault((item.job, item.stage, item.attempt), item)
 
     def fault(self, machine: str, now: float) -> None:
         """What lies on a machine may be gone by a fault."""
+        if (engine := self._machines[machine].engine) is not None:
+            self._hit[machine] = now, engine.store.jobs
         for item in self.items.values():
             if machine in item.holders:
                 item.taken_at[machine] = now
