@@ -15,7 +15,7 @@ import threading
 import time
 from typing import Final
 
-__all__ = ["sync", "sync_directory", "waited_s"]
+__all__ = ["sync", "sync_directory", "waited_s", "write_durably"]
 
 FULL_SYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
 _NOT_KNOWN: Final = (errno.EINVAL, errno.ENOTSUP, errno.ENOTTY, errno.ENOSYS)
@@ -68,3 +68,18 @@ def sync_directory(path: str | os.PathLike[str]) -> None:
         sync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def write_durably(path: str | os.PathLike[str], text: str) -> None:
+    """Replace a small file. After a power cut it has the old text or the new one.
+
+    Raises:
+        OSError: the disk is full or broken.
+    """
+    temporary = f"{os.path.splitext(path)[0]}.tmp"
+    with open(temporary, "w", encoding="utf-8") as file:
+        file.write(text)
+        file.flush()
+        sync(file.fileno())
+    os.replace(temporary, path)
+    sync_directory(os.path.dirname(path) or ".")

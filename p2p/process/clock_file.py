@@ -26,7 +26,7 @@ from typing import Any, Final
 from msgspec import MsgspecError, Struct
 from msgspec.json import decode
 
-from mapreduce.durable import sync, sync_directory
+from mapreduce.durable import write_durably
 from membership.bounds import Finite
 from membership.swim.effects import Event
 from p2p.engine.ring_clock import TOLERANCE_S, RingClock
@@ -128,14 +128,10 @@ class ClockFile:
         return self._due_at
 
     def _write(self, note: _Note) -> None:
-        temporary = self._path.with_suffix(".tmp")
         try:
-            with temporary.open("w", encoding="utf-8") as file:
-                json.dump({name: getattr(note, name) for name in note.__struct_fields__}, file)
-                file.flush()
-                sync(file.fileno())
-            temporary.replace(self._path)
-            sync_directory(self._path.parent)
+            write_durably(
+                self._path, json.dumps({name: getattr(note, name) for name in note.__struct_fields__})
+            )
         except OSError as error:
             self._log(f"{self._path} cannot be written: {error.strerror}")
         self._noted = note

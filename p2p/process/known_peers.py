@@ -3,8 +3,8 @@
 A peer that restarts on its data directory also tries these addresses, even without `--join`. Otherwise the
 first peer of a ring would come back alone and act as a second cluster until another peer found it.
 
-`peers.json` is stored next to `node.json`.  It is only a hint: losing it costs nothing but the search, so it
-is not synced, and what cannot be read of it is ignored.
+`peers.json` is stored next to `node.json`. It is synced, because after a power cut it tells how many clocks
+must be compared before anything expires (`p2p.engine.ring_clock`). What cannot be read of it is ignored.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
+from mapreduce.durable import write_durably
 from membership.swim.effects import Event
 from membership.swim.swim import Swim
 from p2p.engine.service import Effect, Origin
@@ -90,7 +91,7 @@ class KnownPeers:
         others = [member for member in self._swim.view if member.id != self._swim.me.id]
         others.sort(key=lambda member: not member.status.in_ring)
         addresses = tuple(dict.fromkeys(member.address for member in others))[:MAX_PEERS]
-        if addresses and addresses != self._noted:
+        if addresses and set(addresses) != set(self._noted):
             self._write(addresses)
         return ()
 
@@ -99,10 +100,8 @@ class KnownPeers:
         return self._due_at
 
     def _write(self, addresses: tuple[str, ...]) -> None:
-        temporary = self._path.with_suffix(".tmp")
         try:
-            temporary.write_text(json.dumps({"format": FORMAT, "addresses": addresses}) + "\n", "utf-8")
-            temporary.replace(self._path)
+            write_durably(self._path, json.dumps({"format": FORMAT, "addresses": addresses}) + "\n")
         except OSError as error:
             self._log(f"{self._path} cannot be written: {error.strerror}")
         self._noted = addresses

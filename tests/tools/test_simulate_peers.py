@@ -18,7 +18,7 @@ from tools.simulation.peers.seeds import run_seed
 ROOT = Path(__file__).parents[2]
 
 
-@pytest.mark.parametrize("seed", [15, 16, 102, 116, 148, 173, 353, 382, 511, 807, 908, 1252, 1607])
+@pytest.mark.parametrize("seed", [15, 16, 102, 116, 148, 173, 353, 382, 511, 807, 908, 1252, 1607, 1968])
 def test_peers_keep_their_promises(seed: int) -> None:
     assert run_seed(seed).violation == ""
 

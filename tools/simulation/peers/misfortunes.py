@@ -14,6 +14,7 @@ import errno
 import os
 from collections.abc import Callable
 from random import Random
+from statistics import median_low
 from typing import TYPE_CHECKING
 
 from p2p.peer.engine import HOUSEKEEPING_S
@@ -31,6 +32,7 @@ _OF_FRAMES = (Fault.LOST, Fault.DELAYED, Fault.DOUBLED, Fault.REORDERED, Fault.F
 _STANDING = (*_OF_FRAMES, Fault.CLOCKS, Fault.SLOW_SYNC, Fault.AT_MOMENT)
 KINDS_AT_MOST = 7
 MEAN_PAUSE_S = 2.5
+HARMLESS_STEP_S = 20.0
 CUT = "cut"  # the name that is asked for by a put that is cut off
 
 
@@ -112,8 +114,14 @@ class Misfortunes:
         self.is_over = True
         world.network.faults = type(world.network.faults)()
         world.network.blocked.clear()
+        # Setting most clocks while all machines are off looks like a shorter or longer outage to any program.
+        step_s = median_low(-machine.clock_error_s for machine in world.machines.values())
+        is_noticed = abs(step_s) <= HARMLESS_STEP_S or any(
+            machine.is_up for machine in world.machines.values()
+        )
         for machine in world.machines.values():
-            machine.clock_error_s = 0.0
+            if is_noticed:
+                machine.clock_error_s = 0.0
             machine.disk.sync_s, machine.disk.error, machine.disk.free_bytes = 0.0, 0, 1 << 40
 
     def reach(self, name: str) -> None:
