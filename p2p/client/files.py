@@ -40,7 +40,7 @@ from p2p.client.connection import DEFAULT_TIMEOUT_S
 from p2p.client.jobs import JobClient, ResultGone
 from p2p.client.results import FETCH_ROUNDS
 from p2p.errors import NoPeerReached, PeerError
-from p2p.files.catalogue import REMOVAL_KEPT_S
+from p2p.files.catalogue import REMOVAL_KEPT_S, why_no_name
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
 from p2p.messages.jobs import CHUNK_BYTES, PartChunk, PartRow, ReadPart
@@ -355,6 +355,7 @@ class FileClient(JobClient):
         Raises:
             FileUnknown: there are none.
         """
+        _check_sendable(name)
         rows = self.files(name)
         if not rows and self.ask(f.AskFile(number=0, name=name.rstrip("/")), f.FileIs).entry is not None:
             raise FileUnknown(f"{name}: a file, not a directory: leave the / out")
@@ -368,6 +369,7 @@ class FileClient(JobClient):
         Raises:
             FileUnknown: there is no file of that name.
         """
+        _check_sendable(name)
         answer = self.ask(f.AskFile(number=0, name=name), f.FileIs)
         if answer.entry is None:
             hint = f"; did you mean {answer.near}?" if answer.near else ""
@@ -443,6 +445,12 @@ class FileClient(JobClient):
             return tuple([member.address for member in members if member.status.in_ring])
         question = f.AskHolders(number=0, file=file, blocks=number + 1, first=number)
         return self.ask(question, f.HoldersAre).rows[0].addresses
+
+
+def _check_sendable(name: str) -> None:
+    """Not `why_no_name`: files that earlier releases stored under odd names must stay reachable."""
+    if len(name) > MAX_NAME_CHARS or name.encode(errors="replace").decode() != name:
+        raise FileUnknown(f"no file of that name can be on the ring: {why_no_name(name)}")
 
 
 def _check(answer: f.PutBegun | f.FileNamed) -> None:

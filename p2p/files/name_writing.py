@@ -103,8 +103,10 @@ class NameWriting:
         granted: list[tuple[str, str, int]] = []
         for message, sender in messages:
             name, put = message.name, message.put
+            known = self._catalogue.known(name)
+            is_late = known is not None and 0 < message.removes_version < known.version
             reason, version = self._catalogue.claim(
-                name, put, now, replaces=message.replaces, least_version=message.least_version
+                name, put, now, replaces=message.replaces and not is_late, least_version=message.least_version
             )
             if not reason and self._catalogue.is_claimed_by(name, put):
                 granted.append((name, put, version))

@@ -215,6 +215,7 @@ class Namings:
             put=entry.file,
             replaces=naming.replaces or entry.is_removal,
             least_version=naming.least_version,
+            removes_version=entry.version if entry.is_removal else 0,
         )
         if not naming.peers:
             return self._ended_round(naming, now)
@@ -232,6 +233,9 @@ class Namings:
     def _ended_round(self, naming: Naming, now: float) -> list[Step]:
         if naming.is_writing:
             return self._ended_writing(naming)
+        if FileReason.EXISTS in naming.reasons and naming.entry.is_removal:
+            text = f"{naming.entry.name} has just been replaced: try again to remove the new file"
+            return self._refused(naming, FileReason.BUSY, text)
         if FileReason.EXISTS in naming.reasons:
             text = f"{naming.entry.name} exists already: choose another name, or replace it with --force"
             return self._refused(naming, FileReason.EXISTS, text)

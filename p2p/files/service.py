@@ -270,13 +270,10 @@ class RingFiles(JobPart):
             return FileReason.NAME, f"{name!r} is not a valid file name: {why}"
         known, standing = self.catalogue.known(name), self.catalogue.get(name)
         is_said_again = known is not None and known.file == entry.file
-        if entry.is_removal and not is_said_again:
-            if standing is None:
-                near = self.catalogue.near(name)
-                hint = f"; did you mean {near}?" if near else ""
-                return FileReason.UNKNOWN, f"no file {name} is on the ring{hint}"
-            if 0 < entry.version < standing.version:
-                return FileReason.BUSY, f"{name} has just been replaced: try again to remove the new file"
+        if entry.is_removal and not is_said_again and standing is None:
+            near = self.catalogue.near(name)
+            hint = f"; did you mean {near}?" if near else ""
+            return FileReason.UNKNOWN, f"no file {name} is on the ring{hint}"
         return FileReason.NONE, ""
 
     def _tell_names(self, after: str, to: NodeId) -> None:

@@ -259,13 +259,19 @@ class HoldersAre(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class ClaimName(Struct, frozen=True, kw_only=True, array_like=True):
-    """Let this put have the name for a while; it may take the place of a file only if it `replaces`."""
+    """Let this put have the name for a while; it may take the place of a file only if it `replaces`.
+
+    Attributes:
+        least_version: the highest that the coordinator has heard of.
+        removes_version: of a removal: a later file must stay. 0: any may go.
+    """
 
     number: UInt
     name: FileName
     put: FileId
     replaces: bool
     least_version: Version = 0
+    removes_version: Version = 0
 
 
 class NameClaimed(Struct, frozen=True, kw_only=True, array_like=True):

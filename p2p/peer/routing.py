@@ -106,7 +106,7 @@ class MessageRouter:
         if kind in _REGISTER_MESSAGES:
             job = message.key.removeprefix(JOB_KEY).removeprefix(LOCK_KEY)
             if not self.table.is_gone(job):
-                if message.key.startswith(LOCK_KEY) and self.lifetimes.is_over(job):
+                if message.key.startswith(LOCK_KEY) and self.worker.fate_of(job) is not None:
                     return  # our votes on its locks are forgotten, so we would help to issue a token twice
                 self.registers.receive(message, sender, now)
             elif kind in _OF_CANDIDATES and sender != self.context.me:

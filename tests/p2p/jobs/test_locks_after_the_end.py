@@ -4,6 +4,8 @@ from contextlib import closing
 
 import pytest
 
+from mapreduce.protocol.messages import Dissolve
+from mapreduce.protocol.outcome import JobStatus
 from membership.consensus.messages import Birth
 from membership.consensus.register import Record
 from p2p.engine.service import Origin
@@ -19,7 +21,8 @@ def test_a_peer_votes_on_locks_only_until_it_knows_of_the_end(tmp_path, has_ende
     with closing(MemorySwarm(tmp_path)) as swarm:
         engine = swarm.start("a")[0].engine
         if has_ended:
-            engine.lifetimes.keep_result(JOB, swarm.now + 60)
+            end = Dissolve(job=JOB, ballot=1, status=JobStatus.CANCELLED, keep_stage=-1, keep_s=60.0)
+            engine.receive(end, Origin("b", 1, Role.PEER, None), swarm.now)
         me = engine.registers.me
         birth = Birth(
             key=LOCK_KEY + JOB, record=Record(generation=0, epoch=0, members=(me,), payload=b""), to=me

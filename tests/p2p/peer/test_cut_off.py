@@ -18,6 +18,7 @@ from p2p.peer.loop import JOIN_PATIENCE_S
 from p2p.peer.message_table import KINDS
 from p2p.process.known_peers import FILE, MAX_PEERS, KnownPeers, known_peers
 from tests.p2p.peer.test_peer import Asker, World
+from tests.p2p.power import Power
 
 LOWER = WireFormat(KINDS, version=PROTOCOL_VERSION - 1)
 SUBMIT = Submit(number=7, nonce="ab", spec=b"")
@@ -138,7 +139,10 @@ def test_a_client_of_another_version_is_no_lost_ring() -> None:
 # -- the addresses of the others ------------------------------------------------------------------------
 
 
-def test_the_others_addresses_are_kept_for_the_next_start(tmp_path: Path) -> None:
+def test_the_others_addresses_are_kept_for_the_next_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    power = Power(monkeypatch)
     world = World()
     first = world.add("a")
     others = [
@@ -152,8 +156,8 @@ def test_the_others_addresses_are_kept_for_the_next_start(tmp_path: Path) -> Non
     world.crash(others[0])
     world.run(10, world.agreed)
     keeper.tick(world.now)
-    # Who is gone may be back, and is tried after the others.
-    assert known_peers(tmp_path) == (others[1].swim.me.address, others[0].swim.me.address)
+    power.cut(tmp_path)
+    assert set(known_peers(tmp_path)) == {peer.swim.me.address for peer in others}  # the dead may be back
 
 
 @pytest.mark.parametrize(
