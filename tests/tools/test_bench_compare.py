@@ -17,7 +17,7 @@ from tools.benchmarks.compare import ONCE_ABOVE_S, AnswersDiffer, compare, diffe
 from tools.benchmarks.environments import Engine, EngineMissing, interpreter_of
 from tools.benchmarks.questions import QUESTIONS, Question
 from tools.benchmarks.results import Recovery, Results, as_json, line_of, read
-from tools.benchmarks.sides import REPOSITORY, ByHand, Embedded, Run, Side, parse_swarm
+from tools.benchmarks.sides import REPOSITORY, ByHand, Embedded, Run, Side, WarmClient, parse_swarm
 from tools.benchmarks.strikes import Strike
 from tools.benchmarks.tables import HEADINGS, tables
 
@@ -324,3 +324,11 @@ def test_an_engine_whose_program_is_missing_is_left_out_with_the_reason_in_a_lin
     with pytest.raises(EngineMissing, match="spark is left out: it needs the program 'no-such-program'"):
         interpreter_of(engine, tmp_path)
     assert not any(tmp_path.iterdir())
+
+
+def test_a_warm_client_answers_and_its_own_start_is_not_the_jobs(tmp_path):
+    (tmp_path / "in.txt").write_text("a b a\n")
+    side = WarmClient(1, 1, tmp_path / "peers")
+    run = side.answer(QUESTIONS["wordcount"], [tmp_path / "in.txt"], tmp_path / "out")
+    assert (tmp_path / "out/part-00000").read_text() == "a\t2\nb\t1\n"
+    assert min(run.start_s, run.job_s) > 0

@@ -25,7 +25,16 @@ from tools.benchmarks.environments import ENGINES, EngineMissing, interpreter_of
 from tools.benchmarks.plots import draw_comparison, why_not
 from tools.benchmarks.questions import QUESTIONS
 from tools.benchmarks.results import Results, as_json, read, this_machine
-from tools.benchmarks.sides import RUN_LIMIT_S, ByHand, Embedded, Foreign, OurSwarm, Side, parse_swarm
+from tools.benchmarks.sides import (
+    RUN_LIMIT_S,
+    ByHand,
+    Embedded,
+    Foreign,
+    OurSwarm,
+    Side,
+    WarmClient,
+    parse_swarm,
+)
 from tools.benchmarks.tables import tables
 
 OURS = ("single", "pair", "embedded")
@@ -56,6 +65,7 @@ def add_parsers(commands: Any, common: list[argparse.ArgumentParser]) -> None:
         metavar="PEERSxR,…",
         help=f"peers and replicas of our swarms, or 'none'  [{DEFAULT_SWARMS}]",
     )
+    parser.add_argument("--warm-client", action="store_true", help="also submit from a running program")
     engines = list(ENGINES)
     parser.add_argument(
         "--with", dest="engines", type=one_or_more(engines), default=[], help=",".join(engines)
@@ -152,6 +162,8 @@ def sides_of(options: argparse.Namespace, cache: Path, results: Results, say: Sa
         ours = [side for side in sides if isinstance(side, (Embedded, OurSwarm))]
         for side in ours:
             sides.insert(sides.index(side) + 1, InCheckout(f"{side.name}@{other.label}", side, other))
+    if options.warm_client:
+        sides += [WarmClient(peers, replicas, cache / "peers") for peers, replicas in options.swarm]
     for name in options.engines:
         try:
             sides.append(Foreign(ENGINES[name], interpreter_of(ENGINES[name], cache), options.limit))

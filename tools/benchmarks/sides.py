@@ -224,6 +224,41 @@ class OurSwarm:
         return _run(usage, start_s=swarm.start_s)
 
 
+class WarmClient(OurSwarm):
+    """The same from a running program: starting it and its first tiny job count as the start."""
+
+    victims = ()
+
+    @property
+    def name(self) -> str:
+        """See `Side`."""
+        return f"{super().name}-warm"
+
+    def answer(
+        self, question: Question, inputs: Sequence[Path], out: Path, strike: Strike | None = None
+    ) -> Run:
+        """See `Side`."""
+        assert strike is None
+        with standing(self.peers, self.directory, on_columns=question.on_columns) as swarm:
+            job, lines, first_out, marks = (
+                swarm.keys.with_name(name) for name in ("job.py", "input.txt", "out", "marks")
+            )
+            timed = ringreduce("submit", question, [path.name for path in inputs], out)
+            timed = [*timed[timed.index("submit") :], "--replicas", str(self.replicas)]
+            first = ["submit", str(job), str(lines), "-o", str(first_out)]
+            both = [json.dumps([*arguments, *swarm.options]) for arguments in (first, timed)]
+            usage = measure(
+                [sys.executable, "-m", "tools.benchmarks.warm_client", *both],
+                environment={**ENVIRONMENT, MARKS: str(marks)},
+                directory=inputs[0].parent,
+                limit_s=RUN_LIMIT_S,
+                beside=swarm.pids,
+            )
+            told = json.loads(marks.read_text())
+        job_s = told["complete_s"] - told["ready_s"]
+        return _run(usage, start_s=swarm.start_s + usage.wall_s - job_s, job_s=job_s)
+
+
 @dataclass(frozen=True, slots=True)
 class Foreign:
     """Another engine, in its own virtual environment.
