@@ -52,7 +52,8 @@ Path(out, "_run.json").write_text(json.dumps(dataclasses.asdict(run)))
 
 WARM = (
     "inputs are in the page cache; a swarm's peers and Ray's workers are running and have run one tiny job; "
-    "Dask's and Spark's workers are running; everything else, `ringreduce submit` too, starts cold, except in sides named -warm"
+    "Dask's and Spark's workers are running; everything else, `ringreduce submit` too, starts cold, "
+    "except in sides named -warm"
 )
 
 
