@@ -15,14 +15,22 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from mapreduce.work_directory import WorkDirectory
+from p2p.client.connection import Client
 from p2p.client.local_peers import LocalPeers, PeerProcess
 from p2p.client.swarm import Swarm
+from p2p.errors import NoPeerReached
+from p2p.messages.questions import AskMembers, MembersAre
 
 __all__ = ["LocalSwarm"]
+
+JOIN_LIMIT_S = 10.0
+JOIN_PAUSE_S = 0.01
 
 
 class LocalSwarm(Swarm):
@@ -57,6 +65,7 @@ class LocalSwarm(Swarm):
         try:
             self.local.start(peers)
             super().__init__([peer.address for peer in self.local.peers], keys=keys)
+            self._await_one_ring()
         except BaseException:
             self._end()
             raise
@@ -84,6 +93,19 @@ class LocalSwarm(Swarm):
 
     def __exit__(self, *_: Any) -> None:
         self.close()
+
+    def _await_one_ring(self) -> None:
+        """Wait until each peer knows all: a job that begins earlier may get a single record keeper."""
+        ids, deadline = {peer.id for peer in self.local.peers}, time.monotonic() + JOIN_LIMIT_S
+        with self.client() as first:
+            keys = first.keys
+        for address in self.peers:
+            with suppress(NoPeerReached), Client(keys, [address]) as client:
+                while time.monotonic() < deadline:
+                    members = client.ask(AskMembers(number=0), MembersAre).members
+                    if ids <= {member.id for member in members}:
+                        break
+                    time.sleep(JOIN_PAUSE_S)
 
     def _end(self) -> None:
         self.local.stop()

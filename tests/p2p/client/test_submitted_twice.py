@@ -37,6 +37,7 @@ def test_the_same_job_with_the_same_id_runs_once_though_the_peer_that_took_it_di
         first = taker.submit(job, str(words), code=code, job_id=ID)
         again = another.submit(job, str(words), code=code, job_id=ID)
         assert (first.id, again.id) == (ID, ID)
+        assert len(first.status().members) == 3  # a new swarm is one ring at once
         with pytest.raises(SubmissionRefused, match=f"not submitted: another job has the id {ID}"):
             another.submit(job, str(others), code=code, job_id=ID)
         local.kill(local.peers[0])
