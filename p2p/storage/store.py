@@ -318,7 +318,8 @@ class Store:
         """Remove the segments of some stages. If they are many, their files are left to `sweep`."""
         self.touched.add(job)
         for stage in tuple(stages):
-            self._dropped.extend((job, path) for path in self._index.drop(job, stage))
+            # In front: a spec that is being replaced must not reappear after a crash.
+            self._dropped.extendleft((job, path) for path in self._index.drop(job, stage))
         self.sweep()
         self._leave_if_empty(job)
 

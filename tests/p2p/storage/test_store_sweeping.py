@@ -31,3 +31,10 @@ def test_closing_removes_the_rest_and_spares_what_arrived_meanwhile(dropped, tmp
     dropped.close()
     assert [str(path) for path in tmp_path.rglob("*.seg")] == dropped.segments()
     assert dropped.read(dropped.find(JOB, 0, 1)) == b"part"
+
+
+def test_a_small_drop_does_not_wait_behind_a_large_one(dropped, tmp_path):
+    other = "cd" * 16
+    dropped.put(other, 0, 0, 1, b"spec")
+    dropped.drop_job(other)
+    assert not (tmp_path / other).exists()
