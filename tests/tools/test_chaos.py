@@ -83,6 +83,12 @@ def test_a_copy_counts_also_with_a_peer_that_holds_an_attempt_that_lost(tmp_path
         assert copies_of(job, cluster)[0] == {part: {1: {8, 9}, 2: {7, 9}}}
 
 
+def test_files_of_attempts_that_are_left_are_named_without_leaking_a_descriptor(tmp_path: Path) -> None:
+    with idle_cluster(tmp_path, peers=1, replicas=1) as cluster:
+        (tmp_path / "jobs" / "7" / "attempts" / "0").mkdir(parents=True)
+        assert copies_of("7", cluster) == ({}, ["peer 0 has ['0'] in attempts/"])
+
+
 def test_two_kinds_of_faults_that_need_different_worlds_do_not_go_together() -> None:
     def world(directory: Path, count: int) -> faults.Surroundings:
         raise AssertionError("it is not made here")

@@ -10,7 +10,7 @@ from pathlib import Path
 from tools.chaos.injectors.faults import Place
 from tools.chaos.report.journal import Incident
 
-__all__ = ["ChaosPeer", "PeerState", "PeerWouldNotStart"]
+__all__ = ["ChaosPeer", "PeerState", "PeerWouldNotStart", "listing"]
 
 
 class PeerWouldNotStart(Exception):
@@ -75,3 +75,11 @@ class ChaosPeer:
     def segments(self) -> Path:
         """The directory of its store."""
         return self.data / "segments"
+
+
+def listing(directory: Path) -> list[Path]:
+    """Return the entries of a directory that a running peer may remove at any moment."""
+    try:
+        return sorted(directory.iterdir())
+    except (FileNotFoundError, NotADirectoryError):
+        return []

@@ -23,7 +23,6 @@ from __future__ import annotations
 import contextlib
 import enum
 import json
-import os
 import random
 import subprocess
 import time
@@ -35,7 +34,7 @@ from pathlib import Path
 from typing import Any
 
 from p2p.storage.segments import SPEC_STAGE, DamagedSegment, read_covers
-from tools.chaos.chaos_peer import ChaosPeer
+from tools.chaos.chaos_peer import ChaosPeer, listing
 from tools.chaos.cluster import Cluster
 from tools.chaos.invariants import Invariants, difference
 from tools.chaos.workloads import Expected, Workload, parts_of
@@ -322,8 +321,7 @@ def copies_of(job: str, cluster: Cluster) -> tuple[dict[int, dict[int, set[int]]
     others: list[str] = []
     unseen = cluster.unseen_damage(job)
     for peer in cluster.serving():
-        directory = peer.segments / job
-        for path in sorted(directory.iterdir()) if directory.is_dir() else ():
+        for path in listing(peer.segments / job):
             if path in unseen:
                 continue
             if path.suffix != ".seg":
@@ -335,9 +333,7 @@ def copies_of(job: str, cluster: Cluster) -> tuple[dict[int, dict[int, set[int]]
                 continue  # it has just gone; one that is damaged is no copy
             if stage != SPEC_STAGE:
                 held.append((peer, stage, dict(zip(covers.tasks, covers.attempts, strict=True))))
-        attempts = peer.data / "jobs" / job / "attempts"
-        if attempts.is_dir() and any(os.scandir(attempts)):
-            left = sorted(path.name for path in attempts.iterdir())
+        if left := [path.name for path in listing(peer.data / "jobs" / job / "attempts")]:
             others.append(f"peer {peer.number} has {left} in attempts/")
     last = max((stage for _, stage, _ in held), default=-1)
     copies: dict[int, dict[int, set[int]]] = {}

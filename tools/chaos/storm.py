@@ -28,7 +28,7 @@ from pathlib import Path
 
 from membership.view import Status
 from tools.chaos import proc
-from tools.chaos.chaos_peer import PeerState
+from tools.chaos.chaos_peer import PeerState, listing
 from tools.chaos.cluster import Cluster
 from tools.chaos.injectors import faults
 from tools.chaos.injectors.faults import Fault, FaultKind, Gradual
@@ -362,8 +362,8 @@ class Storm:
         found: list[str] = []
         for peer in self.cluster.serving():
             since_s = peer.life.began_s if peer.life is not None else 0.0
-            for directory in sorted(peer.segments.iterdir()) if peer.segments.is_dir() else ():
-                names = sorted(path.name for path in directory.iterdir()) if directory.is_dir() else []
+            for directory in listing(peer.segments):
+                names = listing(directory)
                 if names and since_s < ended.get(directory.name, since_s):
                     found.append(f"peer {peer.number} has {len(names)} segments of {directory.name[:12]}")
         return found
