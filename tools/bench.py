@@ -43,10 +43,10 @@ from tools.bench_inputs import InputSpec, made_apart, read_through
 from tools.bench_measure import CommandFailed, Usage, measure
 from tools.bench_output import Answer, digest
 from tools.benchmarks import command as comparison
-from tools.benchmarks import grow
 from tools.benchmarks.arguments import one_or_more, positive, size
 from tools.benchmarks.checkouts import Checkout, conditions
 from tools.benchmarks.compare import AnswersDiffer
+from tools.benchmarks.growth import real
 from tools.benchmarks.tables import condition_lines
 
 REPOSITORY = Path(__file__).resolve().parents[1]
@@ -283,7 +283,7 @@ def parser() -> argparse.ArgumentParser:
     startup = commands.add_parser("startup", parents=[common, results], help="a ten-line job from cold")
     startup.add_argument("--rounds", type=positive, default=STARTUP_ROUNDS)
     comparison.add_parsers(commands, [common])
-    grow.add_parser(commands, [common])
+    real.add_parser(commands, [common])
     return top
 
 
@@ -297,7 +297,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             case "table":
                 print(comparison.run_table(options))
             case "grow":
-                print(grow.run_grow(options, say))
+                print(real.run_grow(options, say))
             case _:
                 run_rows(options)
     except (CommandFailed, AnswersDiffer) as error:

@@ -42,8 +42,7 @@ from mapreduce.inputs.streams import is_url
 from mapreduce.job import Job
 from mapreduce.loading import code as loading
 from mapreduce.loading import finding
-from mapreduce.local.progress import Reporter
-from mapreduce.local.summaries import (
+from mapreduce.report.job_report import (
     check_report,
     is_page,
     page_writer,
@@ -51,6 +50,7 @@ from mapreduce.local.summaries import (
     tell_of_nothing,
     write_report,
 )
+from mapreduce.report.progress import Reporter
 
 if TYPE_CHECKING:
     from mapreduce.local.run import Result

@@ -1,4 +1,4 @@
-"""Tables as blocks of a run (`mapreduce.shuffle.runs`), which gives them checksums and replicas.
+"""Tables as blocks of a run (`mapreduce.shuffle.run_format`), which gives them checksums and replicas.
 
 A block is one Arrow IPC stream with its own schema, so a later step can start at any block. The schema's
 metadata names the key columns.
@@ -15,8 +15,7 @@ import pyarrow as pa
 from mapreduce.columns.arrays import slices
 from mapreduce.columns.conversion import table_of_values
 from mapreduce.columns.rows import Names, rows_of_block
-from mapreduce.shuffle.run_ranges import OpenFiles, RunRange
-from mapreduce.shuffle.runs import (
+from mapreduce.shuffle.run_format import (
     ARROW_CODEC,
     BLOCK_BYTES,
     ROWS_CODEC,
@@ -24,6 +23,7 @@ from mapreduce.shuffle.runs import (
     decode_block,
     read_payloads,
 )
+from mapreduce.shuffle.run_ranges import OpenFiles, RunRange
 
 _KEY = b"ringreduce.key"
 

@@ -22,7 +22,7 @@ from mapreduce.errors import BadValue, InputError
 from mapreduce.inputs.streams import codec_of, one_line, open_stored, reading, shown
 from mapreduce.outputs.part_writing import writing
 from mapreduce.plan import Split
-from mapreduce.shuffle.runs import RunWriter, read_payloads
+from mapreduce.shuffle.run_format import RunWriter, read_payloads
 
 ROW_GROUP_BYTES = 16 << 20
 READ_BYTES = 64 << 10

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.shuffle.runs import ROWS_CODEC
+from mapreduce.shuffle.run_format import ROWS_CODEC
 from mapreduce.spelling import closest
 from mapreduce.values.columns import pack_column, short_repr, unpack_column
 

@@ -32,8 +32,8 @@ from mapreduce.columns.rows import Names
 from mapreduce.columns.schemas import concatenated, conformed, empty_table, unified
 from mapreduce.job import Partitioner
 from mapreduce.shuffle.partitioner import split_by_function
+from mapreduce.shuffle.run_format import BLOCK_BYTES, RunWriter
 from mapreduce.shuffle.run_ranges import OpenFiles, RunRange
-from mapreduce.shuffle.runs import BLOCK_BYTES, RunWriter
 from mapreduce.values.keys import order_key
 
 FAN_IN = 16

@@ -23,7 +23,6 @@ from mapreduce.errors import RanTooLong, TooManyBadRecords
 from mapreduce.inputs.planning import Source, plan_splits
 from mapreduce.job import UNNAMED, Job, Step, TotalOrder
 from mapreduce.loading.code import Code, name_of
-from mapreduce.local.progress import Progress
 from mapreduce.local.recorder import Recorder
 from mapreduce.local.stage import LocalStage, final_error, out_of_time
 from mapreduce.plan import (
@@ -34,6 +33,7 @@ from mapreduce.plan import (
     sampled,
 )
 from mapreduce.protocol.report import job_report
+from mapreduce.report.progress import Progress
 from mapreduce.shuffle.partitioner import borders_of
 from mapreduce.shuffle.run_ranges import RunRange
 from mapreduce.tasks.child_output import Printed

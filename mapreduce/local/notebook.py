@@ -14,7 +14,7 @@ import time
 from html import escape
 from typing import Any
 
-from mapreduce.local.progress import BAR_AFTER_S, Progress, line
+from mapreduce.report.progress import BAR_AFTER_S, Progress, line
 
 __all__ = ["NotebookProgress", "notebook_progress"]
 

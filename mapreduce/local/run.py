@@ -24,12 +24,12 @@ from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job
 from mapreduce.loading.code import Code, pack
 from mapreduce.local.engine import Engine
-from mapreduce.local.progress import Progress
 from mapreduce.machine import MIN_MEMORY_BYTES, room_for_tasks, usable_cores
 from mapreduce.outputs.places import place_of
 from mapreduce.outputs.styles import style_of
 from mapreduce.plan import DEFAULT_SPLIT_BYTES
-from mapreduce.shuffle.runs import decode_block, read_payloads
+from mapreduce.report.progress import Progress
+from mapreduce.shuffle.run_format import decode_block, read_payloads
 from mapreduce.values.columns import short_repr
 from mapreduce.values.keys import Pair
 from mapreduce.work_directory import WorkDirectory

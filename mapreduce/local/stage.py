@@ -11,9 +11,9 @@ from math import inf
 from typing import TYPE_CHECKING, cast
 
 from mapreduce.errors import JobError, RanTooLong
-from mapreduce.local.progress import Progress
 from mapreduce.plan import task_name
 from mapreduce.protocol.task_pool import TaskPool
+from mapreduce.report.progress import Progress
 from mapreduce.tasks.orders import (
     MapOrder,
     Order,

@@ -1,6 +1,6 @@
 """One file for each key: whoever publishes a result divides its parts.
 
-The attempts of such a job write runs of pairs (`mapreduce.shuffle.runs`).  When a part is committed, its
+The attempts of such a job write runs of pairs (`mapreduce.shuffle.run_format`). When a part is committed, its
 pairs go to the files of their keys, part after part, so a file holds what the parts together would hold of
 that key, in the same order.  Files become visible at the end, when all are whole.
 
@@ -30,7 +30,7 @@ from mapreduce.errors import OutputError
 from mapreduce.outputs.formats import encode_jsonl, encode_text, encoder
 from mapreduce.outputs.part_writing import packer_of, writing
 from mapreduce.outputs.styles import Style
-from mapreduce.shuffle.runs import read_blocks
+from mapreduce.shuffle.run_format import read_blocks
 
 __all__ = ["MAX_FILES", "KeyedOutput", "Output", "Place", "file_name"]
 

@@ -47,7 +47,7 @@ def write_part(out_format: str, file: BinaryIO, pairs: Iterable[tuple[Any, Any]]
 
     style = style_of(out_format)
     if style.by_key:
-        from mapreduce.shuffle.runs import RunWriter
+        from mapreduce.shuffle.run_format import RunWriter
 
         writer = RunWriter(file, "by-key")
         writer.write_stream(iter(pairs))

@@ -3,7 +3,7 @@
 A style travels as one word with its job, "csv+gzip": each attempt writes its part in that form, wherever it
 runs, so a result has the same bytes from one machine and from a swarm.
 
-Of `by-key` the attempts write plain runs of pairs (`mapreduce.shuffle.runs`); who publishes the result
+Of `by-key` the attempts write plain runs of pairs (`mapreduce.shuffle.run_format`); who publishes the result
 divides them (`mapreduce.outputs.by_key`)."""
 
 from __future__ import annotations

@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import astuple, replace
 
-from mapreduce.job_graph import critical_path
 from mapreduce.protocol.changes import ROUTINE_KINDS
+from mapreduce.report.critical_path import critical_path
 from mapreduce.traces.trace import AttemptRecord, JobTrace, StageTrace
 
 __all__ = ["page_data"]

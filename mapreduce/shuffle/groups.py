@@ -20,7 +20,7 @@ import msgpack
 
 from mapreduce import compiled
 from mapreduce.errors import JobDefinitionError
-from mapreduce.shuffle.runs import columns_of
+from mapreduce.shuffle.run_format import columns_of
 from mapreduce.values.keeping import ATOMS, keep_all, keep_under, never_changes
 from mapreduce.values.keys import (
     Pair,

@@ -17,8 +17,8 @@ from operator import itemgetter
 from typing import Any
 
 from mapreduce.shuffle.groups import Groups, Rows
+from mapreduce.shuffle.run_format import BLOCK_BYTES, columns_of, read_blocks
 from mapreduce.shuffle.run_ranges import OpenFiles, RunRange, write_merged, write_rows
-from mapreduce.shuffle.runs import BLOCK_BYTES, columns_of, read_blocks
 from mapreduce.values.keys import in_key_order, order_key
 from mapreduce.values.value_order import FailedAtKey, ValueOrder, sort_values
 

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Any, BinaryIO, NamedTuple, Protocol
 
 from mapreduce.shuffle.groups import Rows
-from mapreduce.shuffle.runs import RunWriter
+from mapreduce.shuffle.run_format import RunWriter
 
 __all__ = ["OpenFiles", "RunRange", "memory_needed", "write_merged", "write_rows"]
 

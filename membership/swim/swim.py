@@ -2,8 +2,8 @@
 
 Theory of operation
 -------------------
-Every period a peer probes one other member (`prober`, `membership.probing.roster`). A member that answers
-neither directly nor through relays is suspected, and is declared dead unless it refutes in time
+Every period a peer probes one other member (`failure_detector`, `membership.probing.roster`). A member that
+answers neither directly nor through relays is suspected, and is declared dead unless it refutes in time
 (`suspicion`). It refutes by raising its incarnation, which no other peer may do (`view.supersedes`). Updates
 are piggy-backed on messages and also sent between probes (`gossip`). Periodically two peers compare their
 whole state (`sync`). A peer that detects its own slowness waits longer before accusing others (`awareness`).
@@ -14,8 +14,8 @@ This module dispatches messages and owns all timing. `beliefs` holds the member 
     messages ─► receive ─┐                 ┌─► of others: beliefs ─► Announce, the view
                          ├─► _on_… ─► _hear┤
     time ─────► tick ────┘                 └─► of ourselves: identity ─► Persist, Announce
-                  └─► prober, door, gossip, sync, reconnecting ─► voice ─► Send
-    connections ► hung_up, refused ─► prober ─► voice ─► Send, Knock
+                  └─► detector, door, gossip, sync, reconnecting ─► voice ─► Send
+    connections ► hung_up, refused ─► detector ─► voice ─► Send, Knock
 
 *Time.* The machine keeps one deadline for each of its concerns; `next_deadline` is their minimum, computed
 once at the end of each call. Nothing is due while there is nothing to do: an idle peer wakes once a period to
@@ -48,6 +48,7 @@ from membership.swim.awareness import Awareness
 from membership.swim.beliefs import Beliefs
 from membership.swim.config import SwimConfig
 from membership.swim.effects import Announce, Effect, Persist, SeedSilent, Send
+from membership.swim.failure_detector import FailureDetector
 from membership.swim.history import WhyEntry
 from membership.swim.identity import Identity
 from membership.swim.messages import (
@@ -62,7 +63,6 @@ from membership.swim.messages import (
     SyncRequest,
     SyncState,
 )
-from membership.swim.prober import Prober
 from membership.swim.seeds import Seed, Seeds
 from membership.swim.sync import better_than, sync_period_s
 from membership.swim.table import MemberTable
@@ -115,7 +115,7 @@ class Swim:
             admitted=mine is not None and mine.session == me.session,
         )
         self._seeds = Seeds([address for address in seeds if address != me.address])
-        self._prober = Prober(
+        self._detector = FailureDetector(
             beliefs=self._beliefs, voice=self._voice, awareness=self._awareness, config=config, rng=rng
         )
         self._known_as_we_are = mine == me
@@ -175,7 +175,7 @@ class Swim:
                 case PingRequest():
                     self._on_ping_request(message, sender, now, out)
                 case Nack():
-                    self._prober.hear_nack(message.number, sender, now, out)
+                    self._detector.hear_nack(message.number, sender, now, out)
                 case SyncRequest():
                     self._on_sync_request(message, sender, now, out)
                 case SyncState():
@@ -193,7 +193,7 @@ class Swim:
             return []
         self._wake(now)
         out: list[Effect] = []
-        self._prober.hung_up(node, now, out)
+        self._detector.hung_up(node, now, out)
         self._schedule(now)
         return out
 
@@ -203,7 +203,7 @@ class Swim:
             return []
         self._wake(now)
         out: list[Effect] = []
-        self._prober.refused(address, now, out)
+        self._detector.refused(address, now, out)
         self._schedule(now)
         return out
 
@@ -213,12 +213,12 @@ class Swim:
             return []
         self._wake(now)
         out: list[Effect] = []
-        if self._prober.deadline_s <= now:
-            self._prober.tick(now, out)
+        if self._detector.deadline_s <= now:
+            self._detector.tick(now, out)
         if self._beliefs.suspicions.deadline_s <= now:
             self._beliefs.bury_due(now, out)
-        if self._prober.relays.deadline_s <= now:
-            self._prober.tell_silence(now, out)
+        if self._detector.relays.deadline_s <= now:
+            self._detector.tell_silence(now, out)
         if self._identity.door.deadline_s <= now:
             self._identity.examine_due(now, out)
         if self._sync_at <= now:
@@ -251,7 +251,7 @@ class Swim:
         self._wake(now)
         self._identity.leaving = True
         self._beliefs.become(replace(self.me, status=Status.LEFT))
-        self._prober.stop()
+        self._detector.stop()
         self._sync_at = self._reconnect_at = inf
         self._leave_at = now + self._config.leave_timeout_s
         self._schedule(now)
@@ -343,7 +343,7 @@ class Swim:
 
         None where no detour is needed or known; see `membership.probing.detours`.
         """
-        relay = self._prober.detours.to(node)
+        relay = self._detector.detours.to(node)
         if relay is None or node not in self._beliefs.roster or not self._beliefs.is_alive(relay):
             return None
         return self._beliefs.members.get(relay)
@@ -369,7 +369,7 @@ class Swim:
 
     def _postpone(self, by_s: float, now: float) -> None:
         """Shift the timeouts on other peers, and move our own overdue timers to `now`."""
-        self._prober.postpone(by_s, now)
+        self._detector.postpone(by_s, now)
         self._beliefs.suspicions.postpone(by_s)
         self._identity.door.postpone(by_s)
         set_back_s = min(0.0, by_s)
@@ -395,8 +395,8 @@ class Swim:
         if self._gossip_at == inf and beliefs.queue and beliefs.roster:
             self._gossip_at = max(now, self._gossiped_at + self._config.gossip_period_s)
         self._deadline = min(
-            self._prober.deadline_s,
-            self._prober.relays.deadline_s,
+            self._detector.deadline_s,
+            self._detector.relays.deadline_s,
             self._gossip_at,
             self._sync_at,
             self._reconnect_at,
@@ -411,7 +411,7 @@ class Swim:
         if self._identity.leaving:
             return
         if self._beliefs.roster:
-            self._prober.begin(now)
+            self._detector.begin(now)
             if self._sync_at == inf:
                 self._sync_at = now + self._rng.random() * self._sync_period_s()
         if self._reconnect_at == inf and (self._beliefs.lost() or self._silent_seeds()):
@@ -432,15 +432,15 @@ class Swim:
             out.append(Send(ping.reply_to, sender, self._voice.sync_request()))
 
     def _on_ack(self, ack: Ack, sender: NodeId, now: float, out: list[Effect]) -> None:
-        if not self._prober.hear_ack(ack.number, sender, out):
+        if not self._detector.hear_ack(ack.number, sender, out):
             self._identity.hear_holder(ack.number, out)
         self._hear_all(ack.rumours, sender, now, out)
-        self._prober.follow_hint(now, out)
+        self._detector.follow_hint(now, out)
 
     def _on_ping_request(self, request: PingRequest, sender: NodeId, now: float, out: list[Effect]) -> None:
         self._hear_all(request.rumours, sender, now, out)
         if request.target != self.me.id:
-            self._prober.relay(request, sender, now, out)
+            self._detector.relay(request, sender, now, out)
 
     # ------------------------------------------------------------------ hearing
 

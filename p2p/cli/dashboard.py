@@ -92,7 +92,7 @@ def report(job: str, output: str | None, **given: Any) -> None:
     JOB is an id from 'ringreduce jobs' or 'ringreduce history', or its beginning.
     """
     from mapreduce.cli.console import told_if_full
-    from mapreduce.local.summaries import check_report, write_page
+    from mapreduce.report.job_report import check_report, write_page
     from mapreduce.report.page import report_html
     from p2p.cli.jobs.traces import find_trace
 

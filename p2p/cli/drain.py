@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.cli.console import Command
-from mapreduce.local.summaries import counted
+from mapreduce.report.job_report import counted
 from p2p.cli.options import asked_options, key_source, same_swarm, split_addresses
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ def drain(node: str, force: bool, quiet: bool, **where_to: Any) -> int:
     asked. Needs a key of role peer.  Ctrl-C only stops waiting; repeat the command to wait again.
     """
     from mapreduce.cli.console import interruptible
-    from mapreduce.local.progress import Progress, Reporter
+    from mapreduce.report.progress import Progress, Reporter
     from p2p.client.connection import Client
     from p2p.client.drain import drain as drain_peer
 

@@ -10,8 +10,8 @@ import time
 from collections.abc import Callable
 from typing import TextIO
 
-from mapreduce.local.progress import size_text
 from mapreduce.plain_text import plain_lines
+from mapreduce.report.progress import size_text
 
 __all__ = ["FileProgress"]
 

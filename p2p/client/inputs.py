@@ -29,10 +29,10 @@ from mapreduce.inputs.pieces import Piece, pieces_path
 from mapreduce.inputs.planning import Source
 from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
 from mapreduce.inputs.streams import codec_of, is_url, open_stored, shown
-from mapreduce.local.progress import size_text
 from mapreduce.plan import SAMPLE_SPLIT_BYTES
+from mapreduce.report.progress import size_text
+from mapreduce.specs.building import SubmitOptions
 from mapreduce.specs.spec import InputFile, InputSplit, JobSpec
-from mapreduce.specs.submission import SubmitOptions
 from mapreduce.work_directory import WorkDirectory
 from p2p.blocks import RING, RingPath, block_key
 from p2p.client import many_files

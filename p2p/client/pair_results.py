@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, BinaryIO
 
 from mapreduce.outputs.part_writing import write_part
-from mapreduce.shuffle.runs import read_blocks, read_payloads
+from mapreduce.shuffle.run_format import read_blocks, read_payloads
 from mapreduce.values.keys import Pair
 from p2p.client.results import SwarmResult
 from p2p.messages.jobs import PartRow

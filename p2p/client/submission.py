@@ -35,8 +35,8 @@ from mapreduce.errors import UsageError
 from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job
+from mapreduce.specs.building import DEFAULTS, SubmitOptions, spec_of
 from mapreduce.specs.spec import JobCode, JobSpec
-from mapreduce.specs.submission import DEFAULTS, SubmitOptions, spec_of
 from p2p.client.jobs import InputsNotThere, JobClient, Moved
 from p2p.messages.specs import pack_spec
 

@@ -26,8 +26,8 @@ from mapreduce.errors import UsageError
 from mapreduce.inputs.planning import Source, paths_of
 from mapreduce.job import Job
 from mapreduce.loading.code import Code, name_of, pack
+from mapreduce.specs.building import DEFAULTS, SubmitOptions
 from mapreduce.specs.bundling import bundle
-from mapreduce.specs.submission import DEFAULTS, SubmitOptions
 from p2p.client.handles import JobHandle
 from p2p.client.jobs import JobClient
 from p2p.client.submission import submit_job

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from mapreduce.inputs.pieces import BlockDamaged
 from mapreduce.protocol.effects import RunTask
-from mapreduce.shuffle.runs import DamagedRun, UnknownRun, read_payloads
+from mapreduce.shuffle.run_format import DamagedRun, UnknownRun, read_payloads
 from mapreduce.tasks.orders import AnyOrder, ReduceOrder, TaskError
 from p2p.storage.disk import is_want_of_ours
 from p2p.storage.segments import Located

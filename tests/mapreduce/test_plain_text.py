@@ -11,9 +11,9 @@ import pytest
 
 from mapreduce.cli.console import exit_code_of
 from mapreduce.errors import TaskFailed, UsageError
-from mapreduce.local.progress import Progress, Reporter, line
-from mapreduce.local.summaries import summary, tell_of_nothing
 from mapreduce.plain_text import is_plain, plain, plain_lines
+from mapreduce.report.job_report import summary, tell_of_nothing
+from mapreduce.report.progress import Progress, Reporter, line
 from p2p.cli.file_progress import FileProgress
 from p2p.cli.options import print_table
 

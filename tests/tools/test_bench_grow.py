@@ -9,8 +9,8 @@ import pytest
 
 from tools import bench
 from tools.benchmarks import plots
-from tools.benchmarks.curves import Curves, curve_tables, curves_json, slope
-from tools.benchmarks.grow_simulated import measure_takeover
+from tools.benchmarks.growth.curves import Curves, curve_tables, curves_json, slope
+from tools.benchmarks.growth.simulated import measure_takeover
 
 
 def test_an_election_and_a_repair_cost_the_same_messages_and_time_in_any_swarm() -> None:

@@ -6,16 +6,13 @@
 ``compare``        rounds in turn, answers held against each other, what each run took
 ``checkouts``      bytecode and version of a checkout; another checkout as a side
 ``similarity``     the similarity join: input, job, and the answer without an engine
-``strikes``        a SIGKILL in the middle
 ``environments``   the other engines' virtual environments
 ``engines/``       the questions in the forms that those engines' documentation teaches
 ``by_hand``        the join and PageRank, as a careful person writes them without any engine
 ``results``        medians, spread, JSON
 ``tables``         Markdown and text
-``curves``         what grew with what, and what bounds it
 ``plots``          pictures
-``grow``           how the cost grows with input, partitions, tasks, peers; on real processes
-``grow_simulated`` the same for a thousand peers, in the simulator
+``growth/``        how the cost grows with input, tasks and peers, real or simulated; lost peers
 ``micro/``         the hot paths one by one, with pytest-benchmark
 ``RESULTS.md``     what was measured last, with ``plots/``
 =================  ====================================================================================

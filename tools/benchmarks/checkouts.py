@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from tools.bench_measure import CommandFailed, measure
+from tools.benchmarks.growth.strikes import Strike
 from tools.benchmarks.questions import Question
 from tools.benchmarks.sides import NOTHING, REPOSITORY, Embedded, OurSwarm, Run
-from tools.benchmarks.strikes import Strike
 
 # Both scripts run in a checkout's own interpreter and directory.
 _BYTECODE = """

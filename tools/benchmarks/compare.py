@@ -23,10 +23,10 @@ from statistics import median
 
 from tools.bench_measure import CommandFailed, TookTooLong
 from tools.bench_output import Answer, digest, raw_digest
+from tools.benchmarks.growth.strikes import Strike
 from tools.benchmarks.questions import QUESTIONS, Answers, Question
 from tools.benchmarks.results import Recovery, Results
 from tools.benchmarks.sides import Side
-from tools.benchmarks.strikes import Strike
 
 # Sums of the same floats in different orders differ in their last digits, and rounds add to that.
 NEARLY = 1e-9

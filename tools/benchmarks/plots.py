@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from tools.benchmarks.curves import Curves
+from tools.benchmarks.growth.curves import Curves
+from tools.benchmarks.growth.strikes import WORKER
 from tools.benchmarks.questions import STARTUP
 from tools.benchmarks.results import SINGLE, Line, Recovery, Results
-from tools.benchmarks.strikes import WORKER
 from tools.benchmarks.tables import title_of
 
 FORMATS = ("png", "svg")

@@ -39,8 +39,8 @@ from p2p.messages.questions import AskMembers, MembersAre
 from tools.bench_measure import CommandFailed, Usage, measure
 from tools.benchmarks.by_hand import SINGLE
 from tools.benchmarks.environments import Engine
+from tools.benchmarks.growth.strikes import PEER, VICTIMS, Strike
 from tools.benchmarks.questions import Question
-from tools.benchmarks.strikes import PEER, VICTIMS, Strike
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 ENVIRONMENT = {"PYTHONPATH": str(REPOSITORY)}

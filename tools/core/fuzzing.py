@@ -25,8 +25,8 @@ from mapreduce.plan import Split
 from mapreduce.readers.lines import LineBatch
 from mapreduce.shuffle.groups import Groups, Pile, Rows
 from mapreduce.shuffle.partitioner import split_by_hash
+from mapreduce.shuffle.run_format import read_blocks
 from mapreduce.shuffle.run_ranges import write_rows
-from mapreduce.shuffle.runs import read_blocks
 from mapreduce.values.columns import pack_column, unpack_column
 from mapreduce.values.keeping import ATOMS, kept_lists
 from mapreduce.values.keys import in_key_order

@@ -26,8 +26,8 @@ from mapreduce.shuffle.heavy_keys import HeavyKeys
 from mapreduce.shuffle.map_output import MapOutput
 from mapreduce.shuffle.merging import fan_in_for, gather, gather_sorted, merge_runs
 from mapreduce.shuffle.partitioner import Splitter, split_by_borders, split_by_function, split_by_hash
+from mapreduce.shuffle.run_format import RunWriter
 from mapreduce.shuffle.run_ranges import memory_needed
-from mapreduce.shuffle.runs import RunWriter
 from mapreduce.tasks.attempts.attempt_input import AttemptInput
 from mapreduce.tasks.attempts.user_results import (
     checked_counters,

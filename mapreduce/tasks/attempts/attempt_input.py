@@ -22,7 +22,7 @@ from mapreduce.job import Job, Step, batch_kind, identity
 from mapreduce.plan import Split, task_name
 from mapreduce.readers.bad_records import BadRecords
 from mapreduce.readers.batches import Batch, ListBatch
-from mapreduce.shuffle.runs import read_blocks
+from mapreduce.shuffle.run_format import read_blocks
 from mapreduce.tasks.attempts.user_results import (
     items_of,
     iterable_results,

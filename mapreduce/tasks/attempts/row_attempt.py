@@ -22,7 +22,7 @@ from mapreduce.plan import Split
 from mapreduce.readers import Text
 from mapreduce.readers.batches import Batch, ListBatch
 from mapreduce.readers.first_records import FirstRecords, whole_batch
-from mapreduce.shuffle.runs import ARROW_CODEC, ROWS_CODEC, RunWriter, decode_block, read_payloads
+from mapreduce.shuffle.run_format import ARROW_CODEC, ROWS_CODEC, RunWriter, decode_block, read_payloads
 from mapreduce.tasks.attempts.attempt import CHUNK_PAIRS, Attempt, cuts_of
 from mapreduce.values.columns import short_repr
 from mapreduce.values.keeping import keep

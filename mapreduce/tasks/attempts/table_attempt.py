@@ -36,7 +36,7 @@ from mapreduce.outputs.part_writing import write_encoded
 from mapreduce.outputs.styles import PARQUET, style_of
 from mapreduce.plan import Split
 from mapreduce.shuffle.heavy_keys import LEAST_IN_SAMPLE, SAMPLE_KEYS, HeavyKeys
-from mapreduce.shuffle.runs import BLOCK_BYTES, RunWriter
+from mapreduce.shuffle.run_format import BLOCK_BYTES, RunWriter
 from mapreduce.steps import aggregates, joins, operations
 from mapreduce.tasks.attempts.row_attempt import RowAttempt
 from mapreduce.tasks.orders import MapOrder, ReduceOrder, SampleOrder

@@ -16,7 +16,7 @@ from typing import Any
 
 from mapreduce.errors import BadKey, EnvironmentFailed, JobError, TaskFailed, TooManyBadRecords, told
 from mapreduce.loading.user_frames import begins_users, frames_of, is_users, near_path
-from mapreduce.shuffle.runs import DamagedRun
+from mapreduce.shuffle.run_format import DamagedRun
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.orders import Order, TaskError
 from mapreduce.values.columns import short_repr

@@ -17,7 +17,7 @@ import click
 from p2p.cli.options import same_swarm
 
 if TYPE_CHECKING:
-    from mapreduce.local.progress import Reporter
+    from mapreduce.report.progress import Reporter
     from p2p.client.handles import JobHandle
     from p2p.client.results import SwarmResult
     from p2p.messages.jobs import JobView
@@ -102,7 +102,7 @@ def follow_job(
         JobError, PeerError: the job failed, nobody answers, or time is over.
     """
     from mapreduce.errors import JobError
-    from mapreduce.local.summaries import page_writer, summary, tell_of_nothing, write_report
+    from mapreduce.report.job_report import page_writer, summary, tell_of_nothing, write_report
     from p2p.client.handles import JobTimeout
     from p2p.errors import PeerError
 
@@ -183,7 +183,7 @@ def _followed(handle: JobHandle, timeout_s: float | None, reporter: Reporter) ->
 
 
 def _progress(view: JobView) -> Any:
-    from mapreduce.local.progress import Progress
+    from mapreduce.report.progress import Progress
 
     for stage in view.stages:
         if stage.total < 0 or stage.done < stage.total:

@@ -113,7 +113,7 @@ def attach(
     """Follow JOB, an id or id prefix, as 'submit' does, and fetch its result."""
     from mapreduce.cli.console import interruptible
     from mapreduce.cli.run import check_report
-    from mapreduce.local.progress import Reporter
+    from mapreduce.report.progress import Reporter
     from p2p.client.handles import JobHandle
 
     if report is not None:

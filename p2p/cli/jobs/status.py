@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec import to_builtins
 
-from mapreduce.local.progress import size_text
 from mapreduce.plain_text import plain
 from mapreduce.protocol.changes import ROUTINE_KINDS
+from mapreduce.report.progress import size_text
 from mapreduce.traces.trace import JobTrace, StageTrace, TraceEvent
 from p2p.reasons import Condition
 

@@ -25,7 +25,7 @@ from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, attach_command, check_
 from p2p.cli.options import DEFAULT_ADDRESS, Seconds, Where, some_peer
 
 if TYPE_CHECKING:
-    from mapreduce.local.progress import Reporter
+    from mapreduce.report.progress import Reporter
     from p2p.client.jobs import JobClient
     from p2p.client.submission import SubmittedJob
 
@@ -121,8 +121,8 @@ def run_on_swarm(
     """
     from mapreduce.cli.console import interruptible
     from mapreduce.loading import finding
-    from mapreduce.local.progress import Reporter
-    from mapreduce.local.summaries import check_report
+    from mapreduce.report.job_report import check_report
+    from mapreduce.report.progress import Reporter
 
     if given["detach"]:
         _refuse_what_only_a_follower_does()
@@ -210,8 +210,8 @@ def _submitted(
     stack: contextlib.ExitStack,
 ) -> SubmittedJob:
     from mapreduce.outputs.styles import style_of
+    from mapreduce.specs.building import SubmitOptions
     from mapreduce.specs.bundling import bundle
-    from mapreduce.specs.submission import SubmitOptions
     from p2p.cli.file_progress import FileProgress
     from p2p.client.submission import submit_job
 

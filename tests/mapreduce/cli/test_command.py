@@ -24,8 +24,8 @@ from mapreduce.cli.options import check_output_options
 from mapreduce.cli.run import _copy_parts, check_report, run, summary, write_report
 from mapreduce.errors import EnvironmentFailed, InputError, OutputError, TaskFailed, UsageError
 from mapreduce.loading.code import replace_job, unpack
-from mapreduce.local.progress import Progress
 from mapreduce.outputs.publishing import part_name
+from mapreduce.report.progress import Progress
 
 REPORT = {
     "job_id": "1",

@@ -13,7 +13,7 @@ import pytest
 from mapreduce import Csv, Job, JobError, Table, TotalOrder, batch, identity
 from mapreduce.columns.blocks import write_block
 from mapreduce.errors import BadValue, JobDefinitionError
-from mapreduce.shuffle.runs import DamagedRun, RunWriter, read_blocks
+from mapreduce.shuffle.run_format import DamagedRun, RunWriter, read_blocks
 from tests.mapreduce.columns.tables import little_memory, parts, rows, unchanged
 
 LINES = ["word,n", *(f"w{n * n % 23},{n}" for n in range(100))]

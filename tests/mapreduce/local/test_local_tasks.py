@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from mapreduce import Job, TotalOrder, identity, task
-from mapreduce.local.progress import Progress
+from mapreduce.report.progress import Progress
 from tests.mapreduce.conftest import COUNTS, KIB, TEXT, Place, totals, words
 
 

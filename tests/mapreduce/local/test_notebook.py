@@ -10,7 +10,7 @@ import pytest
 
 from mapreduce import Job
 from mapreduce.local.notebook import NotebookProgress, notebook_progress
-from mapreduce.local.progress import Progress
+from mapreduce.report.progress import Progress
 from tests.mapreduce.conftest import Place
 
 AT_WORK = Progress(stage="map", step="count", done=1, total=4, status="<b>at 3")

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from mapreduce.local.summaries import write_report
+from mapreduce.report.job_report import write_report
 from tools.dashboard.scene import JOB_FILE, SKEWED_KEY, write_visits
 
 MRJOB = """

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from mapreduce.local.summaries import write_page
+from mapreduce.report.job_report import write_page
 from mapreduce.report.model import page_data
 from mapreduce.traces import trace as t
 from tools.dashboard.browser import checked_page, overflows

@@ -14,8 +14,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mapreduce.shuffle.merging import MAX_FAN_IN, MIN_FAN_IN, fan_in_for, merge_runs
+from mapreduce.shuffle.run_format import BLOCK_BYTES
 from mapreduce.shuffle.run_ranges import write_merged
-from mapreduce.shuffle.runs import BLOCK_BYTES
 from tests.mapreduce.map_task import (
     NONE,
     Map,

@@ -20,9 +20,9 @@ import pytest
 from mapreduce import Job
 from mapreduce.inputs.planning import expand
 from mapreduce.loading import finding
+from mapreduce.specs.building import SubmitOptions, spec_of
 from mapreduce.specs.bundling import bundle
 from mapreduce.specs.spec import job_id_of
-from mapreduce.specs.submission import SubmitOptions, spec_of
 from p2p.client.jobs import JobClient
 from p2p.client.local_swarm import LocalSwarm
 from p2p.messages.specs import pack_spec, spec_digest

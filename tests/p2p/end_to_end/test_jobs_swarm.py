@@ -20,8 +20,8 @@ from mapreduce import Job
 from mapreduce.inputs.planning import expand
 from mapreduce.loading import finding
 from mapreduce.loading.code import pack
+from mapreduce.specs.building import SubmitOptions, spec_of
 from mapreduce.specs.bundling import bundle
-from mapreduce.specs.submission import SubmitOptions, spec_of
 from p2p.client.jobs import InputsNotThere, JobClient
 from p2p.client.local_peers import LocalPeers
 from p2p.client.swarm import Swarm

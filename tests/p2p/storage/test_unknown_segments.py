@@ -9,8 +9,8 @@ import msgpack
 import pytest
 import xxhash
 
-from mapreduce.shuffle import runs
-from mapreduce.shuffle.runs import DamagedRun, RunWriter, UnknownRun, read_blocks
+from mapreduce.shuffle import run_format
+from mapreduce.shuffle.run_format import DamagedRun, RunWriter, UnknownRun, read_blocks
 from p2p.storage.segments import DamagedSegment, UnknownSegment, read_header, with_head
 from p2p.storage.store import Store
 
@@ -88,7 +88,7 @@ def test_a_whole_header_that_makes_no_sense_here_is_not_damaged() -> None:
 def test_a_run_of_a_later_version_is_told_from_a_damaged_one(monkeypatch: pytest.MonkeyPatch) -> None:
     file = BytesIO()
     with monkeypatch.context() as later:
-        later.setattr(runs, "VERSION", 2)
+        later.setattr(run_format, "VERSION", 2)
         writer = RunWriter(file)
         writer.write_pairs(["a"], [1])
         length = writer.finish()

@@ -15,8 +15,8 @@ from mapreduce.plan import Split
 from mapreduce.protocol.effects import RunTask, StageSetup
 from mapreduce.protocol.failures import INPUT_GONE
 from mapreduce.protocol.record import StageKind
+from mapreduce.shuffle.run_format import RunWriter
 from mapreduce.shuffle.run_ranges import RunRange
-from mapreduce.shuffle.runs import RunWriter
 from mapreduce.tasks.loads import Load
 from mapreduce.tasks.orders import ReduceOrder, TaskError
 from membership.view import NodeId

@@ -21,8 +21,8 @@ from typing import Any
 from mapreduce import Job, Step, TotalOrder, identity, task
 from mapreduce.inputs.planning import expand
 from mapreduce.local.run import run
+from mapreduce.specs.building import SubmitOptions, spec_of
 from mapreduce.specs.spec import JobCode, JobSpec
-from mapreduce.specs.submission import SubmitOptions, spec_of
 from tools.simulation.chance import child_random
 
 __all__ = ["NAMES", "Workload", "scratch", "workload"]

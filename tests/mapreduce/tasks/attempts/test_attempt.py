@@ -17,8 +17,8 @@ from xxhash import xxh3_128_digest
 from mapreduce import Job, Step, batch, identity, task
 from mapreduce.context import TaskContext
 from mapreduce.plan import Split
+from mapreduce.shuffle.run_format import read_blocks
 from mapreduce.shuffle.run_ranges import RunRange
-from mapreduce.shuffle.runs import read_blocks
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.orders import (
     MapOrder,

@@ -1,4 +1,4 @@
-"""Schedules a peer's probes and acts on their results.
+"""Decides when a silent peer is suspected: schedules probes and acts on their results.
 
 It combines four modules of `membership.probing`: `probe` (the steps of one probe), `roster` (the order of
 targets), `hints` (probes out of turn) and `detours` (broken links). One probe runs at a time, and each period
@@ -23,10 +23,10 @@ from membership.swim.messages import Nack, PingRequest
 from membership.swim.voice import Voice
 from membership.view import Member, NodeId, Status
 
-__all__ = ["Prober"]
+__all__ = ["FailureDetector"]
 
 
-class Prober:
+class FailureDetector:
     """Probes others, for ourselves and on request.
 
     Args:

@@ -25,7 +25,7 @@ from typing import Any
 from tools.bench_inputs import InputSpec, made_apart
 from tools.bench_measure import Usage, measure
 from tools.benchmarks.arguments import one_or_more, positive, positives, size, sizes
-from tools.benchmarks.curves import Curves, Point, curve_tables, curves_json, slope
+from tools.benchmarks.growth.curves import Curves, Point, curve_tables, curves_json, slope
 from tools.benchmarks.questions import QUESTIONS
 from tools.benchmarks.results import this_machine
 from tools.benchmarks.sides import ENVIRONMENT, RUN_LIMIT_S, ringreduce, standing
@@ -303,6 +303,6 @@ def run_grow(options: argparse.Namespace, say: Say) -> str:
 
 def simulated(nodes: Sequence[int], seed: int) -> list[Curves]:
     """Measure in the simulator; imported here, as nothing else needs it."""
-    from tools.benchmarks.grow_simulated import job_curves, measure_job, simulated_curves
+    from tools.benchmarks.growth.simulated import job_curves, measure_job, simulated_curves
 
     return simulated_curves(nodes, seed) + job_curves([measure_job(count, seed) for count in nodes])

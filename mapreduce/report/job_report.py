@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.errors import EnvironmentFailed, OutputError
-from mapreduce.local.progress import size_text
 from mapreduce.plain_text import plain
+from mapreduce.report.progress import size_text
 
 if TYPE_CHECKING:
     from mapreduce.traces.trace import JobTrace
@@ -57,7 +57,9 @@ def write_report(path: str, report: Mapping[str, Any]) -> None:
     import json
 
     if len(report.get("steps", ())) > 1:
-        from mapreduce.job_graph import critical_path  # networkx takes as long to import as a small job
+        from mapreduce.report.critical_path import (
+            critical_path,  # networkx takes as long to import as a small job
+        )
 
         report = {**report, "critical_path": critical_path(report["steps"])}
     _write_whole(path, json.dumps(report, indent=2) + "\n")

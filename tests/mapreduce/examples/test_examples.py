@@ -34,7 +34,7 @@ from mapreduce.examples import (
     wordcount,
 )
 
-REPOSITORY = Path(__file__).parents[2]
+REPOSITORY = Path(__file__).parents[3]
 REAL_DATA = Path(os.environ.get("RINGREDUCE_DATA") or REPOSITORY.parent / "shared" / "data")
 
 

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from mapreduce.local.progress import Progress, Reporter, line, size_text
+from mapreduce.report.progress import Progress, Reporter, line, size_text
 
 
 class Clock:

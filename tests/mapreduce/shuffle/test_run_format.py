@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mapreduce.errors import BadValue
-from mapreduce.shuffle import runs
-from mapreduce.shuffle.runs import BLOCK_BYTES, DamagedRun, RunWriter, columns_of, read_blocks
+from mapreduce.shuffle import run_format
+from mapreduce.shuffle.run_format import BLOCK_BYTES, DamagedRun, RunWriter, columns_of, read_blocks
 
 Groups = list[tuple[Any, list[Any]]]
 
@@ -51,7 +51,7 @@ def pairs_of(some: Groups) -> list[tuple[Any, Any]]:
     return [(key, value) for key, column in some for value in column]
 
 
-def blocks_of(data: bytes) -> list[runs.Block]:
+def blocks_of(data: bytes) -> list[run_format.Block]:
     return list(read_blocks(io.BytesIO(data), 0, len(data)))
 
 
@@ -248,6 +248,6 @@ def test_a_reader_that_enters_midway_sees_every_changed_byte_of_its_blocks(compr
 @settings(max_examples=300)
 @given(st.binary(max_size=200))
 def test_what_is_no_run_is_damage(data: bytes) -> None:
-    for blob in (data, runs.MAGIC + data, small_run(compress=False)[:30] + data):
+    for blob in (data, run_format.MAGIC + data, small_run(compress=False)[:30] + data):
         with pytest.raises(DamagedRun):
             blocks_of(blob)

@@ -6,8 +6,8 @@ import json
 from pathlib import Path
 
 from mapreduce import Job
-from mapreduce.job_graph import critical_path
-from mapreduce.local.summaries import write_report
+from mapreduce.report.critical_path import critical_path
+from mapreduce.report.job_report import write_report
 
 
 def step(name: str, after: list[str], seconds: float) -> dict[str, object]:

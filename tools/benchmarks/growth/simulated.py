@@ -22,7 +22,7 @@ from membership.consensus.effects import GroupChanged, Leads, RegisterEvent
 from membership.consensus.register import AcceptorId, Group, Record, next_group
 from membership.consensus.registers import Registers
 from membership.view import Member, NodeId, View
-from tools.benchmarks.curves import Curves
+from tools.benchmarks.growth.curves import Curves
 from tools.simulation.chance import child_random
 from tools.simulation.gossip import Calm, measure_calm
 from tools.simulation.jobs.seeds import JobsScenario

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 RUN = [sys.executable, "-m", "p2p", "run", "-q", "-j", "1"]
 
 # No guard anywhere: whoever imports such a file a second time starts the job again.

@@ -12,8 +12,8 @@ from mapreduce.errors import UsageError
 from mapreduce.inputs.planning import expand
 from mapreduce.job import Job
 from mapreduce.loading.code import name_of, pack
+from mapreduce.specs.building import SubmitOptions, spec_of
 from mapreduce.specs.bundling import bundle
-from mapreduce.specs.submission import SubmitOptions, spec_of
 
 
 def words(line: str) -> Any:

@@ -1,0 +1,1 @@
+"""How a swarm behaves with more peers, more input and lost peers."""
