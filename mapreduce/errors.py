@@ -5,15 +5,13 @@ better (`may_retry`), and what the command line should exit with (`exit_code`). 
 effect outside the process, so "did it take effect" is always no: outputs become visible only by the
 rename that follows the last successful step.
 
-A child process cannot raise into its parent, so an error that has to cross is turned into a plain
-record by `to_record` and back by `from_record`; tracebacks travel as text, never as pickles.
+Between processes an error travels as its class name and text, never as a pickle; see `error_named`.
 """
 
 from __future__ import annotations
 
 import errno
-from collections.abc import Mapping
-from typing import Any, ClassVar
+from typing import ClassVar
 
 
 class JobError(Exception):
@@ -118,18 +116,7 @@ _BY_NAME: dict[str, type[JobError]] = {
 }
 
 
-def to_record(error: JobError) -> dict[str, str]:
-    """Turn an error into strings that any process can rebuild it from."""
-    return {
-        "type": type(error).__name__,
-        "message": str(error),
-        "details": error.details if isinstance(error, TaskFailed) else "",
-    }
-
-
-def from_record(record: Mapping[str, Any]) -> JobError:
-    """Rebuild what `to_record` made; an unknown type becomes a plain `JobError`."""
-    kind = _BY_NAME.get(str(record["type"]), JobError)
-    if issubclass(kind, TaskFailed):
-        return kind(str(record["message"]), str(record["details"]))
-    return kind(str(record["message"]))
+def error_named(name: str, message: str = "", details: str = "") -> JobError:
+    """Rebuild an error of another process from its class name; an unknown name gives a plain `JobError`."""
+    kind = _BY_NAME.get(name, JobError)
+    return kind(message, details) if issubclass(kind, TaskFailed) else kind(message)

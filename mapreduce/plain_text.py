@@ -1,4 +1,4 @@
-"""Text that others have written, as a terminal may get it: names, counters, exceptions, what jobs print.
+"""Text for a terminal: sizes and counts in words, and a safe form of what users and jobs have written.
 
 A control character can colour, move or rename a terminal, and a line break makes a line that looks like ours.
 Characters that turn the direction of writing, or take no room, make one text look like another.  All of these
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["is_plain", "plain", "plain_lines"]
+__all__ = ["counted", "is_plain", "plain", "plain_lines", "size_text"]
 
 # Controls, half surrogate pairs, line and paragraph separators; then what takes no room or turns the
 # direction.
@@ -36,6 +36,20 @@ def plain(text: str) -> str:
 def plain_lines(text: str) -> str:
     """Return a text of several lines, which may hold tabs, without anything else that a terminal obeys."""
     return _IN_LINES.sub(_shown, text.replace("\r\n", "\n"))
+
+
+def size_text(size_bytes: float) -> str:
+    """Return a number of bytes for people: "17.0 MiB"."""
+    for unit in ("B", "KiB", "MiB", "GiB"):
+        if size_bytes < 1024:
+            return f"{size_bytes:.0f} B" if unit == "B" else f"{size_bytes:.1f} {unit}"
+        size_bytes /= 1024
+    return f"{size_bytes:.1f} TiB"
+
+
+def counted(count: int, noun: str) -> str:
+    """Say how many there are of something, one in the singular."""
+    return f"{count} {noun}{'s' if count != 1 else ''}"
 
 
 def _shown(found: re.Match[str]) -> str:

@@ -17,6 +17,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict
+from functools import partial
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
@@ -32,8 +33,6 @@ from mapreduce.cli.options import (
     JobArgument,
     RunOptions,
     check_output_options,
-    job_options,
-    reading_options,
     run_options,
     with_options,
 )
@@ -45,27 +44,16 @@ from mapreduce.loading import finding
 from mapreduce.report.job_report import (
     check_report,
     is_page,
-    page_writer,
-    summary,
-    tell_of_nothing,
+    show_summary,
     write_report,
 )
 from mapreduce.report.progress import Reporter
 
 if TYPE_CHECKING:
     from mapreduce.local.run import Result
+    from mapreduce.traces.trace import JobTrace
 
-__all__ = [
-    "check_report",
-    "execute",
-    "job_options",
-    "reading_options",
-    "run",
-    "run_as_script",
-    "summary",
-    "tell_of_nothing",
-    "write_report",
-]
+__all__ = ["execute", "run", "run_as_script"]
 
 Source = Callable[[Mapping[str, str]], tuple[Job, loading.Code, dict[str, Any]]]
 
@@ -178,17 +166,27 @@ def execute(
             report = result.report()
         # Before the results: their reader may leave early.
         if options.report is not None and not is_page(options.report):
-            write_report(options.report, report)
+            write_report(options.report, _with_critical_path(report))
         if options.output is None:
             with told_if_full():
                 _copy_parts(output)
-        if options.quiet:
-            tell_of_nothing(label, report)
-        note = finding.note_on(job)
-        reporter.message(
-            summary(label, report, options.output if tells_output else None, limit=options.limit, note=note)
+        shown = options.output if tells_output else None
+        show_summary(
+            label, report, shown, quiet=options.quiet, limit=options.limit, note=finding.note_on(job)
         )
     return report
+
+
+def _write_page(path: str, trace: JobTrace) -> None:
+    write_report(path, trace, has_failed=trace.summary.state != "COMMITTED")
+
+
+def _with_critical_path(report: Mapping[str, Any]) -> Mapping[str, Any]:
+    if len(report.get("steps", ())) < 2:
+        return report
+    from mapreduce.report.critical_path import critical_path  # networkx loads as slowly as a small job runs
+
+    return {**report, "critical_path": critical_path(report["steps"])}
 
 
 @contextlib.contextmanager
@@ -240,7 +238,7 @@ def _run(
         on=options.on,
         on_progress=reporter.update if not options.inline else lambda _: None,
         on_message=reporter.message,
-        on_trace=page_writer(options.report),
+        on_trace=partial(_write_page, options.report) if options.report and is_page(options.report) else None,
     )
 
 

@@ -32,7 +32,7 @@ from mapreduce.plan import (
     execution_order,
     sampled,
 )
-from mapreduce.protocol.report import job_report
+from mapreduce.report.job_report import job_report
 from mapreduce.report.progress import Progress
 from mapreduce.shuffle.partitioner import borders_of
 from mapreduce.shuffle.run_ranges import RunRange
@@ -52,7 +52,7 @@ from mapreduce.tasks.pool import ChildDied, Executor
 from mapreduce.values.columns import unpack_column
 
 if TYPE_CHECKING:
-    from mapreduce.outputs.by_key import Output
+    from mapreduce.outputs.publishing import Output
 
 POLL_S = 0.2
 # So long a task that has to end may take to say where it is.

@@ -10,7 +10,7 @@ from itertools import count
 from math import inf
 from typing import TYPE_CHECKING, cast
 
-from mapreduce.errors import JobError, RanTooLong
+from mapreduce.errors import JobError, RanTooLong, error_named
 from mapreduce.plan import task_name
 from mapreduce.protocol.task_pool import TaskPool
 from mapreduce.report.progress import Progress
@@ -150,7 +150,7 @@ def _size(order: Order) -> int:
 def final_error(stage: LocalStage, error: TaskError, tried: int, max_attempts: int) -> JobError | None:
     """Return the error that ends the job, or None if the task is retried; the rules are a swarm's."""
     # Imported here: a job without failures starts without msgspec.
-    from mapreduce.protocol.failures import error_of, final_failure, may_retry
+    from mapreduce.protocol.failures import final_failure, may_retry
     from mapreduce.protocol.outcome import Failure, StageKind
 
     failure = Failure(
@@ -159,7 +159,8 @@ def final_error(stage: LocalStage, error: TaskError, tried: int, max_attempts: i
     if may_retry(failure) and tried < max_attempts:
         return None
     kind = StageKind(stage.kind)
-    return error_of(final_failure(failure, stage.setup.step, kind, error.task, tried, max_attempts))
+    final = final_failure(failure, stage.setup.step, kind, error.task, tried, max_attempts)
+    return error_named(final.kind, final.message, final.details)
 
 
 def out_of_time(

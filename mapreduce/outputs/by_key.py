@@ -22,17 +22,18 @@ from __future__ import annotations
 
 import os
 import re
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from xxhash import xxh3_64_hexdigest
 
 from mapreduce.errors import OutputError
 from mapreduce.outputs.formats import encode_jsonl, encode_text, encoder
 from mapreduce.outputs.part_writing import packer_of, writing
+from mapreduce.outputs.publishing import Place
 from mapreduce.outputs.styles import Style
 from mapreduce.shuffle.run_format import read_blocks
 
-__all__ = ["MAX_FILES", "KeyedOutput", "Output", "Place", "file_name"]
+__all__ = ["MAX_FILES", "KeyedOutput", "file_name"]
 
 MAX_FILES: Final = 10_000
 # So much is gathered before it is written.
@@ -47,40 +48,6 @@ _MEANT = re.compile(
     rb"|\.(?=(gz|bz2|xz|lzma|zst|zip|tar|txt|tsv|csv|jsonl|ndjson|msgpack)$)"
     rb"|^(con|prn|aux|nul|com\d|lpt\d)(?=$|\.)"
 )
-
-
-class Output(Protocol):
-    """What takes a job's parts; see `mapreduce.outputs.publishing.OutputDirectory`."""
-
-    path: str
-
-    def check(self) -> None:
-        """See whether it can be used."""
-
-    def prepare(self) -> None:
-        """Make it."""
-
-    def attempt_path(self, part: int, attempt: int) -> str:
-        """Return where an attempt writes its part."""
-
-    def commit(self, part: int, attempt: int) -> bool:
-        """Take an attempt's part."""
-
-    def finish(self) -> None:
-        """Say that all is there."""
-
-    def abort(self) -> None:
-        """Remove all of it."""
-
-
-class Place(Output, Protocol):
-    """Where files of any names can go."""
-
-    def publish(self, source: str, name: str) -> None:
-        """Take a file that lies beside those of the attempts."""
-
-    def finish(self, listing: bytes = b"") -> None:
-        """Say that all is there, with a list of the files."""
 
 
 class KeyedOutput:

@@ -9,7 +9,7 @@ import os
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from mapreduce.outputs.by_key import Output
+    from mapreduce.outputs.publishing import Output
 
 
 class ParquetParts:

@@ -10,15 +10,11 @@ Shell: looks for directories.
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
 
 from mapreduce.errors import OutputError
 from mapreduce.inputs.streams import is_url, shown
-from mapreduce.outputs.publishing import OutputDirectory
+from mapreduce.outputs.publishing import Output, OutputDirectory, Place
 from mapreduce.outputs.styles import PARQUET, Style
-
-if TYPE_CHECKING:
-    from mapreduce.outputs.by_key import Output, Place
 
 __all__ = ["place_of"]
 

@@ -27,6 +27,7 @@ from __future__ import annotations
 import os
 import shutil
 from contextlib import suppress
+from typing import Protocol
 
 from mapreduce.durable import sync_directory
 from mapreduce.errors import OutputError
@@ -34,7 +35,7 @@ from mapreduce.failpoints import failpoint
 from mapreduce.inputs.streams import is_url, shown
 from mapreduce.outputs.part_writing import write_part, writing
 
-__all__ = ["OutputDirectory", "part_name", "write_part", "writing"]
+__all__ = ["Output", "OutputDirectory", "Place", "part_name", "write_part", "writing"]
 
 TEMPORARY = "_temporary"
 SUCCESS = "_SUCCESS"
@@ -43,6 +44,40 @@ SUCCESS = "_SUCCESS"
 def part_name(part: int) -> str:
     """Return a part's file name; up to 100,000 parts sort as their numbers do."""
     return f"part-{part:05d}"
+
+
+class Output(Protocol):
+    """What takes a job's parts; see `OutputDirectory`."""
+
+    path: str
+
+    def check(self) -> None:
+        """See whether it can be used."""
+
+    def prepare(self) -> None:
+        """Make it."""
+
+    def attempt_path(self, part: int, attempt: int) -> str:
+        """Return where an attempt writes its part."""
+
+    def commit(self, part: int, attempt: int) -> bool:
+        """Take an attempt's part."""
+
+    def finish(self) -> None:
+        """Say that all is there."""
+
+    def abort(self) -> None:
+        """Remove all of it."""
+
+
+class Place(Output, Protocol):
+    """Where files of any names can go."""
+
+    def publish(self, source: str, name: str) -> None:
+        """Take a file that lies beside those of the attempts."""
+
+    def finish(self, listing: bytes = b"") -> None:
+        """Say that all is there, with a list of the files."""
 
 
 class OutputDirectory:

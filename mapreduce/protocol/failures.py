@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mapreduce.errors import JobError, from_record
 from mapreduce.plan import task_name
 from mapreduce.protocol.outcome import Failure, FailureKind, StageKind
 
-__all__ = ["INPUT_GONE", "NOT_BEGUN", "error_of", "final_failure", "is_innocent", "may_retry"]
+__all__ = ["INPUT_GONE", "NOT_BEGUN", "final_failure", "is_innocent", "may_retry"]
 
 INPUT_GONE = FailureKind.INPUT_GONE
 NOT_BEGUN = FailureKind.NOT_BEGUN
@@ -42,9 +41,3 @@ def final_failure(
     if failure.kind == FailureKind.INPUT_ERROR:
         return failure  # it names file and place itself
     return replace(failure, message=f"{where}{on}{at}: {failure.message}")
-
-
-def error_of(failure: Failure) -> JobError:
-    """Return the exception for a job's failure."""
-    record = {"type": failure.kind, "message": failure.message, "details": failure.details}
-    return from_record(record)

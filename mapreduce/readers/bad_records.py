@@ -97,33 +97,18 @@ class BadRecords:
             self._file.close()
 
 
-def begin_list(path: str | os.PathLike[str]) -> None:
-    """Empty the file of the list: before any work, so that it can be written after it.
-
-    Raises:
-        OutputError: it cannot.
-    """
-    try:
-        open(path, "w").close()
-    except OSError as error:
-        raise _not_writable(path, error) from None
-
-
-def _not_writable(path: str | os.PathLike[str], error: OSError) -> OutputError:
-    return OutputError(f"{os.fspath(path)}: the list of bad records cannot be written: {error.strerror}")
-
-
 def write_list(path: str | os.PathLike[str], lines: Iterable[str]) -> None:
-    """Write the list of a job on peers.
+    """Write the list. Callers write an empty one before any work, so that a wrong path fails early.
 
     Raises:
-        OutputError: it cannot be written any more.
+        OutputError: it cannot be written.
     """
     try:
         with open(path, "w", encoding="utf-8") as file:
             file.writelines(f"{line}\n" for line in lines)
     except OSError as error:
-        raise _not_writable(path, error) from None
+        reason = f"the list of bad records cannot be written: {error.strerror}"
+        raise OutputError(f"{os.fspath(path)}: {reason}") from None
 
 
 @contextmanager
@@ -140,7 +125,7 @@ def listing(work_dir: str, path: str | os.PathLike[str] | None) -> Iterator[None
     if path is None:
         yield
         return
-    begin_list(path)
+    write_list(path, ())
     folder = os.path.join(work_dir, FOLDER)
     os.mkdir(folder)
     try:

@@ -1,1 +1,1 @@
-"""The HTML report of a job; the dashboard shows the same page live."""
+"""What users are shown of a job on either engine: its progress, its summary, its JSON and HTML report."""

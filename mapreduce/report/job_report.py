@@ -1,4 +1,4 @@
-"""What a job says of itself when it is done: a report for programs, a line or more for people.
+"""A job's report: its keys, the file that `--report` writes, and its summary on the terminal.
 
 Shell: writes the report.
 """
@@ -7,30 +7,55 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Callable, Mapping
+import sys
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-import click
-
 from mapreduce.errors import EnvironmentFailed, OutputError
-from mapreduce.plain_text import plain
-from mapreduce.report.progress import size_text
+from mapreduce.plain_text import counted, plain, plain_lines, size_text
 
 if TYPE_CHECKING:
     from mapreduce.traces.trace import JobTrace
 
 __all__ = [
     "check_report",
-    "counted",
     "is_page",
-    "page_writer",
+    "job_report",
+    "show_summary",
     "summary",
-    "tell_of_nothing",
-    "write_page",
     "write_report",
 ]
 
 COUNTERS_SHOWN = 20
+_TOTALS = (
+    *("shuffle_bytes", "spilled_bytes", "output_bytes", "output_records", "replica_bytes"),
+    *("map_tasks", "reduce_tasks", "attempts", "failed_attempts"),
+    *("maps_run_again", "leader_changes", "peers_lost"),
+)
+
+
+def job_report(
+    *,
+    job_id: str,
+    name: str,
+    state: str,
+    wall_s: float,
+    cpu_s: float,
+    input_bytes: int,
+    totals: Mapping[str, int],
+    counters: Mapping[str, int],
+) -> dict[str, Any]:
+    """Return the keys that both engines report; each adds its own. Missing `totals` are 0."""
+    return {
+        "job_id": job_id,
+        "job": name,
+        "state": state,
+        "wall_s": round(wall_s, 6),
+        "cpu_s": round(cpu_s, 6),
+        "input_bytes": input_bytes,
+        **{key: totals.get(key, 0) for key in _TOTALS},
+        "counters": dict(counters),
+    }
 
 
 def check_report(path: str, option: str = "--report") -> None:
@@ -48,49 +73,36 @@ def check_report(path: str, option: str = "--report") -> None:
         raise OutputError(f"{option} {path}: not writable")
 
 
-def write_report(path: str, report: Mapping[str, Any]) -> None:
-    """Write a report as JSON, so that a reader sees all of it or the file from before.
-
-    Raises:
-        EnvironmentFailed: the disk is full, or the directory has gone since it was checked.
-    """
-    import json
-
-    if len(report.get("steps", ())) > 1:
-        from mapreduce.report.critical_path import (
-            critical_path,  # networkx takes as long to import as a small job
-        )
-
-        report = {**report, "critical_path": critical_path(report["steps"])}
-    _write_whole(path, json.dumps(report, indent=2) + "\n")
-
-
 def is_page(path: str) -> bool:
     """Whether `--report` names an HTML page; all other names get JSON."""
     return path.lower().endswith((".html", ".htm"))
 
 
-def write_page(path: str, trace: JobTrace) -> None:
-    """Write a report as HTML; otherwise as `write_report`."""
-    from mapreduce.report.page import report_html
+def write_report(path: str, content: Mapping[str, Any] | JobTrace, *, has_failed: bool = False) -> None:
+    """Write a report as JSON, or a trace as a page. Readers see all of it or the previous file.
 
-    _write_whole(path, report_html(trace))
+    Args:
+        path: the file.
+        content: the report or the trace.
+        has_failed: the job's own error follows, so an error here is only a warning.
 
+    Raises:
+        EnvironmentFailed: the disk is full, or the directory has gone since it was checked.
+    """
+    if isinstance(content, Mapping):
+        import json
 
-def page_writer(path: str | None) -> Callable[[JobTrace], None] | None:
-    """Return what writes the page of `--report` when a job ends; None if no page is wanted."""
-    if path is None or not is_page(path):
-        return None
+        text = json.dumps(content, indent=2) + "\n"
+    else:
+        from mapreduce.report.page import report_html
 
-    def write(trace: JobTrace) -> None:
-        try:
-            write_page(path, trace)
-        except EnvironmentFailed as error:
-            if trace.summary.state == "COMMITTED":
-                raise
-            click.echo(f"warning: {error}", err=True)  # it must not hide why the job failed
-
-    return write
+        text = report_html(content)
+    try:
+        _write_whole(path, text)
+    except EnvironmentFailed as error:
+        if not has_failed:
+            raise
+        _tell(f"warning: {error}")
 
 
 def _write_whole(path: str, text: str) -> None:
@@ -111,14 +123,32 @@ def _write_whole(path: str, text: str) -> None:
         raise
 
 
-def tell_of_nothing(label: str, report: Mapping[str, Any]) -> None:
-    """Say, though a command is quiet, if a job has only counted: perhaps it did not understand its input."""
-    if report["output_records"] or not report["input_bytes"] or not report["counters"]:
+def show_summary(
+    label: str,
+    report: Mapping[str, Any],
+    output: str | None,
+    *,
+    quiet: bool,
+    limit: int | None = None,
+    note: str = "",
+) -> None:
+    """Print `summary` to stderr.
+
+    A quiet command prints a line only if the job has counters but no output: it may have misread its input.
+    """
+    if not quiet:
+        text = summary(label, report, output, limit=limit, note=note)
+    elif report["counters"] and report["input_bytes"] and not report["output_records"]:
+        counters = [f"{plain(name)} = {value:,}" for name, value in sorted(report["counters"].items())[:3]]
+        text = f"{plain(label)}: no output; {', '.join(counters)}"
+    else:
         return
-    counted = ", ".join(
-        f"{plain(name)} = {value:,}" for name, value in sorted(report["counters"].items())[:3]
-    )
-    click.echo(f"{plain(label)}: no output; {counted}", err=True)
+    _tell(text)
+
+
+def _tell(text: str) -> None:
+    if sys.stderr is not None:  # if it is closed, `print` would write into the results
+        print(plain_lines(text), file=sys.stderr, flush=True)
 
 
 def summary(
@@ -161,8 +191,3 @@ def summary(
             f"maps run again: {report['maps_run_again']}"
         )
     return "\n".join(lines)
-
-
-def counted(count: int, noun: str) -> str:
-    """Say how many there are of something, one in the singular."""
-    return f"{count} {noun}{'s' if count != 1 else ''}"

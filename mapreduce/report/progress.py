@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, TextIO
 
-from mapreduce.plain_text import plain, plain_lines
+from mapreduce.plain_text import plain, plain_lines, size_text
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -60,15 +60,6 @@ class Progress:
         if self.bytes_total > 0:
             return min(1.0, self.bytes_done / self.bytes_total)
         return self.done / self.total if self.total else 1.0
-
-
-def size_text(size_bytes: float) -> str:
-    """Return a number of bytes for people: "17.0 MiB"."""
-    for unit in ("B", "KiB", "MiB", "GiB"):
-        if size_bytes < 1024:
-            return f"{size_bytes:.0f} B" if unit == "B" else f"{size_bytes:.1f} {unit}"
-        size_bytes /= 1024
-    return f"{size_bytes:.1f} TiB"
 
 
 def line(progress: Progress, elapsed_s: float) -> str:

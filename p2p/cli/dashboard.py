@@ -92,7 +92,7 @@ def report(job: str, output: str | None, **given: Any) -> None:
     JOB is an id from 'ringreduce jobs' or 'ringreduce history', or its beginning.
     """
     from mapreduce.cli.console import told_if_full
-    from mapreduce.report.job_report import check_report, write_page
+    from mapreduce.report.job_report import check_report, write_report
     from mapreduce.report.page import report_html
     from p2p.cli.jobs.traces import find_trace
 
@@ -108,5 +108,5 @@ def report(job: str, output: str | None, **given: Any) -> None:
             click.echo(report_html(trace).encode(), nl=False)
         return
     output = output or f"ringreduce-{trace.summary.job_id[:12]}.html"
-    write_page(output, trace)
+    write_report(output, trace)
     click.echo(f"wrote {output}", err=True)

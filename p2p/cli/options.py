@@ -5,6 +5,7 @@ Only click is imported here; what a command needs is imported when it runs.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -114,18 +115,15 @@ def key_source(directory: Path | None, cluster: str | None, token: str | None) -
 
 
 def same_swarm(command: str, *arguments: str) -> str:
-    """Return a command line that asks the swarm of the present command, to be pasted as it is.
-
-    A token is left out, as it is a secret.
-    """
-    import shlex
-
+    """Return a command line that asks the swarm of the present command, to be pasted as it is."""
     given = click.get_current_context().params
-    parts = ["ringreduce", command, *arguments, "--peer", given.get("peer") or DEFAULT_ADDRESS]
-    for name in ("keys", "cluster"):
-        if given.get(name) is not None:
-            parts += [f"--{name}", str(given[name])]
-    return shlex.join(parts)
+    flags = _flags(given["peer"], given["keys"], given["cluster"])
+    return f"ringreduce {command} {shlex.join(arguments)} {flags}"
+
+
+def _flags(peer: str, keys: Path | None, cluster: str | None) -> str:
+    named = {"--peer": peer, "--keys": keys, "--cluster": cluster}  # not the token, which is a secret
+    return " ".join(f"{flag} {shlex.quote(str(value))}" for flag, value in named.items() if value is not None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -143,6 +141,11 @@ class Where:
     keys: Path | None
     cluster: str | None
     token: str | None
+
+    @property
+    def flags(self) -> str:
+        """The options that name this swarm, quoted for a shell."""
+        return _flags(self.peer, self.keys, self.cluster)
 
     def client(self) -> JobClient:
         """Return a client of that swarm.

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import count
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from mapreduce.failpoints import around
@@ -31,11 +32,16 @@ from p2p.transport.zmq_transport import ZmqTransport
 if TYPE_CHECKING:
     from p2p.messages.ring import Happened
 
-__all__ = ["Client", "Timeout"]
+__all__ = ["PATIENCE_S", "RENEW_S", "RETRY_S", "SILENCE_S", "Client", "Moved", "Timeout"]
 
 DEFAULT_TIMEOUT_S = 3.0  # for each address
-LEASE_S = 10.0
-RENEWAL_S = 3.0
+WATCH_LEASE_S = 10.0
+WATCH_RENEW_S = 3.0
+RENEW_S = 1.0  # a long request is repeated this often
+SILENCE_S = 3.0  # without a reply, before the next peer is tried
+RETRY_S = 0.1
+PATIENCE_S = 20.0  # without a reply from any peer, before the client gives up
+MAX_PEERS = 64
 ANSWERS_PER_TURN = 256
 LONGEST_WAIT_S = 0.25
 MANY_CLIENTS = 32
@@ -48,6 +54,16 @@ AnswerT = TypeVar("AnswerT")
 
 class Timeout(str):
     """The reason for leaving a peer that may only be busy, and so deserves another try."""
+
+
+class Moved(Struct, frozen=True):
+    """The client goes on with another peer, because `lost` does not answer."""
+
+    lost: str
+    to: str
+
+    def __str__(self) -> str:
+        return f"peer {self.lost} does not answer; following from {self.to}"
 
 
 class Client:
@@ -150,15 +166,15 @@ class Client:
         from p2p.messages.ring import Happened, Watch
 
         while True:
-            yield self.ask(Watch(number=0, lease_s=LEASE_S), Happened)
+            yield self.ask(Watch(number=0, lease_s=WATCH_LEASE_S), Happened)
             address = self._addresses[0]
-            question = Watch(number=self._number, lease_s=LEASE_S)
+            question = Watch(number=self._number, lease_s=WATCH_LEASE_S)
             heard_at = renewed_at = time.monotonic()
-            while (now := time.monotonic()) - heard_at < RENEWAL_S + self._timeout_s:
-                if now - renewed_at >= RENEWAL_S:
+            while (now := time.monotonic()) - heard_at < WATCH_RENEW_S + self._timeout_s:
+                if now - renewed_at >= WATCH_RENEW_S:
                     renewed_at = now
                     self._send(address, question)
-                for message in self._arrived(RENEWAL_S):
+                for message in self._arrived(WATCH_RENEW_S):
                     if isinstance(message, Happened) and message.number == question.number:
                         heard_at = time.monotonic()
                         if message.event != "watching":
@@ -198,6 +214,30 @@ class Client:
         """Turn to another peer, if there is one; the last is waited for, as it may be started again."""
         if any(other != address and other not in self._failed for other in self._addresses):
             self._turn_away(address, "the connection has ended")
+
+    def _go_round(self) -> None:
+        """Talk to the next peer."""
+        self._addresses.append(self._addresses.pop(0))
+
+    def _learn(self, address: str) -> None:
+        if address not in self._addresses and len(self._addresses) < MAX_PEERS:
+            self._addresses.append(address)
+
+    def _moved(self, address: str) -> Moved:
+        """Leave a peer for the next.
+
+        Raises:
+            NoPeerReached: all have failed since one of them last answered.
+        """
+        reason = self._failed.pop(address, Timeout(f"no answer within {SILENCE_S:g} s"))
+        if address in self._addresses[-1:] and len(self._addresses) > 1:
+            self._failed[address] = reason  # it was put behind the others when its link failed
+        else:
+            self._turn_away(address, reason)
+        if len(self._failed) >= len(self._addresses):
+            reasons = "; ".join(f"{lost}: {why}" for lost, why in self._failed.items())
+            raise NoPeerReached(f"no peer reached ({reasons})")
+        return Moved(address, self._addresses[0])
 
     def _let_pass(self, seconds: float) -> None:
         """Wait, discarding any messages that arrive."""

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import asdict
 
-from mapreduce.errors import JobError
-from mapreduce.protocol.failures import error_of
+from mapreduce.errors import JobError, error_named
 from mapreduce.protocol.outcome import NOBODY, EventRecord, JobStatus
-from mapreduce.protocol.report import job_report
+from mapreduce.report.job_report import job_report
+from mapreduce.report.progress import Progress
 from membership.view import NodeId
 from p2p.client.jobs import JobClient, Moved
 from p2p.client.results import SwarmResult
@@ -74,6 +74,15 @@ class JobEvent:
     node: NodeId = NOBODY
     at_s: float = 0.0
     view: q.JobView | None = None
+
+    @property
+    def progress(self) -> Progress | None:
+        """How far the running stage was, as `Job.run` tells `on_progress`; None if no stage was running."""
+        if self.view is None or (number := _running_stage(self.view)) is None:
+            return None
+        stage = self.view.stages[number]
+        kind, _, step = stage.name.partition(" ")
+        return Progress(stage=kind, step=step, done=stage.done, total=max(stage.total, 0))
 
     def __str__(self) -> str:
         return f"{self.kind}: {self.text}" if self.kind != "progress" else self.text
@@ -244,7 +253,29 @@ class JobHandle:
 
     def report(self) -> dict[str, Any]:
         """Return what the job did and cost so far, as `--report` writes it."""
-        report = _report_of(self.status(), self._took_s)
+        view = self.status()
+        totals = view.totals
+        report = job_report(
+            job_id=view.job,
+            name=view.name,
+            state=view.state.value,
+            wall_s=view.ended_at_s - view.born_at_s if self._took_s is None else self._took_s,
+            cpu_s=totals.cpu_ms / 1000,
+            input_bytes=view.input_bytes,
+            totals=asdict(totals),
+            counters=view.counters,
+        )
+        report |= {
+            "speculated": totals.speculated,
+            "parts_run_again": totals.parts_run_again,
+            "leader": view.leader,
+            "epoch": view.epoch,
+            "members": list(view.members),
+            "events": [
+                {"time": event.at_s, "kind": event.kind, "node": event.node, "text": event.text}
+                for event in view.events
+            ],
+        }
         return {**report, "inputs_left_out": self._left_out} if self._left_out else report
 
     def _take(self, view: q.JobView) -> None:
@@ -262,11 +293,16 @@ def progress_line(view: q.JobView) -> str:
     """Return a job's progress as one line: the stage that runs, and how many there are."""
     if view.state.is_final:
         return f"{view.state}"
-    for number, stage in enumerate(view.stages):
-        if stage.total < 0 or stage.done < stage.total:
-            total = "?" if stage.total < 0 else f"{stage.total}"
-            return f"{stage.name}: {stage.done}/{total} tasks (stage {number + 1} of {len(view.stages)})"
-    return "finishing"
+    if (number := _running_stage(view)) is None:
+        return "finishing"
+    stage = view.stages[number]
+    total = "?" if stage.total < 0 else f"{stage.total}"
+    return f"{stage.name}: {stage.done}/{total} tasks (stage {number + 1} of {len(view.stages)})"
+
+
+def _running_stage(view: q.JobView) -> int | None:
+    unfinished = (n for n, stage in enumerate(view.stages) if stage.total < 0 or stage.done < stage.total)
+    return next(unfinished, None)
 
 
 def _failure_of(view: q.JobView) -> JobError:
@@ -274,35 +310,4 @@ def _failure_of(view: q.JobView) -> JobError:
     assert view.failure is not None, "a job that failed says why"
     if view.state is JobStatus.CANCELLED:
         return JobError(f"job {view.job[:12]} was {view.failure.message}")
-    return error_of(view.failure)
-
-
-def _report_of(view: q.JobView, wall_s: float | None = None) -> dict[str, Any]:
-    """Return what `--report` writes.
-
-    Args:
-        view: the job as it ended.
-        wall_s: how long its client waited; default: from its birth to its end.
-    """
-    totals = view.totals
-    report = job_report(
-        job_id=view.job,
-        name=view.name,
-        state=view.state.value,
-        wall_s=view.ended_at_s - view.born_at_s if wall_s is None else wall_s,
-        cpu_s=totals.cpu_ms / 1000,
-        input_bytes=view.input_bytes,
-        totals=asdict(totals),
-        counters=view.counters,
-    )
-    return report | {
-        "speculated": totals.speculated,
-        "parts_run_again": totals.parts_run_again,
-        "leader": view.leader,
-        "epoch": view.epoch,
-        "members": list(view.members),
-        "events": [
-            {"time": event.at_s, "kind": event.kind, "node": event.node, "text": event.text}
-            for event in view.events
-        ],
-    }
+    return error_named(view.failure.kind, view.failure.message, view.failure.details)

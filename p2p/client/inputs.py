@@ -29,8 +29,8 @@ from mapreduce.inputs.pieces import Piece, pieces_path
 from mapreduce.inputs.planning import Source
 from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
 from mapreduce.inputs.streams import codec_of, is_url, open_stored, shown
+from mapreduce.plain_text import size_text
 from mapreduce.plan import SAMPLE_SPLIT_BYTES
-from mapreduce.report.progress import size_text
 from mapreduce.specs.building import SubmitOptions
 from mapreduce.specs.spec import InputFile, InputSplit, JobSpec
 from mapreduce.work_directory import WorkDirectory

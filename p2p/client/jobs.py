@@ -15,15 +15,10 @@ from collections.abc import Iterator
 
 from mapreduce.protocol.outcome import JobStatus
 from mapreduce.specs.spec import unique_prefix
-from p2p.client.connection import Timeout
+from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
 from p2p.client.results import PartClient, ResultGone
 from p2p.client.submit_protocol import (
-    PATIENCE_S,
-    RENEW_S,
-    RETRY_S,
-    SILENCE_S,
     InputsNotThere,
-    Moved,
     PerhapsSubmitted,
     SubmissionRefused,
     SubmittingClient,

@@ -18,12 +18,11 @@ import xxhash
 
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError
 from mapreduce.outputs.styles import Style, style_of
-from p2p.client.connection import Client
-from p2p.client.submit_protocol import RENEW_S, SILENCE_S
+from p2p.client.connection import RENEW_S, SILENCE_S, Client
 from p2p.errors import NoPeerReached
 from p2p.messages import jobs as q
-from p2p.storage.file_ranges import FileRange
-from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES, is_this_machine, read_here
+from p2p.storage.file_ranges import FileRange, read_here
+from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES, is_this_machine
 
 if TYPE_CHECKING:
     from mapreduce.columns.table import Table

@@ -35,37 +35,26 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from mapreduce.errors import JobDefinitionError, UsageError
 from mapreduce.specs.spec import job_id_of
-from p2p.client.connection import Client, Timeout
+from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Client, Moved, Timeout
 from p2p.errors import NoPeerReached, PeerError
 from p2p.messages import jobs as q
 from p2p.messages.specs import spec_digest
 from p2p.reasons import SubmitReason
 
 __all__ = [
-    "PATIENCE_S",
-    "RENEW_S",
-    "RETRY_S",
-    "SILENCE_S",
     "InputsNotThere",
-    "Moved",
     "PerhapsSubmitted",
     "SubmissionRefused",
     "SubmittingClient",
 ]
 
-RENEW_S: Final = 1.0
-SILENCE_S: Final = 3.0
-RETRY_S: Final = 0.1
-PATIENCE_S: Final = 20.0
 LONGEST_PAUSE_S: Final = 2.0
 SUBMIT_LIMIT_S: Final = 3600.0
 AT_ONCE: Final = 8
-MAX_PEERS: Final = 64
 _OF_ONE_PEER = (SubmitReason.QUORUM, SubmitReason.DISK)
 
 _turns = threading.BoundedSemaphore(AT_ONCE)
@@ -93,16 +82,6 @@ class InputsNotThere(UsageError):
     def __init__(self, text: str, paths: tuple[str, ...]) -> None:
         super().__init__(text)
         self.paths = tuple(paths)
-
-
-class Moved(Struct, frozen=True):
-    """The client goes on with another peer, because `lost` does not answer."""
-
-    lost: str
-    to: str
-
-    def __str__(self) -> str:
-        return f"peer {self.lost} does not answer; following from {self.to}"
 
 
 class SubmittingClient(Client):
@@ -237,8 +216,6 @@ class SubmittingClient(Client):
             offset = answer.received
         return replace(question, spec=b"", upload=name)
 
-    # ---- peers ---------------------------------------------------------------------------------------------
-
     def _next(
         self, address: str, on_move: Callable[[Moved], None] | None, heard_at: float, *, has_answered: bool
     ) -> None:
@@ -259,30 +236,6 @@ class SubmittingClient(Client):
         else:
             if on_move is not None:
                 on_move(moved)
-
-    def _go_round(self) -> None:
-        """Talk to the next peer."""
-        self._addresses.append(self._addresses.pop(0))
-
-    def _learn(self, address: str) -> None:
-        if address not in self._addresses and len(self._addresses) < MAX_PEERS:
-            self._addresses.append(address)
-
-    def _moved(self, address: str) -> Moved:
-        """Leave a peer for the next.
-
-        Raises:
-            NoPeerReached: all have failed since one of them last answered.
-        """
-        reason = self._failed.pop(address, Timeout(f"no answer within {SILENCE_S:g} s"))
-        if address in self._addresses[-1:] and len(self._addresses) > 1:
-            self._failed[address] = reason  # it was put behind the others when its link failed
-        else:
-            self._turn_away(address, reason)
-        if len(self._failed) >= len(self._addresses):
-            reasons = "; ".join(f"{lost}: {why}" for lost, why in self._failed.items())
-            raise NoPeerReached(f"no peer reached ({reasons})")
-        return Moved(address, self._addresses[0])
 
 
 def _check(answer: q.Submitted) -> None:

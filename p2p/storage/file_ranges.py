@@ -6,10 +6,12 @@ This module reads files.
 from __future__ import annotations
 
 import errno
-from collections.abc import Iterable, Iterator
+import os
+import stat
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-__all__ = ["FileRange", "read_ranges"]
+__all__ = ["FileRange", "read_here", "read_ranges"]
 
 
 class FileRange(NamedTuple):
@@ -55,3 +57,23 @@ def read_ranges(ranges: Iterable[FileRange], chunk_bytes: int) -> Iterator[bytes
     finally:
         if file is not None:
             file.close()
+
+
+def read_here(ranges: Sequence[FileRange], chunk_bytes: int) -> Iterator[bytes]:
+    """Like `read_ranges`, for ranges that another process has named: only regular files are opened.
+
+    Raises:
+        OSError: a file does not exist here or is not readable.
+    """
+    ends: dict[str, int] = {}
+    for path, offset, length in ranges:
+        ends[path] = max(ends.get(path, 0), offset + length)
+    for path, end in ends.items():
+        try:
+            found = os.stat(path)
+        except ValueError:  # a zero byte
+            raise OSError(errno.EINVAL, "no path", path) from None
+        # To open a pipe would wait for its writer; some of the kernel's files, which look empty, wait too.
+        if not stat.S_ISREG(found.st_mode) or found.st_size < end:
+            raise OSError(errno.EINVAL, "not a regular file, or too short", path)
+    yield from read_ranges(ranges, chunk_bytes)

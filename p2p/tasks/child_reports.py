@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from mapreduce.errors import from_record
+from mapreduce.errors import error_named
 from mapreduce.inputs.pieces import BlockDamaged, BlockNotHere
 from mapreduce.protocol.outcome import FailureKind
 from mapreduce.shuffle.run_table import NO_RUNS, RunTable
@@ -66,7 +66,7 @@ def with_known_kind(error: TaskError, task: RunTask) -> TaskError:
         path = RingPath.parse(split.path) if split is not None else None
         if path is not None and (error.kind == BlockDamaged.__name__ or _is_offset(error.message, path)):
             return error
-    kind = type(from_record({"type": error.kind, "message": "", "details": ""})).__name__
+    kind = type(error_named(error.kind)).__name__
     return error if kind == error.kind else replace(error, kind=kind)
 
 

@@ -32,11 +32,11 @@ from msgspec import Struct
 from mapreduce.failpoints import failpoint
 from membership.bounds import Text, UInt
 from membership.view import NodeId
-from p2p.storage.file_ranges import FileRange
+from p2p.storage.file_ranges import FileRange, read_here
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import COPY_BYTES, ROW_COST_BYTES, DamagedSegment, parse_header
 from p2p.storage.store import Store, StoreFull
-from p2p.transfers.short_circuit import parse_ranges, read_here
+from p2p.transfers.short_circuit import parse_ranges
 
 __all__ = ["Answer", "Inbound", "NotReadable", "Received", "Stored"]
 

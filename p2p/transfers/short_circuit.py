@@ -12,22 +12,19 @@ bytes are sent normally. Two peers never share a file, since damage to it would 
 
 Two peers are on one machine if their addresses have the same host. A client has no address and checks whether
 the peer's is local (`is_this_machine`). Any holder of a peer key can send ranges, so only regular files are
-opened.
+opened (`p2p.storage.file_ranges.read_here`).
 
-This module reads files and asks the system for its own addresses.
+This module asks the system for its own addresses.
 """
 
 from __future__ import annotations
 
-import errno
 import os
 import socket
-import stat
-from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from p2p.bounds import MAX_PATH_BYTES
-from p2p.storage.file_ranges import FileRange, read_ranges
+from p2p.storage.file_ranges import FileRange
 from p2p.transport.addresses import parse_address
 
 __all__ = [
@@ -36,7 +33,6 @@ __all__ = [
     "is_tellable",
     "is_this_machine",
     "parse_ranges",
-    "read_here",
 ]
 
 # Smaller data fits in one message, which is faster than an offer.
@@ -69,26 +65,6 @@ def parse_ranges(rows: Any) -> list[FileRange]:
             raise ValueError("a range")
         ranges.append(FileRange(path, offset, length))
     return ranges
-
-
-def read_here(ranges: Sequence[FileRange], chunk_bytes: int) -> Iterator[bytes]:
-    """Read offered local ranges in chunks; see `read_ranges`.
-
-    Raises:
-        OSError: a file does not exist here or is not readable.
-    """
-    ends: dict[str, int] = {}
-    for path, offset, length in ranges:
-        ends[path] = max(ends.get(path, 0), offset + length)
-    for path, end in ends.items():
-        try:
-            found = os.stat(path)
-        except ValueError:  # a zero byte
-            raise OSError(errno.EINVAL, "no path", path) from None
-        # To open a pipe would wait for its writer; some of the kernel's files, which look empty, wait too.
-        if not stat.S_ISREG(found.st_mode) or found.st_size < end:
-            raise OSError(errno.EINVAL, "not a regular file, or too short", path)
-    yield from read_ranges(ranges, chunk_bytes)
 
 
 def is_this_machine(address: str) -> bool:

@@ -12,7 +12,7 @@ import pytest
 from mapreduce.cli.console import exit_code_of
 from mapreduce.errors import TaskFailed, UsageError
 from mapreduce.plain_text import is_plain, plain, plain_lines
-from mapreduce.report.job_report import summary, tell_of_nothing
+from mapreduce.report.job_report import show_summary, summary
 from mapreduce.report.progress import Progress, Reporter, line
 from p2p.cli.file_progress import FileProgress
 from p2p.cli.options import print_table
@@ -64,7 +64,7 @@ PLACES: dict[str, Callable[[], object]] = {
     ),
     "the bar, printed lines": lambda: print(bar()),
     "the summary": lambda: print(summary(BAD, REPORT, BAD)),
-    "a quiet job's counters": lambda: tell_of_nothing(BAD, REPORT),
+    "a quiet job's counters": lambda: show_summary(BAD, REPORT, None, quiet=True),
     "an error and its details": lambda: exit_code_of(raised(TaskFailed(BAD, BAD))),
     "bad usage": lambda: exit_code_of(raised(UsageError(BAD))),
     "bad options": lambda: exit_code_of(raised(click.UsageError(BAD))),

@@ -1,20 +1,21 @@
-"""Following a job at a terminal: what `submit` and `attach` do until the job has ended.
+"""Follows a job at a terminal and delivers its result, for `submit`, `attach` and `result`.
 
-What is worth a line is told while the job runs; then its result is brought and a summary shown.  An interrupt
-leaves the job running and says how to come back to it, unless the job reads what only this command can give.
+Ctrl-C leaves the job running and says how to come back to it, unless it reads this command's standard input.
 
-Only click and options are imported here; what is needed of a swarm is imported when it is used.
+Only what the commands' definitions need is imported here; the rest is imported when it is used.
 """
 
 from __future__ import annotations
 
+import shlex
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2p.cli.options import same_swarm
+from p2p.cli.options import Where
 
 if TYPE_CHECKING:
     from mapreduce.report.progress import Reporter
@@ -22,14 +23,63 @@ if TYPE_CHECKING:
     from p2p.client.results import SwarmResult
     from p2p.messages.jobs import JobView
 
-__all__ = ["ID_CHARS", "INTERRUPTED", "attach_command", "check_output", "deliver", "follow_job"]
+__all__ = ["ID_CHARS", "INTERRUPTED", "FollowOptions", "check_output", "deliver", "follow_job"]
 
 INTERRUPTED = 130
 ID_CHARS = 12
 """How much of a job's id is shown to people."""
 
 # What of a job's log is worth a line while it is followed.
-WORTH_TELLING = frozenset({"lost", "again", "failed", "quorum", "healed", "warning", "restarted", "moved"})
+WORTH_TELLING = frozenset(
+    {"leader", "waiting", "lost", "again", "failed", "quorum", "healed", "warning", "restarted", "moved"}
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FollowOptions:
+    """What a command wants of the job that it follows.
+
+    Attributes:
+        where: the swarm.
+        output: the result's directory or URL; None: standard output.
+        is_output_temporary: the command made the directory for itself, so messages do not name it.
+        overwrite, report, bad_records, timeout_s, quiet: the command's options.
+        on_report: is called with the report when the job has ended.
+    """
+
+    where: Where
+    output: str | None = None
+    is_output_temporary: bool = False
+    overwrite: bool = False
+    report: str | None = None
+    bad_records: str | None = None
+    timeout_s: float | None = None
+    quiet: bool = False
+    on_report: Callable[[Mapping[str, Any]], None] | None = None
+
+    @property
+    def shown_output(self) -> str | None:
+        """The directory that messages name."""
+        return None if self.is_output_temporary else self.output
+
+    def check(self, *, by_key: bool = False) -> None:
+        """Raise `UsageError` now for any file that could not be written after the job."""
+        from mapreduce.report.job_report import check_report
+
+        if self.report is not None:
+            check_report(self.report)
+        check_output(self.output, by_key=by_key, overwrite=self.overwrite)
+        if self.bad_records is not None:
+            from mapreduce.readers.bad_records import write_list
+
+            write_list(self.bad_records, ())
+
+    def way_back(self, job: str) -> str:
+        """Return the hint with the command that follows the job again."""
+        into = ""
+        if self.shown_output is not None:
+            into = f" -o {shlex.quote(self.shown_output)}{' --overwrite' * self.overwrite}"
+        return f"come back with  ringreduce attach {job}{into} {self.where.flags}"
 
 
 def check_output(
@@ -76,74 +126,83 @@ def deliver(result: SwarmResult, output: str | None, *, overwrite: bool) -> None
 
 def follow_job(
     handle: JobHandle,
-    given: Mapping[str, Any],
+    options: FollowOptions,
     reporter: Reporter,
     *,
     label: str,
-    lives_without_us: bool = True,
+    reads_stdin: bool = False,
     note: str = "",
 ) -> int:
-    """Follow a job to its end, fetch its result, tell what it did.
+    """Follow a job to its end, write its report and result, and show its summary.
 
     Args:
         handle: the job.
-        given: the command's `output`, `overwrite`, `report`, `bad_records` and `timeout`;
-            `told_output` is what the summary calls the output directory, if that is another name;
-            `on_report` is called with the job's report.
-        reporter: what shows progress.
-        label: how the job is called in the summary.
-        lives_without_us: whether the job goes on when this command is interrupted.
+        options: the command's.
+        reporter: shows progress.
+        label: the job's name in the summary.
+        reads_stdin: peers read this command's copy of standard input, so Ctrl-C cancels the job.
         note: a line for the summary.
 
     Returns:
         The exit code.
 
     Raises:
-        JobError, PeerError: the job failed, nobody answers, or time is over.
+        JobError, PeerError: the job failed, no peer answers, or the timeout has passed.
     """
     from mapreduce.errors import JobError
-    from mapreduce.report.job_report import page_writer, summary, tell_of_nothing, write_report
+    from mapreduce.report.job_report import is_page, show_summary, write_report
     from p2p.client.handles import JobTimeout
     from p2p.errors import PeerError
 
-    output, back = given.get("output"), attach_command(handle.id, given)
+    name, way_back = f"job {handle.id[:ID_CHARS]}", options.way_back(handle.id)
     try:
-        view = _followed(handle, given.get("timeout"), reporter)
+        _show_events(handle, options.timeout_s, reporter)
     except KeyboardInterrupt:
-        if not lives_without_us:
+        if reads_stdin:
             handle.cancel()
-            click.echo(
-                f"job {handle.id[:ID_CHARS]} is cancelled: it read this command's standard input", err=True
-            )
-            return INTERRUPTED
-        click.echo(f"detached: job {handle.id[:ID_CHARS]} continues; come back with  {back}", err=True)
+            click.echo(f"{name} is cancelled: it read this command's standard input", err=True)
+        else:
+            click.echo(f"detached: {name} continues; {way_back}", err=True)
         return INTERRUPTED
     except JobTimeout as error:
-        error.add_note(f"come back with  {back}")
+        error.add_note(way_back)
         raise
+
+    # These are written for a failed job too.
+    view = handle.status()
     report = handle.report()
-    if "on_report" in given:
-        given["on_report"](report)
-    if write_page := page_writer(given.get("report")):
-        write_page(handle.trace())
-    elif given.get("report") is not None:
-        write_report(given["report"], report)
-    if given.get("bad_records") is not None:
-        _list_bad_records(given["bad_records"], view, reporter)
+    if options.on_report is not None:
+        options.on_report(report)
+    if options.report is not None:
+        content = handle.trace() if is_page(options.report) else report
+        write_report(options.report, content, has_failed=view.failure is not None)
+    if options.bad_records is not None:
+        _list_bad_records(options.bad_records, view, reporter)
+
     result = handle.result()
     try:
-        deliver(result, output, overwrite=bool(given.get("overwrite")))
+        deliver(result, options.output, overwrite=options.overwrite)
     except BrokenPipeError:
         raise
     except (JobError, PeerError, OSError) as error:
-        fetching = same_swarm("result", handle.id, "-o", "DIR")
-        error.add_note(f"the job is done; fetch its result with  {fetching}")
+        command = f"ringreduce result {handle.id} -o DIR {options.where.flags}"
+        error.add_note(f"the job is done; fetch its result with  {command}")
         raise
-    shown = given.get("told_output", output)
-    reporter.message(summary(label, report, shown, note=note))
-    if given.get("quiet"):
-        tell_of_nothing(label, report)
+    reporter.close()
+    show_summary(label, report, options.shown_output, quiet=options.quiet, note=note)
     return 0
+
+
+def _show_events(handle: JobHandle, timeout_s: float | None, reporter: Reporter) -> None:
+    """Show what happens until the job has ended."""
+    had_leader = False
+    for event in handle.events(timeout_s):
+        if event.kind == "progress" and (progress := event.progress):
+            reporter.update(progress)
+        elif event.kind == "leader" and not had_leader:
+            had_leader = True  # only a change of leader is news
+        elif event.kind in WORTH_TELLING:
+            reporter.message(f"{event.node} {event.text}".strip())
 
 
 def _list_bad_records(path: str, view: JobView, reporter: Reporter) -> None:
@@ -153,40 +212,3 @@ def _list_bad_records(path: str, view: JobView, reporter: Reporter) -> None:
     count = view.counters.get("bad_records", 0)
     if count > len(view.left_out):
         reporter.message(f"{path} lists the first {len(view.left_out):,} of {count:,} bad records")
-
-
-def attach_command(job: str, given: Mapping[str, Any]) -> str:
-    """Return the command that follows a job again, and puts its result where the present one was to."""
-    output = given.get("output")
-    into = [] if output is None else ["-o", output]
-    into += ["--overwrite"] if output is not None and given.get("overwrite") else []
-    return same_swarm("attach", job, *into)
-
-
-def _followed(handle: JobHandle, timeout_s: float | None, reporter: Reporter) -> JobView:
-    """Show what happens until the job has ended."""
-    led = False
-    for event in handle.events(timeout_s):
-        if event.kind == "progress" and event.view is not None:
-            progress = _progress(event.view)
-            if progress is not None:
-                reporter.update(progress)
-        elif event.kind == "waiting":
-            reporter.message(event.text)
-        elif event.kind == "leader":
-            if led:
-                reporter.message(f"{event.node} {event.text}")
-            led = True
-        elif event.kind in WORTH_TELLING:
-            reporter.message(f"{event.node} {event.text}".strip())
-    return handle.status()
-
-
-def _progress(view: JobView) -> Any:
-    from mapreduce.report.progress import Progress
-
-    for stage in view.stages:
-        if stage.total < 0 or stage.done < stage.total:
-            kind, _, step = stage.name.partition(" ")
-            return Progress(stage=kind, step=step, done=stage.done, total=max(stage.total, 0))
-    return None

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.cli.console import Command
-from p2p.cli.jobs.following import ID_CHARS, check_output, deliver, follow_job
+from p2p.cli.jobs.following import ID_CHARS, FollowOptions, check_output, deliver, follow_job
 from p2p.cli.options import (
     Seconds,
     Where,
@@ -112,28 +112,22 @@ def attach(
 ) -> int:
     """Follow JOB, an id or id prefix, as 'submit' does, and fetch its result."""
     from mapreduce.cli.console import interruptible
-    from mapreduce.cli.run import check_report
     from mapreduce.report.progress import Reporter
     from p2p.client.handles import JobHandle
 
-    if report is not None:
-        check_report(report)
-    if bad_records is not None:
-        from mapreduce.readers.bad_records import begin_list
-
-        begin_list(bad_records)
-    check_output(output, overwrite=overwrite)
-    where = Where(timeout=peer_timeout, **where_to)
-    with interruptible(), where.client() as client, Reporter(quiet=quiet) as reporter:
+    options = FollowOptions(
+        where=Where(timeout=peer_timeout, **where_to),
+        output=output,
+        overwrite=overwrite,
+        report=report,
+        bad_records=bad_records,
+        timeout_s=timeout,
+        quiet=quiet,
+    )
+    options.check()
+    with interruptible(), options.where.client() as client, Reporter(quiet=quiet) as reporter:
         handle = JobHandle(client, client.find(job))
-        given = {
-            "output": output,
-            "overwrite": overwrite,
-            "report": report,
-            "bad_records": bad_records,
-            "timeout": timeout,
-        }
-        return follow_job(handle, given, reporter, label=f"job {handle.id[:ID_CHARS]}")
+        return follow_job(handle, options, reporter, label=f"job {handle.id[:ID_CHARS]}")
 
 
 @click.command(cls=Command, short_help="Fetch a finished job's result.")

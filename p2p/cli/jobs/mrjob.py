@@ -42,9 +42,17 @@ class _Launcher:
         """Run a job into a directory; return its counters."""
         settings = self._settings(options)
         counters: dict[str, int] = {}
-        settings["on_report"] = lambda report: counters.update(report["counters"])
         is_named = options.output_dir is not None
-        if code := run_job(job, inputs, settings, label=job.name, output=output, tells_output=is_named):
+        code = run_job(
+            job,
+            inputs,
+            settings,
+            label=job.name,
+            output=output,
+            tells_output=is_named,
+            on_report=lambda report: counters.update(report["counters"]),
+        )
+        if code:
             sys.exit(code)
         return counters
 

@@ -6,7 +6,7 @@ Hadoop's own options have one dash; `mapreduce.streaming.options` takes them out
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import click
@@ -56,6 +56,7 @@ def run_job(
     out_format: str = "lines",
     compress: str | None = None,
     tells_output: bool = True,
+    on_report: Callable[[Mapping[str, Any]], None] = lambda _report: None,
 ) -> int:
     """Run a job where the options say.
 
@@ -66,6 +67,7 @@ def run_job(
         label: how messages call the job.
         output, out_format, compress: as of `submit`.
         tells_output: whether the summary names the output directory.
+        on_report: is called with the report when the job has ended.
 
     Returns:
         The exit code.
@@ -95,14 +97,21 @@ def run_job(
             bad_records=None,
         )
         report = execute(lambda _: (job, code, {}), inputs, options, label=label, tells_output=tells_output)
-        if "on_report" in given:
-            given["on_report"](report)
+        on_report(report)
         return 0
     from p2p.cli.jobs.submit import run_on_swarm
 
-    if not tells_output:
-        shared["told_output"] = None
-    return run_on_swarm(lambda: (job, code, {}), inputs, {**given, **shared, "name": label}, label=label)
+    return run_on_swarm(
+        job,
+        code,
+        inputs,
+        given | shared,
+        label=label,
+        name=label,
+        params={},
+        is_output_temporary=not tells_output,
+        on_report=on_report,
+    )
 
 
 class _Streaming(Command):

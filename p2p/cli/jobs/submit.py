@@ -21,11 +21,14 @@ import click
 from mapreduce.cli.console import Command
 from mapreduce.cli.options import job_options, reading_options, with_options
 from mapreduce.plan import DEFAULT_REPLICAS, DEFAULT_TTL_S
-from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, attach_command, check_output, follow_job
+from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, FollowOptions, follow_job
 from p2p.cli.options import DEFAULT_ADDRESS, Seconds, Where, some_peer
 
 if TYPE_CHECKING:
+    from mapreduce.job import Job
+    from mapreduce.loading.code import Code
     from mapreduce.report.progress import Reporter
+    from mapreduce.specs.building import SubmitOptions
     from p2p.client.jobs import JobClient
     from p2p.client.submission import SubmittedJob
 
@@ -90,77 +93,83 @@ def _submit_parameters() -> list[click.Parameter]:
 
 
 def _submit(job_argument: str, inputs: tuple[str, ...], **given: Any) -> int:
-    from mapreduce.loading import code as loading
     from mapreduce.loading import finding
+    from mapreduce.loading.code import name_of
 
-    def load() -> tuple[Any, Any, Mapping[str, Any]]:
+    with contextlib.redirect_stdout(sys.stderr):  # a job file that prints must not print into the results
         job, code, params = finding.load(job_argument, given["param"])
-        return *with_options(job, code, given), params
-
-    given["name"] = loading.name_of(job_argument)
-    return run_on_swarm(load, inputs, given, label=job_argument)
+        job, code = with_options(job, code, given)
+    return run_on_swarm(
+        job, code, inputs, given, label=job_argument, name=name_of(job_argument), params=params
+    )
 
 
 def run_on_swarm(
-    load: Callable[[], tuple[Any, Any, Mapping[str, Any]]],
+    job: Job,
+    code: Code,
     inputs: Sequence[str],
-    given: dict[str, Any],
+    given: Mapping[str, Any],
     *,
     label: str,
+    name: str,
+    params: Mapping[str, Any],
+    is_output_temporary: bool = False,
+    on_report: Callable[[Mapping[str, Any]], None] | None = None,
 ) -> int:
-    """Hand a job to a swarm and follow it, as `submit` does.
+    """Submit a job and follow it, unless `--detach` is given.
 
     Args:
-        load: gives the job, its code, and its parameters.
+        job, code, params: the loaded job.
         inputs: as the user wrote them.
-        given: the options of `submit`, and the job's `name`.
-        label: how the summary calls the job.
+        given: the options of `submit`, as click has read them.
+        label: the job's name in the summary.
+        name: its name on the swarm, unless it has its own.
+        is_output_temporary, on_report: see `FollowOptions`.
 
     Returns:
         The exit code.
     """
     from mapreduce.cli.console import interruptible
-    from mapreduce.loading import finding
-    from mapreduce.report.job_report import check_report
+    from mapreduce.loading.finding import note_on
     from mapreduce.report.progress import Reporter
 
+    following = FollowOptions(
+        where=Where(timeout=3.0, **{key: given[key] for key in ("peer", "keys", "cluster", "token")}),
+        output=given["output"],
+        is_output_temporary=is_output_temporary,
+        overwrite=given["overwrite"],
+        report=given["report"],
+        bad_records=given.get("bad_records"),
+        timeout_s=given["timeout"],
+        quiet=given["quiet"],
+        on_report=on_report,
+    )
     if given["detach"]:
         _refuse_what_only_a_follower_does()
-    if given["report"] is not None:
-        check_report(given["report"])
-    if not given["detach"]:
-        check_output(given["output"], by_key=given["by_key"], overwrite=given["overwrite"])
-    with contextlib.redirect_stdout(sys.stderr):  # a job file that prints must not print into the results
-        job, code, params = load()
-    if given.get("bad_records") is not None:
-        from mapreduce.readers.bad_records import begin_list
-
-        begin_list(given["bad_records"])
-    where = Where(
-        peer=given["peer"], timeout=3.0, keys=given["keys"], cluster=given["cluster"], token=given["token"]
-    )
+    else:
+        following.check(by_key=given["by_key"])
     with interruptible(), contextlib.ExitStack() as stack:
-        reporter = stack.enter_context(Reporter(quiet=given["quiet"]))
-        client = stack.enter_context(where.client())
+        reporter = stack.enter_context(Reporter(quiet=following.quiet))
+        client = stack.enter_context(following.where.client())
         try:
-            handed = _submitted(client, job, code, params, list(inputs), given, reporter, stack)
-            handle = handed.handle
+            options = _submit_options(given, name, params)
+            submitted = _submitted(client, job, code, inputs, options, given, reporter, stack)
+            handle = submitted.handle
             for warning in handle.warnings:
                 reporter.message(f"warning: {warning}")
             if given["detach"]:
                 click.echo(handle.id)
                 return 0
-            reporter.message(f"job {handle.id[:ID_CHARS]} is submitted; {handed.where}")
-            lives_on = not handed.reads_stdin
-            note = finding.note_on(job)
-            return follow_job(handle, given, reporter, label=label, lives_without_us=lives_on, note=note)
+            reporter.message(f"job {handle.id[:ID_CHARS]} is submitted; {submitted.where}")
+            return follow_job(
+                handle, following, reporter, label=label, reads_stdin=submitted.reads_stdin, note=note_on(job)
+            )
         except KeyboardInterrupt:  # before or after the job was followed
             begun = client.submitted or client.submitting
             if not begun:
                 raise
             what = "is on the swarm" if client.submitted else "may have been submitted"
-            text = f"detached: job {begun[:ID_CHARS]} {what}; come back with  {attach_command(begun, given)}"
-            click.echo(text, err=True)
+            click.echo(f"detached: job {begun[:ID_CHARS]} {what}; {following.way_back(begun)}", err=True)
             return INTERRUPTED
 
 
@@ -199,18 +208,33 @@ submit = Command(
 )
 
 
+def _submit_options(given: Mapping[str, Any], name: str, params: Mapping[str, Any]) -> SubmitOptions:
+    from mapreduce.outputs.styles import style_of
+    from mapreduce.specs.building import SubmitOptions
+
+    return SubmitOptions(
+        name=name,
+        partitions=given["partitions"],
+        split_bytes=given["split_size"],
+        params=params,
+        out_format=str(style_of(given["out_format"], given["compress"], given["by_key"])),
+        replicas=given["replicas"],
+        strict_replicas=given["strict_replicas"],
+        priority=given["priority"],
+        ttl_s=given["ttl"],
+    )
+
+
 def _submitted(
     client: JobClient,
-    job: Any,
-    code: Any,
-    params: Mapping[str, Any],
-    inputs: list[str],
+    job: Job,
+    code: Code,
+    inputs: Sequence[str],
+    options: SubmitOptions,
     given: Mapping[str, Any],
     reporter: Reporter,
     stack: contextlib.ExitStack,
 ) -> SubmittedJob:
-    from mapreduce.outputs.styles import style_of
-    from mapreduce.specs.building import SubmitOptions
     from mapreduce.specs.bundling import bundle
     from p2p.cli.file_progress import FileProgress
     from p2p.client.submission import submit_job
@@ -218,22 +242,12 @@ def _submitted(
     began_at = time.monotonic()
     spooled = stack.enter_context(_standard_input()) if "-" in inputs else None
     with FileProgress("put", quiet=given["quiet"]) as progress:
-        handed = submit_job(
+        submitted = submit_job(
             client,
             job,
             bundle(code),
             inputs,
-            SubmitOptions(
-                name=given["name"],
-                partitions=given["partitions"],
-                split_bytes=given["split_size"],
-                params=params,
-                out_format=str(style_of(given["out_format"], given["compress"], given["by_key"])),
-                replicas=given["replicas"],
-                strict_replicas=given["strict_replicas"],
-                priority=given["priority"],
-                ttl_s=given["ttl"],
-            ),
+            options,
             stdin_path=spooled,
             on_move=lambda moved: reporter.message(str(moved)),
             tell=progress.message,
@@ -245,7 +259,7 @@ def _submitted(
         )
     import tempfile  # noqa: F401  # for the result; loaded while the peers begin with the job
 
-    return handed
+    return submitted
 
 
 @contextlib.contextmanager

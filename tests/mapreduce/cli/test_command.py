@@ -21,10 +21,11 @@ from click.testing import Result as Outcome
 
 import mapreduce.local
 from mapreduce.cli.options import check_output_options
-from mapreduce.cli.run import _copy_parts, check_report, run, summary, write_report
+from mapreduce.cli.run import _copy_parts, run
 from mapreduce.errors import EnvironmentFailed, InputError, OutputError, TaskFailed, UsageError
 from mapreduce.loading.code import replace_job, unpack
 from mapreduce.outputs.publishing import part_name
+from mapreduce.report.job_report import check_report, summary, write_report
 from mapreduce.report.progress import Progress
 
 REPORT = {

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import pytest
 
-from mapreduce.errors import InputError, TaskFailed
+from mapreduce.errors import InputError, TaskFailed, error_named
 from mapreduce.protocol import effects as e
-from mapreduce.protocol.failures import error_of
 from mapreduce.protocol.messages import AttemptResult
 from mapreduce.protocol.record import Failure, JobStatus, StageKind
 from p2p.messages.leader_worker import pack_record
@@ -57,7 +56,7 @@ def test_after_its_last_attempt_a_task_fails_the_job_and_says_all_about_it() -> 
         f"step 'main', task map-00002, attempt 3 of 3 on {failure.node} at line 7: ValueError: no"
     )
     assert record.totals.failed_attempts == 3
-    error = error_of(failure)
+    error = error_named(failure.kind, failure.message, failure.details)
     assert isinstance(error, TaskFailed)
     assert (error.exit_code, error.details) == (1, "Traceback\n  line 3")
 
@@ -69,8 +68,8 @@ def test_bad_input_fails_the_job_at_once() -> None:
     swarm.submit(plan(tasks=6))
     failure = swarm.finish().failure
     assert failure is not None
-    assert isinstance(error_of(failure), InputError)
-    assert error_of(failure).exit_code == 2
+    assert isinstance(error_named(failure.kind, failure.message, failure.details), InputError)
+    assert error_named(failure.kind, failure.message, failure.details).exit_code == 2
     assert failure.message == "a.txt: not a text file"
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -115,7 +116,8 @@ def test_of_two_jobs_with_one_url_the_second_is_refused(store: Any) -> None:
         ("dask://x", "needs another package"),
     ],
 )
-def test_a_url_that_takes_nothing_is_refused_in_a_line(url: str, reason: str) -> None:
+def test_a_url_that_takes_nothing_is_refused_in_a_line(url: str, reason: str, monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "dask", None)  # also where it is installed
     with pytest.raises(OutputError, match=reason) as refused:
         UrlDirectory(url).prepare()
     assert "\n" not in str(refused.value)

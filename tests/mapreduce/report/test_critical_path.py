@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from pathlib import Path
 
-from mapreduce import Job
+import pytest
+
 from mapreduce.report.critical_path import critical_path
-from mapreduce.report.job_report import write_report
 
 
 def step(name: str, after: list[str], seconds: float) -> dict[str, object]:
@@ -26,12 +28,12 @@ def test_the_critical_path_is_the_slowest_chain_and_not_the_longest() -> None:
     assert critical_path(steps[:1]) == ["a"]
 
 
-def test_a_written_report_has_it_for_a_job_of_several_steps(tmp_path: Path) -> None:
-    one = Job(name="words", mapper=lambda line: [(line, 1)], reducer=lambda word, ones: [(word, sum(ones))])
-    two = one.then(Job(mapper=lambda word, count: [(count, word)]))
-    for job, path in ((one, None), (two, list(two.steps))):
-        report = job.run(lines=["a", "b"], inline=True).report()
-        assert [found["name"] for found in report["steps"]] == list(job.steps)
-        assert 0 < sum(found["seconds"] for found in report["steps"]) <= report["wall_s"] + 0.001
-        write_report(str(tmp_path / "report.json"), report)
-        assert json.loads((tmp_path / "report.json").read_text()).get("critical_path") == path
+@pytest.mark.parametrize(("job", "has_several"), [("wordcount", False), ("top_words", True)])
+def test_a_written_report_has_it_for_a_job_of_several_steps(tmp_path: Path, job, has_several) -> None:
+    command = [sys.executable, "-m", "p2p", "run", job, "-", "--report", tmp_path / "report.json"]
+    subprocess.run(command, input=b"a b", capture_output=True, check=True)
+    report = json.loads((tmp_path / "report.json").read_text())
+    names = [found["name"] for found in report["steps"]]
+    assert (len(names) > 1) == has_several
+    assert 0 < sum(found["seconds"] for found in report["steps"]) <= report["wall_s"] + 0.001
+    assert report.get("critical_path") == (names if has_several else None)

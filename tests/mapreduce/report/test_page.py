@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from mapreduce.report.job_report import write_page
+from mapreduce.report.job_report import write_report
 from mapreduce.report.model import page_data
 from mapreduce.traces import trace as t
 from tools.dashboard.browser import checked_page, overflows
@@ -81,7 +81,7 @@ def trace_of(text: str = "words", tasks: int = 30) -> t.JobTrace:
 @pytest.fixture
 def opened(browser: Browser, tmp_path: Path) -> Open:
     def open_report(trace: t.JobTrace, **options: Any) -> AbstractContextManager[Page]:
-        write_page(str(tmp_path / "report.html"), trace)
+        write_report(str(tmp_path / "report.html"), trace)
         return checked_page(browser, (tmp_path / "report.html").as_uri(), **options)
 
     return open_report

@@ -7,7 +7,8 @@ import re
 
 import pytest
 
-from mapreduce.report.progress import Progress, Reporter, line, size_text
+from mapreduce.plain_text import size_text
+from mapreduce.report.progress import Progress, Reporter, line
 
 
 class Clock:

@@ -99,6 +99,18 @@ def test_a_job_of_mrjob_runs_though_no_import_can_reach_its_file(
     assert "words: wanted = 5" in told
 
 
+def test_the_way_back_names_the_swarm_that_was_given_after_the_file(
+    home: Path, address: str, keys_directory: Path
+) -> None:
+    (home / "word-count.py").write_text(JOB.replace('open("list")', f'open("{home}/fifo")'))
+    os.mkfifo(home / "fifo")  # the task waits there until it is cancelled
+    where = ["--peer", address, "--keys", str(keys_directory)]
+    _, told = run(home, "mrjob", "word-count.py", "in", *where, "--timeout", "0.001", exit_code=4)
+    job, *flags = told.partition("ringreduce attach ")[2].split()
+    run(home, "cancel", job, *where)
+    assert flags == where
+
+
 STATEFUL = """
 from mrjob.job import MRJob
 

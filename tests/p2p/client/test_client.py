@@ -57,7 +57,7 @@ def test_after_a_failure_the_one_that_answered_is_asked_first(keys: KeySet, loca
 def test_watching_goes_on_with_another_peer_when_the_watched_one_dies(
     keys: KeySet, local: LocalPeers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(client_module, "RENEWAL_S", 0.1)
+    monkeypatch.setattr(client_module, "WATCH_RENEW_S", 0.1)
     victim, other = local.peers[-1], local.peers[0]
     with Client(keys, [victim.address, other.address], timeout_s=1.0) as watching:
         events = watching.watch()

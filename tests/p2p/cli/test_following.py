@@ -1,0 +1,90 @@
+"""What a command says while it follows a job, and how it says to come back."""
+
+import io
+import shlex
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import MagicMock
+
+import pytest
+from click.testing import CliRunner
+
+from mapreduce.errors import JobError
+from mapreduce.report.progress import Reporter
+from p2p.cli import cli
+from p2p.cli.jobs.following import FollowOptions, follow_job
+from p2p.cli.options import Where
+from p2p.client.handles import JobEvent, JobTimeout
+from p2p.errors import NoPeerReached
+
+JOB = "ab" * 16
+WHERE = Where(peer="127.0.0.1:1", timeout=1.0, keys=Path("my keys"), cluster=None, token="secret")
+FLAGS = ["--peer", "127.0.0.1:1", "--keys", "my keys"]
+OPTIONS = FollowOptions(where=WHERE, output="it's $here", overwrite=True, quiet=True)
+
+
+@pytest.fixture
+def handle():
+    handle = MagicMock(id=JOB)
+    handle.report.return_value = {"counters": {"skipped": 3}, "input_bytes": 9, "output_records": 0}
+    return handle
+
+
+def follow(handle, options=OPTIONS, **more):
+    return follow_job(handle, options, Reporter(quiet=True), label="count", **more)
+
+
+def pasted(text):
+    return shlex.split(text.partition("with  ringreduce ")[2])
+
+
+def test_ctrl_c_leaves_the_job_running_and_gives_a_command_to_paste(handle, capsys):
+    handle.events.side_effect = KeyboardInterrupt
+    assert follow(handle) == 130
+    assert pasted(capsys.readouterr().err) == ["attach", JOB, "-o", "it's $here", "--overwrite", *FLAGS]
+    handle.cancel.assert_not_called()
+
+
+def test_ctrl_c_cancels_a_job_that_reads_the_commands_standard_input(handle):
+    handle.events.side_effect = KeyboardInterrupt
+    assert follow(handle, reads_stdin=True) == 130
+    handle.cancel.assert_called_once()
+
+
+def test_the_way_back_does_not_name_a_temporary_directory(handle):
+    handle.events.side_effect = JobTimeout("late")
+    with pytest.raises(JobTimeout) as caught:
+        follow(handle, replace(OPTIONS, is_output_temporary=True))
+    assert pasted(*caught.value.__notes__) == ["attach", JOB, *FLAGS]
+
+
+def test_a_failed_download_says_how_to_fetch_the_result_again(handle):
+    handle.result().save.side_effect = NoPeerReached("gone")
+    with pytest.raises(NoPeerReached) as caught:
+        follow(handle)
+    assert pasted(*caught.value.__notes__) == ["result", JOB, "-o", "DIR", *FLAGS]
+
+
+def test_only_a_change_of_leader_and_trouble_get_a_line(handle):
+    handle.events.return_value = [
+        JobEvent(kind="leader", node="a", text="leads"),
+        JobEvent(kind="stage", text="map"),
+        JobEvent(kind="waiting", text="no quorum"),
+        JobEvent(kind="leader", node="b", text="leads"),
+    ]
+    follow_job(handle, OPTIONS, Reporter(shown := io.StringIO()), label="count")
+    assert shown.getvalue() == "no quorum\nb leads\n"
+
+
+def test_a_quiet_attach_says_so_if_the_job_has_only_counted(handle, monkeypatch):
+    monkeypatch.setattr(Where, "client", MagicMock())
+    monkeypatch.setattr("p2p.client.handles.JobHandle", lambda *_: handle)
+    outcome = CliRunner().invoke(cli, ["attach", JOB, "-q"])
+    assert outcome.stderr == f"job {JOB[:12]}: no output; skipped = 3\n"
+
+
+def test_a_report_that_cannot_be_written_does_not_hide_why_the_job_failed(handle, tmp_path, capsys):
+    handle.result.side_effect = JobError("the mapper raised")
+    with pytest.raises(JobError, match="the mapper raised"):
+        follow(handle, replace(OPTIONS, report=str(tmp_path / "gone" / "report.json")))
+    assert "warning: cannot write the report" in capsys.readouterr().err
