@@ -118,6 +118,13 @@ def test_near_the_end_of_a_stage_nobody_gets_all_that_is_left() -> None:
     assert granted(Table(tasks=4).claim(A)) == {A: [0, 1]}
 
 
+@pytest.mark.parametrize(("idle", "given"), [(0, []), (1, [1])])
+def test_a_worker_takes_the_last_task_of_another_only_for_a_free_slot(idle: int, given: list[int]) -> None:
+    table = Table(tasks=2)
+    table.claim(B, 0)
+    assert granted(table.claim(B, idle=idle, seen=1)) == {B: given}
+
+
 def test_no_grant_has_more_tasks_than_a_frame_holds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stage_run, "MAX_GRANT_ITEMS", 2)
     assert granted(Table(tasks=9).claim(A)) == {A: [0, 1]}

@@ -307,3 +307,10 @@ def test_a_task_lets_go_of_one_lock_and_keeps_the_others_also_those_of_other_job
     mine.drop_job(JOB)
     assert mine.next_deadline() == 11.0 + CONFIG.lock_renew_s
     assert [one.message.job for one in mine.tick(20.0) if isinstance(one, SayLocks)] == [other]
+
+
+def test_claims_are_repeated_when_their_renewal_is_due_and_not_at_every_tick() -> None:
+    mine = LockClaims(session=7, config=CONFIG)
+    mine.want("job", 1, 1, "name", 0.0)
+    assert mine.tick(CONFIG.lock_renew_s / 2) == []
+    assert len(mine.tick(CONFIG.lock_renew_s)) == 1

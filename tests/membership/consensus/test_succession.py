@@ -115,3 +115,9 @@ def test_a_lost_quorum_is_told_once_for_each_set_of_the_missing_and_once_when_it
     assert one not in lost.missing
     assert told(watch.found(KEY)) == [QuorumRegained(key=KEY)]
     assert watch.found(KEY) == []
+
+
+def test_moving_within_an_epoch_keeps_the_way_back_to_the_previous_group() -> None:
+    groups = sealed_to_the_next()
+    groups.move_to(group(1, 1, 2, 3))
+    assert groups.before(None) == group(0, 0, 1, 2)

@@ -237,3 +237,14 @@ def test_a_peer_that_has_resigned_replaces_no_group(tmp_path):
     house = Sealing(tmp_path)
     house.registers.resign(house.key, 0.0)
     assert not house.seals_after("bcd")
+
+
+def test_forgotten_locks_do_not_crowd_out_expired_jobs_after_a_restart(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("p2p.engine.table.MAX_GONE", 1)
+    votes = VoteStore(str(tmp_path))
+    for key in (JOB_KEY + JOB, LOCK_KEY + JOB):
+        votes.save(key, b"vote")
+        votes.save(key, None)
+    house = House(tmp_path)
+    house.registers.start(0.0)
+    assert house.table.is_gone(JOB)
