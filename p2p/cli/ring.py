@@ -152,8 +152,9 @@ def peer(
 ) -> int:
     """Start a peer.
 
-    It prints 'ready ADDR NODE-ID' once it serves, and runs until SIGTERM or Ctrl-C, when it leaves the ring
-    gracefully.  On loopback the cluster's keys are made at the first start; elsewhere see 'ringreduce init'.
+    It prints 'ready ADDR NODE-ID' once it has joined, or has tried for a second. It runs until SIGTERM or
+    Ctrl-C, and then leaves the ring gracefully.
+    On loopback the cluster's keys are made at the first start; elsewhere see 'ringreduce init'.
     """
     from p2p.process.config import SAFE, PeerConfig
     from p2p.process.runner import run_peer

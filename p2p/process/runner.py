@@ -2,7 +2,8 @@
 
 The order matters.  The directory's lock comes first, so that a second peer changes nothing; then the
 keys; then the inboxes, which are bound and have passed their self-test; then our identity is raised on
-disk; and only then does anybody hear of us, and stdout says `ready`.
+disk; and only then does anybody hear of us. `ready` is printed last: when the peer has joined, or its seeds
+have been silent for `JOIN_WAIT_S`. A job submitted before that would begin with a single record keeper.
 """
 
 from __future__ import annotations
@@ -62,6 +63,7 @@ from p2p.transport.zmq_transport import ZmqTransport
 
 __all__ = ["run_peer"]
 
+JOIN_WAIT_S = 1.0
 MAX_DISK_META = "max_disk"  # for `members` to show
 INTERRUPTED = 130  # as a shell says of a command that Ctrl-C has ended
 
@@ -162,13 +164,14 @@ def run_peer(
             warn=logger.warning,
         )
         peer.start(time.monotonic())
-        if is_silent_when_ready:
-            silence_stderr()
-        # Whoever started us may have stopped listening; that is no reason to stop.
-        with contextlib.suppress(OSError):
-            print(f"ready {transport.address} {identity.id}", flush=True)
+        ready = ReadyLine(
+            swim,
+            at_latest=time.monotonic() + (JOIN_WAIT_S if config.join or token.addresses else 0.0),
+            then_silent=is_silent_when_ready,
+        )
 
         def wanted() -> bool:
+            ready.print_if_due(time.monotonic())
             wakeup.drain()
             return not received and (lifeline is None or not _has_ended(lifeline))
 
@@ -177,6 +180,27 @@ def run_peer(
             logger.error(reason)
             return NoPeerReached.exit_code
     return INTERRUPTED if signal.SIGINT in received else 0
+
+
+class ReadyLine:
+    """Prints `ready` once: when another member is known, or `at_latest`."""
+
+    def __init__(self, swim: Swim, *, at_latest: float, then_silent: bool = False) -> None:
+        self._swim = swim
+        self._at_latest = at_latest
+        self._then_silent = then_silent
+        self._is_printed = False
+
+    def print_if_due(self, now: float) -> None:
+        """Call this after each turn."""
+        if self._is_printed or (len(self._swim.view.members) == 1 and now < self._at_latest):
+            return
+        self._is_printed = True
+        if self._then_silent:
+            silence_stderr()
+        # The process that started us may have stopped listening; that is no reason to stop.
+        with contextlib.suppress(OSError):
+            print(f"ready {self._swim.me.address} {self._swim.me.id}", flush=True)
 
 
 def _jobs(
