@@ -16,8 +16,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from mapreduce.protocol.record import JobRecord
+from mapreduce.protocol.record import NOBODY, JobRecord
 from membership.consensus.register import majority
+from membership.view import NodeId
 from p2p.answers.views import MOVES, Waits, parts_of, row_of, view_of
 from p2p.engine.context import Context
 from p2p.engine.registers import JobRegisters
@@ -26,11 +27,12 @@ from p2p.jobs.admission import JobAdmission
 from p2p.jobs.finals import FinalRecords
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.results import ResultKeeper
+from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY
 from p2p.reasons import Condition
 
-__all__ = ["NOBODY_ANSWERS", "JobKnowledge"]
+__all__ = ["MAX_ROWS", "NOBODY_ANSWERS", "JobKnowledge"]
 
 MAX_ROWS = 1_000
 QUEUED: Waits = (Condition.QUEUED, "queued: it starts when a peer has capacity")
@@ -50,7 +52,7 @@ class JobKnowledge:
         leading: the jobs that it leads.
         finals: records of jobs that are over.
         results: knows the holders of their parts.
-        turns: the jobs that wait for their turn.
+        admission: the jobs that wait for their turn.
     """
 
     def __init__(
@@ -61,7 +63,7 @@ class JobKnowledge:
         leading: JobLeading,
         finals: FinalRecords,
         results: ResultKeeper,
-        turns: JobAdmission,
+        admission: JobAdmission,
     ) -> None:
         self._context = context
         self._table = table
@@ -69,7 +71,19 @@ class JobKnowledge:
         self._leading = leading
         self._finals = finals
         self._results = results
-        self._turns = turns
+        self._admission = admission
+
+    def tell_peer(self, question: iq.ReadJob | iq.ReadParts, sender: NodeId, now: float) -> None:
+        """Answer a peer: at once, or for an ended job when its record is known to be chosen."""
+        self._finals.when_known(question.job, lambda: self._context.say(sender, self._reply(question)), now)
+
+    def _reply(self, question: iq.ReadJob | iq.ReadParts) -> iq.JobRead | iq.PartsRead:
+        number, job = question.number, question.job
+        if isinstance(question, iq.ReadParts):
+            total, rows = self._parts(job, question.first)
+            return iq.PartsRead(number=number, job=job, total=total, rows=rows)
+        leader = self._registers.leader(JOB_KEY + job) or NOBODY
+        return iq.JobRead(number=number, job=job, leader=leader, view=self.view(job))
 
     def view(self, job: str) -> q.JobView | None:
         """A job as this peer knows it."""
@@ -92,7 +106,7 @@ class JobKnowledge:
         if vote is None or not any(member.node == self._context.me for member in vote.record.members):
             return None
         record, waits = self._table.record_in(vote.record), self._quorum_unheard(job)
-        if waits == MOVES and self._turns.is_queued(job):
+        if waits == MOVES and self._admission.is_queued(job):
             waits = QUEUED
         return view_of(
             record, self._table.plan(job), members=members, epoch=epoch, waits=waits, is_fresh=False
@@ -142,12 +156,12 @@ class JobKnowledge:
                 record = self._table.record_in(vote.record)
             group = self._registers.group(key)
             members = [member.node for member in group.members] if group is not None else []
-            condition = Condition.QUEUED if self._turns.is_queued(job) else Condition.NONE
+            condition = Condition.QUEUED if self._admission.is_queued(job) else Condition.NONE
             plan = self._table.plan(job)
             rows.append(row_of(record, plan, members, is_fresh=is_fresh, condition=condition))
         return rows
 
-    def parts(self, job: str, first: int) -> tuple[int, tuple[q.PartRow, ...]]:
+    def _parts(self, job: str, first: int) -> tuple[int, tuple[q.PartRow, ...]]:
         """Return the holders of some parts of a job's result.
 
         Args:

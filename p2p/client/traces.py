@@ -20,7 +20,7 @@ from mapreduce.traces.analysis import build_trace
 from mapreduce.traces.trace import JobSummary, JobTrace, LogLine
 from membership.view import Member
 from p2p.client.connection import Client
-from p2p.client.jobs import ID_CHARS, JobClient, JobUnknown
+from p2p.client.jobs import FULL_ID_CHARS, JobClient, JobUnknown
 from p2p.messages import traces as t
 from p2p.messages.jobs import JobView
 from p2p.messages.questions import AskMembers, MembersAre
@@ -58,7 +58,7 @@ class TraceClient(JobClient):
         try:
             return super().find(prefix)
         except JobUnknown:
-            is_id = len(prefix) <= ID_CHARS and set(prefix) <= set("0123456789abcdef")
+            is_id = len(prefix) <= FULL_ID_CHARS and set(prefix) <= set("0123456789abcdef")
             if not is_id or self.jobs(prefix).jobs:
                 raise
         try:

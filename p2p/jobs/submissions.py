@@ -22,7 +22,7 @@ same group (`membership.consensus.register`, what is not promised).  Peers canno
 or was cut off, has another view of who is here than the one that was asked in its stead.  So the client does:
 it is one process, takes the first group that it is told, and names that one to everybody from then on.
 
-This module is pure; `p2p.peer.engine` performs what it returns.
+`p2p.jobs.vetting` performs what this module decides.
 
 Pure: no clock, socket, file or process.
 """
@@ -45,7 +45,6 @@ from p2p.transport.interface import Connection
 
 __all__ = [
     "Answered",
-    "Begun",
     "Submission",
     "Submissions",
     "acceptors",
@@ -55,7 +54,7 @@ __all__ = [
 VET_LIMIT_S = 10.0
 BIRTH_LIMIT_S = 10.0
 MAX_SUBMISSIONS = 16
-"""So many a peer has in hand; further clients try again (`p2p.client.submit_protocol`)."""
+"""So many a peer has in hand; further clients try again (`p2p.client.jobs`)."""
 
 
 @dataclass(slots=True)
@@ -76,15 +75,6 @@ class Submission:
     # Who keeps the job, if somebody said that it exists.
     known: tuple[NodeId, ...] = ()
     is_being_born: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Begun:
-    """The client has fixed this group: found the job with it."""
-
-    job: str
-    digest: str
-    members: tuple[AcceptorId, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,34 +108,20 @@ class Submissions:
         client: tuple[Connection, int],
         peers: Sequence[NodeId],
         now: float,
-    ) -> Submitted | None:
-        """Take a submission; None, or why it is not taken."""
-        if self.is_full:
-            text = "this peer is busy with too many submissions: try again, or use another peer"
-            return Submitted(number=client[1], job=job, reason=SubmitReason.BUSY, text=text)
+    ) -> None:
+        """Take a submission and wait for the peers to vet it. The caller has checked `is_full`."""
         self._open[job] = Submission(job, digest, plan, [client], set(peers), len(peers), now + VET_LIMIT_S)
-        return None
 
     def begin_birth(
-        self,
-        job: str,
-        digest: str,
-        plan: JobPlan,
-        client: tuple[Connection, int],
-        group: tuple[AcceptorId, ...],
-        now: float,
-    ) -> Submitted | Begun:
-        """Take a submission whose client has fixed the group; what to do, or why it is not taken."""
-        if self.is_full and job not in self._open:
-            text = "this peer is busy with too many submissions: try again, or use another peer"
-            return Submitted(number=client[1], job=job, reason=SubmitReason.BUSY, text=text)
+        self, job: str, digest: str, plan: JobPlan, client: tuple[Connection, int], now: float
+    ) -> None:
+        """Take a submission whose client has fixed the group, and wait for its first record."""
         # Who asked for the group without naming one hears of the birth instead.
         before = self._open.pop(job, None)
         clients = [*before.clients, client] if before is not None else [client]
         self._open[job] = Submission(
             job, digest, plan, clients, set(), 0, now + BIRTH_LIMIT_S, is_being_born=True
         )
-        return Begun(job, digest, group)
 
     def join(self, job: str, client: tuple[Connection, int]) -> None:
         """Another client, or the same again, waits for the same job."""

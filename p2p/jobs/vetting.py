@@ -27,7 +27,7 @@ from mapreduce.protocol.record import born
 from mapreduce.protocol.report_limits import MAX_MESSAGE_CHARS, plain
 from mapreduce.specs.spec import JobPlan, job_id_of
 from mapreduce.tasks.orders import TaskError
-from membership.consensus.register import Group, Record
+from membership.consensus.register import AcceptorId, Group, Record
 from membership.view import NodeId
 from p2p.blocks import RING
 from p2p.engine.arrivals import JobArrivals
@@ -37,7 +37,8 @@ from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
 from p2p.errors import MalformedFrame, NewerFormat
 from p2p.jobs.lifetimes import JobLifetimes
-from p2p.jobs.submissions import VET_LIMIT_S, Begun, Submissions
+from p2p.jobs.submissions import VET_LIMIT_S, Submissions
+from p2p.jobs.uploads import Uploads
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT, nodes_of
@@ -103,22 +104,27 @@ class JobVetting(JobPart):
         self._arrivals = arrivals
         self._lifetimes = lifetimes
         self._born = born
+        self.uploads = Uploads()
         self._submissions = Submissions()
         self._vets: dict[str, list[tuple[NodeId, int]]] = {}
         self._reserved: dict[str, _Reservation] = {}
 
     # ---- the peer that takes a submission ------------------------------------------------------------------
 
-    def submit(self, packed: bytes, submit: q.Submit, client: tuple[Connection, int], now: float) -> None:
+    def submit(self, submit: q.Submit, connection: Connection, now: float) -> None:
         """Take a job from a client; it is answered with the job's group, or why it is refused.
 
         With a group, which its client has fixed, it is answered when the job is born.
         """
-        chosen = submit.group
+        chosen, client = submit.group, (connection, submit.number)
 
         def refuse(job: str, reason: SubmitReason, text: str) -> None:
             self._tell_client(client, q.Submitted(number=0, job=job, reason=reason, text=text))
 
+        packed = self.uploads.whole(submit.upload) if submit.upload else submit.spec
+        if packed is None:
+            refuse("", SubmitReason.UPLOAD, "the upload is missing: submit it again")
+            return
         digest = spec_digest(packed)
         job = submit.job or job_id_of(digest, submit.nonce)
         under_way = self._submissions.get(job)
@@ -164,17 +170,11 @@ class JobVetting(JobPart):
             return
         failpoint("submit.stored")
         if chosen:
-            step = self._submissions.begin_birth(job, digest, spec.plan, client, chosen, now)
-            if isinstance(step, Begun):
-                self._give_birth(step, now)
-            else:
-                self._tell_client(client, step)
+            self._submissions.begin_birth(job, digest, spec.plan, client, now)
+            self._give_birth(job, digest, chosen, now)
             return
         here = [member.id for member in self._context.view.ring_members]
-        refused = self._submissions.begin(job, digest, spec.plan, client, here, now)
-        if refused is not None:
-            self._tell_client(client, refused)
-            return
+        self._submissions.begin(job, digest, spec.plan, client, here, now)
         inline = packed if len(packed) <= q.INLINE_SPEC_BYTES else b""
         for node in here:
             vet = iq.Vet(
@@ -242,11 +242,11 @@ class JobVetting(JobPart):
         if job not in self._table.heard and self._registers.group(JOB_KEY + job) is None:
             self._lifetimes.expires(job, now + UNBORN_S)
 
-    def _give_birth(self, step: Begun, now: float) -> None:
+    def _give_birth(self, job: str, digest: str, members: tuple[AcceptorId, ...], now: float) -> None:
         failpoint("birth.begin")
-        record = born(step.job, step.digest, self._context.clock.at(now))
-        first = Record(generation=0, epoch=0, members=step.members, payload=pack_record(record))
-        self._registers.found(JOB_KEY + step.job, first, now)
+        record = born(job, digest, self._context.clock.at(now))
+        first = Record(generation=0, epoch=0, members=members, payload=pack_record(record))
+        self._registers.found(JOB_KEY + job, first, now)
 
     def founded(self, group: Group) -> None:
         """A majority holds a job's first record."""
@@ -278,7 +278,8 @@ class JobVetting(JobPart):
         self._submissions.peer_is_gone(node)
 
     def tick(self, now: float) -> None:
-        """Answer what is decided."""
+        """Answer what is decided, and drop stalled uploads."""
+        self.uploads.tick(now)
         for step in self._submissions.due(self._context.view, now):
             for client in step.clients:
                 self._tell_client(client, step.answer)

@@ -3,8 +3,8 @@
 Theory
 ------
 The worker asks for tasks to be run and outputs to be pushed or fetched. Child processes, transfers and the
-store do this asynchronously. This module routes each effect to its performer, and each outcome back to the
-state machine that asked.
+store do this asynchronously. This module gives each effect to its performer, and the outcomes of transfers
+back to the worker. What children report takes the way of all input (`p2p.peer.routing`).
 
 A disk error fails one attempt, push or fetch, which is retried elsewhere. A damaged output counts as missing,
 and its leader is notified. If it was damaged before any place had stored it, its attempt fails.
@@ -190,26 +190,6 @@ class EffectPerformer:
             HeldGroup(stage=stage, partitions=partitions, tasks=tuple(tasks.values()), attempts=tuple(tasks))
             for (stage, partitions), tasks in held.items()
         ]
-
-    def child_said(self, event: t.RunnerEvent, now: float) -> None:
-        """A child has news of its attempt, or of a job that it looked at."""
-        match event:
-            case t.TaskFinished(job=job, attempt=attempt, output=output):
-                self.locks.attempt_ended(job, attempt, now)
-                self.queue.perform(self.worker.on_task_done(job, attempt, output, now))
-            case t.TaskFailed(job=job, attempt=attempt, failure=failure, missing=missing):
-                self.locks.attempt_ended(job, attempt, now)
-                self.queue.perform(self.worker.on_task_failed(job, attempt, failure, now, missing=missing))
-            case t.LockAsked():
-                self.locks.asked(event, now)
-            case t.InputLacks(task=task, offset=offset):
-                self.ring_inputs.lacks(task, offset, now)
-            case t.Status(job=job, text=text):
-                self.worker.on_task_status(job, text[:1024])
-            case t.Checked(job=job, error=error):
-                self.vetting.checked(job, error)
-            case _:
-                assert_never(event)
 
     def _announce(self, event: e.Happened | e.Stalled | e.JobEnded, now: float) -> None:
         match event:

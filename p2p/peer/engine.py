@@ -39,9 +39,10 @@ from membership.consensus.config import RegisterConfig
 from membership.swim.effects import Event, MemberDied, MemberLeft
 from membership.swim.swim import Swim
 from membership.view import NodeId
-from p2p.answers.answers import JobAnswers
-from p2p.answers.gatherings import JobGatherings
+from p2p.answers.gatherings import Gatherings
+from p2p.answers.job_list import JobList
 from p2p.answers.knowledge import JobKnowledge
+from p2p.answers.parts import ResultParts
 from p2p.answers.watches import JobWatches
 from p2p.engine.arrivals import JobArrivals
 from p2p.engine.context import Context
@@ -61,12 +62,13 @@ from p2p.jobs.groups import is_needed
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.locks import JobLocks
+from p2p.jobs.outcomes import JobOutcomes
 from p2p.jobs.restarts import JobRestarts
 from p2p.jobs.results import ResultKeeper
 from p2p.jobs.vetting import JobVetting
 from p2p.messages.ring import ClockIs
 from p2p.peer.effects import EffectPerformer
-from p2p.peer.routing import FROM_CLIENTS, HANDLES, MessageRouter
+from p2p.peer.routing import HANDLES, MessageRouter
 from p2p.storage.job_files import JobFiles
 from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
@@ -124,7 +126,7 @@ class JobService:
         OSError: the votes cannot be read.
     """
 
-    handles = HANDLES | JobRestarts.handles | TraceKeeper.handles
+    handles = HANDLES
 
     def __init__(
         self,
@@ -178,17 +180,13 @@ class JobService:
             registers,
             now,
             send_early=self._send_early,
-            saved=lambda key, now: self._vote_saved(key, now),
+            saved=lambda key, now: self._router.on_vote_saved(key, now),
             told=lambda event, now: self._router.on_register(event, now),
         )
         self.worker = Worker(
             me=self.me, session=swim.me.session, slots=limits.slots, view=swim.view, config=jobs
         )
-        self._compose(limits, jobs, names, now)
-        self.traces = TraceKeeper(
-            self.context, self.table, self.registers, self.leading, self.finals, self.runner.logs, history
-        )
-        self._parts.append(self.traces)
+        self._compose(limits, jobs, names, history, now)
         self._perform_early: Callable[[Sequence[Effect], float], None] = self._perform_later
         self._view_version = -1
         self._refusing: frozenset[NodeId] = frozenset()
@@ -198,7 +196,14 @@ class JobService:
         self._ticked_at = now
         self._draining_since = inf
 
-    def _compose(self, limits: OwnLimits, jobs: JobsConfig, names: NameFiles | None, now: float) -> None:
+    def _compose(
+        self,
+        limits: OwnLimits,
+        jobs: JobsConfig,
+        names: NameFiles | None,
+        history: Archive | None,
+        now: float,
+    ) -> None:
         """Make the parts, each from earlier ones; what one has to tell a later one it tells by a function."""
         context, table, queue, store = self.context, self.table, self._queue, self.store
         registers, worker, runner, transfers = self.registers, self.worker, self.runner, self.transfers
@@ -213,10 +218,10 @@ class JobService:
             jobs,
             keep_only=lambda job, digest: self.vetting.keep_only(job, digest),
             begun=lambda job, record, now: self.locks.lead(job, record, now),
-            moved=lambda job, now: self._led_job_moved(job, now),
+            moved=lambda job, now: self._router.on_job_moved(job, now),
             proposing=lambda job, now: self.traces.share(job, now),
         )
-        self.turns = JobAdmission(context, table, registers, self.leading)
+        self.admission = JobAdmission(context, table, registers, self.leading)
         self.finals = FinalRecords(table, registers, worker, self.leading)
         self.lifetimes = JobLifetimes(
             context, table, queue, registers, store, runner, worker, self.arrivals, self._parts
@@ -240,10 +245,10 @@ class JobService:
         self.ring_inputs = RingInputs(context, store, runner, self.arrivals, blocks, self._task_failed)
         self.locks = JobLocks(context, table, registers, runner, self.leading, jobs)
         knowledge = JobKnowledge(
-            context, table, registers, self.leading, self.finals, self.results, self.turns
+            context, table, registers, self.leading, self.finals, self.results, self.admission
         )
         self.watches = JobWatches(context, table, queue, registers, self.leading, knowledge)
-        gatherings = JobGatherings(context, self.watches.keepers)
+        gatherings = Gatherings(context)
         self.vetting = JobVetting(
             context,
             table,
@@ -258,32 +263,16 @@ class JobService:
         self.restarts = JobRestarts(
             context, table, registers, store, worker, random.Random(f"{self.me} {session}")
         )
-        self.answers = JobAnswers(
-            context=context,
-            table=table,
-            queue=queue,
-            registers=registers,
-            store=store,
-            runner=runner,
-            worker=worker,
-            leading=self.leading,
-            turns=self.turns,
-            lifetimes=self.lifetimes,
-            finals=self.finals,
-            knowledge=knowledge,
-            watches=self.watches,
-            gatherings=gatherings,
-            vetting=self.vetting,
-            fail=lambda job, reason, node, now: self.faults.end(job, reason, node, now),
-            short_circuits=limits.short_circuits,
-        )
+        self.traces = TraceKeeper(context, table, registers, self.leading, self.finals, runner.logs, history)
+        self.outcomes = JobOutcomes(context, table, registers, worker, self.lifetimes, self.finals)
         self.faults = JobFaults(
-            context, table, registers, self.leading, self.lifetimes, tell_fate=self.answers.tell_fate
+            context, table, registers, self.leading, self.lifetimes, tell_fate=self.outcomes.tell
         )
         self._parts += [
-            *(self.leading, self.turns, self.arrivals, self.vetting, self.finals),
-            *(self.watches, gatherings, self.answers),
+            *(self.leading, self.admission, self.arrivals, self.vetting, self.finals),
+            *(self.watches, gatherings),
             *(self.results, self.ring_files, self.ring_inputs, self.locks, self.faults, self.restarts),
+            self.traces,
         ]
         self._router = MessageRouter(
             context=context,
@@ -302,7 +291,23 @@ class JobService:
             ring_files=self.ring_files,
             vetting=self.vetting,
             restarts=self.restarts,
-            answers=self.answers,
+            admission=self.admission,
+            outcomes=self.outcomes,
+            faults=self.faults,
+            runner=runner,
+            ring_inputs=self.ring_inputs,
+            traces=self.traces,
+            knowledge=knowledge,
+            watches=self.watches,
+            gatherings=gatherings,
+            job_list=JobList(context, knowledge, gatherings),
+            parts=ResultParts(
+                context=context,
+                store=store,
+                gatherings=gatherings,
+                keepers=self.watches.keepers,
+                short_circuits=limits.short_circuits,
+            ),
             clock_said=self._clock_said,
         )
         self._performer = EffectPerformer(
@@ -329,31 +334,14 @@ class JobService:
         """See `Service.start`."""
         self.registers.start(now)
         self.lifetimes.start(now)
-        self.turns.start(now)
+        self.admission.start(now)
         self._look_around(now)
         return self._performed(now)
 
     def receive(self, message: Any, origin: Origin, now: float) -> Sequence[Effect]:
         """See `Service.receive`."""
-        self._queue.guard(message, lambda now: self._take(message, origin, now), now)
+        self._queue.guard(message, partial(self._router.receive, message, origin), now)
         return self._performed(now)
-
-    def _take(self, message: Any, origin: Origin, now: float) -> None:
-        kind = type(message)
-        if kind in FROM_CLIENTS:
-            if origin.connection is not None:
-                try:
-                    self.answers.on_client(message, origin.node, origin.connection, now)
-                except Exception as error:
-                    self.faults.question_failed(error, message, origin.connection)
-        elif kind in RingFiles.handles:
-            self.ring_files.receive(message, origin, now)
-        elif kind in TraceKeeper.handles:
-            self.traces.receive(message, origin, now)
-        elif kind in JobRestarts.handles:
-            self.restarts.receive(message, origin, now)
-        else:
-            self._router.hear(message, origin.node, now)
 
     def hear(self, event: Event, now: float) -> Sequence[Effect]:
         """See `Service.hear`."""
@@ -420,7 +408,7 @@ class JobService:
             if isinstance(answer, Stored) and not answer.reason:
                 self.arrivals.something_arrived(now)
         for event in self._children_said(now):
-            self._queue.guard(event, partial(self._performer.child_said, event), now)
+            self._queue.guard(event, partial(self._router.on_child, event), now)
         if self._refusing != self.swim.refusing:  # more evidence about a suspect is no event
             self._look_around(now)
         return self._performed(now)
@@ -452,7 +440,7 @@ class JobService:
             return ""
         if stage in (SPEC_STAGE, over.keep_stage):
             return ""
-        self.answers.tell_fate(job, sender, self._ticked_at)
+        self.outcomes.tell(job, sender, self._ticked_at)
         return "the job is over"
 
     def counters(self) -> Mapping[str, int]:
@@ -565,16 +553,7 @@ class JobService:
         host = host_of(self.swim.me.address)
         self.runner.share_machine(member for member in view.alive if host_of(member.address) == host)
         self.leading.on_view(view, now)
-        self.turns.look_soon(now)
-
-    def _vote_saved(self, key: str, now: float) -> None:
-        self.lifetimes.vote_saved(key, now)
-        self.turns.vote_saved(key, now)
-
-    def _led_job_moved(self, job: str, now: float) -> None:
-        self.traces.job_moved(job, now)
-        self.watches.job_moved(job, now)
-        self.turns.look_soon(now)  # the job may have ended
+        self.admission.look_soon(now)
 
     # ---- house-keeping -------------------------------------------------------------------------------------
 
@@ -592,5 +571,5 @@ class JobService:
     def _keep_house(self, now: float) -> None:
         self._compare_clocks(now)
         self.leading.heal(now)
-        for keep in (self.turns.heal, self.locks.heal, self.lifetimes.tick):
+        for keep in (self.admission.heal, self.locks.heal, self.lifetimes.tick):
             self._queue.guard(None, keep, now)

@@ -75,7 +75,7 @@ def test_a_peer_leads_no_more_jobs_than_it_has_places(swarm: MemorySwarm) -> Non
     waiting = set(jobs).difference(leaders)
     assert len(waiting) == 2 * PLACES
     for node in swarm.nodes.values():
-        assert {job for job in jobs if node.engine.turns.is_queued(job)} == waiting
+        assert {job for job in jobs if node.engine.admission.is_queued(job)} == waiting
 
 
 def test_small_jobs_do_not_wait_behind_large_ones(swarm: MemorySwarm) -> None:
@@ -117,7 +117,7 @@ def test_a_queued_job_survives_losses_one_after_another(swarm: MemorySwarm) -> N
 def test_a_peer_that_starts_again_knows_what_waits(swarm: MemorySwarm) -> None:
     jobs = submit(swarm, 4 * PLACES)
     swarm.run(8.0)
-    count = len(swarm.nodes["b"].engine.turns)
+    count = len(swarm.nodes["b"].engine.admission)
     assert count == PLACES
     for name in "abc":
         swarm.crash(name)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from mapreduce.copies.placement import FULL
 from mapreduce.specs.spec import JobPlan
 from membership.view import Member, NodeId, View
-from p2p.jobs.submissions import DISK_META, VET_LIMIT_S, Begun, Submissions
+from p2p.jobs.submissions import DISK_META, VET_LIMIT_S, Submissions
 from p2p.messages.inquiries import Vetted
 from p2p.reasons import SubmitReason
 from p2p.transport.interface import Connection
@@ -35,7 +35,7 @@ VIEW = View.of(
 def submissions() -> Submissions:
     made = Submissions()
     client = (cast(Connection, object()), 7)
-    assert made.begin(JOB, "digest", cast(JobPlan, Plan()), client, NODES, 0.0) is None
+    made.begin(JOB, "digest", cast(JobPlan, Plan()), client, NODES, 0.0)
     return made
 
 
@@ -109,8 +109,8 @@ def test_nothing_begins_before_the_client_has_fixed_the_group(submissions: Submi
     elsewhere = Submissions()
     client = (cast(Connection, object()), 8)
     plan = cast(JobPlan, Plan())
-    begun = elsewhere.begin_birth(JOB, "digest", plan, client, answered.answer.group, 2.0)
-    assert begun == Begun(JOB, "digest", answered.answer.group)
+    elsewhere.begin_birth(JOB, "digest", plan, client, 2.0)
+    assert elsewhere.due(VIEW, 2.0) == []
     (born,) = elsewhere.founded(JOB, answered.answer.group)
     assert (born.answer.reason, len(born.answer.members)) == ("", 3)
 
@@ -118,9 +118,9 @@ def test_nothing_begins_before_the_client_has_fixed_the_group(submissions: Submi
 def test_a_birth_that_finds_no_majority_is_told(submissions: Submissions) -> None:
     for node in NODES:
         submissions.on_vetted(vetted(), node)
-    (answered,) = submissions.due(VIEW, 1.0)
+    submissions.due(VIEW, 1.0)
     client = (cast(Connection, object()), 8)
-    submissions.begin_birth(JOB, "digest", cast(JobPlan, Plan()), client, answered.answer.group, 2.0)
+    submissions.begin_birth(JOB, "digest", cast(JobPlan, Plan()), client, 2.0)
     assert submissions.due(VIEW, 2.0) == []
     (told,) = submissions.due(VIEW, submissions.next_deadline())
     assert told.answer.reason == "quorum"

@@ -14,7 +14,7 @@ import pytest
 
 import p2p.storage.disk
 from mapreduce.protocol.effects import RunTask
-from p2p.answers.answers import JobAnswers
+from p2p.answers.parts import ResultParts
 from p2p.client.connection import Client
 from p2p.client.scrub import STALLED_S, scrub_all
 from p2p.engine.table import JobTable
@@ -171,9 +171,9 @@ def test_what_cannot_be_opened_for_want_of_descriptors_is_not_removed_as_damaged
             store.is_own(located.path)
         with pytest.raises(OSError, match="Too many open files"):
             store.find_own(JOB, 0, 1)
-        answers = cast(JobAnswers, SimpleNamespace(store=store))
+        answers = cast(ResultParts, SimpleNamespace(store=store))
         read = ReadPart(number=7, job=JOB, stage=0, attempt=1, offset=0)
-        assert not JobAnswers._read_part(answers, read).is_here
+        assert not ResultParts.read(answers, read).is_here
         assert checked(store) == ()
         assert JobTable(store).plan(JOB) is None
         with pytest.raises(OSError, match="Too many open files"):
