@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import os
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,7 +11,7 @@ from pathlib import Path
 from tools.chaos.injectors.faults import Place
 from tools.chaos.report.journal import Incident
 
-__all__ = ["ChaosPeer", "PeerState", "PeerWouldNotStart", "listing"]
+__all__ = ["ChaosPeer", "PeerState", "PeerWouldNotStart", "all_below", "listing"]
 
 
 class PeerWouldNotStart(Exception):
@@ -83,3 +84,8 @@ def listing(directory: Path) -> list[Path]:
         return sorted(directory.iterdir())
     except (FileNotFoundError, NotADirectoryError):
         return []
+
+
+def all_below(directory: Path) -> list[Path]:
+    """Like `listing`, to any depth. `Path.rglob` raises if a directory vanishes while it is read."""
+    return [Path(parent, name) for parent, folders, files in os.walk(directory) for name in folders + files]

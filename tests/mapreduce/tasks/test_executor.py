@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import gc
 import os
 import pickle
 import signal
@@ -81,8 +82,13 @@ class Pool:
         return "\n".join(event.text for _, event in self.events if isinstance(event, Printed))
 
 
+@pytest.fixture(scope="module")
+def collected() -> None:
+    gc.collect()  # what earlier modules have left must not close between two counts
+
+
 @pytest.fixture
-def descriptors() -> Iterator[None]:
+def descriptors(collected: None) -> Iterator[None]:
     """See that no descriptor stays open."""
     before = len(os.listdir("/proc/self/fd")) if os.path.isdir("/proc/self/fd") else 0
     yield

@@ -271,7 +271,7 @@ def test_scrub_has_every_peer_read_all_that_it_holds_and_damage_is_mended(
 ) -> None:
     entry, copies = client.put(io.BytesIO(text(500)), "scrubbed", replicas=2)
     assert copies == 2
-    segment = next(swarm.keys_directory.parent.glob(f"**/segments/{entry.file}/*.seg"))
+    segment = next(swarm.keys_directory.parent.glob(f"peer-*/segments/{entry.file}/*.seg"))
     with segment.open("r+b") as file:
         file.truncate(segment.stat().st_size - 1)
     done = ringreduce("scrub", "--peer", swarm.peers[0], "--format", "json", **keys)

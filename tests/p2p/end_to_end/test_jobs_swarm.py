@@ -249,6 +249,7 @@ def test_a_job_can_be_left_and_ended(ringreduce: Run, address: str, tmp_path: Pa
     early = ringreduce("result", found[1], "--peer", address)
     assert early.returncode == 4
     assert "still running" in early.stderr
+    assert any("looks at one" in ringreduce("logs", found[1], "--peer", address).stdout for _ in range(100))
     ended = ringreduce("cancel", found[1], "--peer", address)
     assert (ended.returncode, "is CANCELLED" in ended.stderr) == (0, True), ended.stderr
     again = ringreduce("cancel", found[1], "--peer", address)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import gc
 import os
 import socket
 import subprocess
@@ -248,6 +249,7 @@ def test_a_wait_ends_when_a_watched_descriptor_can_be_read(end: ZmqTransport) ->
 
 @pytest.mark.skipif(sys.platform != "linux", reason="counts descriptors in /proc")
 def test_a_transport_leaves_no_descriptor_behind(deaf_address: str) -> None:
+    gc.collect()  # what earlier tests have left must not close in between
     before = len(os.listdir("/proc/self/fd"))
     for _ in range(3):
         made = ZmqTransport(KEYS, listen=LOOPBACK)

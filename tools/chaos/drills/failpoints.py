@@ -35,7 +35,7 @@ from typing import Final
 
 from mapreduce import failpoints
 from tools.chaos import proc
-from tools.chaos.chaos_peer import PeerState, PeerWouldNotStart
+from tools.chaos.chaos_peer import PeerState, PeerWouldNotStart, all_below
 from tools.chaos.drills.moments import AFTER_A_LOSS, IN_CHILDREN, OFTEN
 from tools.chaos.drills.naps import NapSwarm
 from tools.chaos.injectors import hook
@@ -250,6 +250,11 @@ class Rounds(NapSwarm):
             one.resume_at = now + STOP_S
         elif action == "cut":
             one.resume_at = now + CUT_S  # nothing to do then but to look again
+        elif action == "kill":  # the proof is written just before the process dies
+            for peer in self.cluster.peers:
+                if peer.process is not None and peer.process.pid == one.fired_pid:
+                    peer.process.wait(SETTLE_LIMIT_S)
+            self._look_after_peers(one)
 
     def _who(self, one: _Round, pid: int) -> str:
         for peer in self.cluster.peers:
@@ -313,7 +318,7 @@ class Rounds(NapSwarm):
     def _left_behind(self, one: _Round) -> Iterator[str]:
         """What lies about that nobody needs any more."""
         for peer in self.cluster.peers:
-            for path in peer.data.rglob("*"):
+            for path in all_below(peer.data):
                 where = f"peer {peer.number}: {path.relative_to(peer.data)}"
                 is_work = path.parent.name == "jobs" and path.name == one.job
                 is_output = path.suffix == ".seg" and path.parent.name == one.job

@@ -63,9 +63,9 @@ class _Flow:
 
 @dataclass(slots=True, eq=False)
 class _Connection:
-    """One connection through a proxy; `port` is its client end's."""
+    """One connection through a proxy; `ports` are its client's and the proxy's: only both are unique."""
 
-    port: int
+    ports: tuple[int, int]
     target: int
     source: int = NOBODY
     is_known: bool = False
@@ -176,7 +176,7 @@ class Proxies(Links):
     async def _connect(
         self, target: int, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        connection = _Connection(writer.get_extra_info("peername")[1], target, writers=[writer])
+        connection = _Connection((writer.get_extra_info("peername")[1], port), target, writers=[writer])
         try:
             there, back = await asyncio.open_connection(INSIDE, port, limit=PIECE_BYTES)
         except OSError:  # nobody serves there now
@@ -227,7 +227,7 @@ class Proxies(Links):
         owners = _sockets_of(self._cluster)
         inodes = _inodes_by_port()
         for connection in unknown:
-            connection.source = owners.get(inodes.get(connection.port, 0), NOBODY)
+            connection.source = owners.get(inodes.get(connection.ports, 0), NOBODY)
             connection.is_known = True
 
     async def _end_all(self) -> None:
@@ -271,15 +271,16 @@ def _free_ports() -> tuple[int, int]:
 _given: set[int] = set()
 
 
-def _inodes_by_port() -> dict[int, int]:
-    """{local port: inode} of all connections to a proxy that begin on this machine."""
+def _inodes_by_port() -> dict[tuple[int, int], int]:
+    """{(local port, proxy port): inode} of all connections to a proxy that begin on this machine."""
     outside = socket.inet_aton(OUTSIDE)[::-1].hex().upper()
-    found: dict[int, int] = {}
+    found: dict[tuple[int, int], int] = {}
     with open("/proc/net/tcp", encoding="ascii") as table:
         for line in table:
             words = line.split()
             if len(words) > 9 and words[2].startswith(outside):
-                found[int(words[1].partition(":")[2], 16)] = int(words[9])
+                near, far = (int(word.partition(":")[2], 16) for word in words[1:3])
+                found[near, far] = int(words[9])
     return found
 
 
