@@ -394,7 +394,7 @@ def _found(side_files: dict[str, str]) -> dict[str, str]:
     """Name files beside the job file by whole paths, as the job may be run from elsewhere."""
     if not side_files:
         return side_files
-    from mapreduce.loading.beside import beside_caller
+    from mapreduce.loading.relative_paths import beside_caller
 
     return beside_caller(side_files)
 

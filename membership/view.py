@@ -71,7 +71,7 @@ class Member(Struct, frozen=True, array_like=True):
         pid: its process id on its host, for humans and for tools that kill.
         session: stamp of the process's start; of two processes with one id, the greater session is the
             younger. The shell supplies max(persisted session + 1, wall clock in ms), see
-            `membership.swim.door`.
+            `membership.swim.duplicate_ids`.
         meta: small flags for later uses, such as (("draining", "1"),), sorted by key.
     """
 

@@ -19,8 +19,8 @@ from urllib.parse import urlsplit
 
 from mapreduce.errors import EnvironmentFailed, InputError, JobError
 from mapreduce.inputs.archives import cached_archive
-from mapreduce.inputs.patience import may_pass, patiently
 from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
+from mapreduce.inputs.retries import may_pass, patiently
 from mapreduce.inputs.streams import (
     HEAD_BYTES,
     READ_BYTES,

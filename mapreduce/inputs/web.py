@@ -33,7 +33,7 @@ from typing import Any, BinaryIO
 from urllib.parse import quote, unquote, urlsplit, urlunsplit
 
 from mapreduce.errors import InputError
-from mapreduce.inputs.patience import PATIENCE_S, patiently
+from mapreduce.inputs.retries import PATIENCE_S, patiently
 from mapreduce.inputs.streams import shown
 
 __all__ = ["WebFile", "WebInfo", "is_web", "look"]

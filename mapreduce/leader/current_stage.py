@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from mapreduce.copies.keeper import Keeper
 from mapreduce.leader.counts import Numbers
 from mapreduce.leader.offers import local_homes, offer_of, ring_homes, workers_of
-from mapreduce.leader.seats import Seats
 from mapreduce.leader.stage_run import StageRun
+from mapreduce.leader.workers import Seats
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import Offer
 from mapreduce.protocol.record import Failure, JobRecord

@@ -12,7 +12,7 @@ from math import inf
 
 from mapreduce.copies.keeper import Keeper
 from mapreduce.copies.losses import Losses
-from mapreduce.leader.seats import Seats
+from mapreduce.leader.workers import Seats
 from mapreduce.protocol.changes import Change
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import AskInventory

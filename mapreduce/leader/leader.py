@@ -60,9 +60,9 @@ from mapreduce.leader.openings import warnings_of
 from mapreduce.leader.outbox import Outbox
 from mapreduce.leader.proposals import Proposals
 from mapreduce.leader.runtime_limit import RuntimeLimit
-from mapreduce.leader.seats import Seat, Seats, fallen
 from mapreduce.leader.stage_run import StageRun
 from mapreduce.leader.stalls import StallWatch
+from mapreduce.leader.workers import Seat, Seats, fallen
 from mapreduce.plan import task_name
 from mapreduce.protocol.changes import (
     Change,

@@ -21,8 +21,8 @@ from msgspec.structs import replace
 
 from mapreduce.copies.keeper import Keeper
 from mapreduce.leader.counts import Numbers
-from mapreduce.leader.seats import Seat, Seats
 from mapreduce.leader.stragglers import Stragglers
+from mapreduce.leader.workers import Seat, Seats
 from mapreduce.plan import task_name
 from mapreduce.protocol.changes import Commit
 from mapreduce.protocol.config import JobsConfig

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from math import ceil, inf
 
-from mapreduce.leader.seats import Seat, Seats
+from mapreduce.leader.workers import Seat, Seats
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import Phase
 from mapreduce.protocol.task_pool import TaskPool, TaskState

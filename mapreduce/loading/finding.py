@@ -27,7 +27,6 @@ from typing import Any
 
 from mapreduce.errors import JobDefinitionError
 from mapreduce.job import Job, Step
-from mapreduce.loading.beside import beside
 from mapreduce.loading.code import (
     Code,
     executing_user_code,
@@ -38,6 +37,7 @@ from mapreduce.loading.code import (
     replace_job,
 )
 from mapreduce.loading.parameters import REQUIRED, arguments_of, typed, typed_params
+from mapreduce.loading.relative_paths import beside
 from mapreduce.spelling import closest
 
 _EXAMPLES = "mapreduce.examples"

@@ -36,8 +36,8 @@ from mapreduce.job import Job
 from mapreduce.loading.code import Code, unpack
 from mapreduce.tasks.attempts.running import run_order
 from mapreduce.tasks.attempts.task_errors import no_debugger
-from mapreduce.tasks.copied import CopyEnded, can_be_copied, end_as, flush_streams, run_in_copy
 from mapreduce.tasks.descendants import Descendants
+from mapreduce.tasks.fresh_globals import CopyEnded, can_be_copied, end_as, flush_streams, run_in_copy
 from mapreduce.tasks.order_stream import OrderStream
 from mapreduce.tasks.orders import (
     STACK_SIGNAL,

@@ -21,7 +21,7 @@ from mapreduce.tasks import task_files
 from mapreduce.tasks.attempts.running import run_order
 from mapreduce.tasks.attempts.task_errors import is_of_debugger
 from mapreduce.tasks.child_process import how_it_ended
-from mapreduce.tasks.copied import CopyEnded, run_in_copy
+from mapreduce.tasks.fresh_globals import CopyEnded, run_in_copy
 from mapreduce.tasks.orders import Order, Report, StepSetup, TaskError, unpack_report
 from mapreduce.tasks.task_files import SharedRuns
 

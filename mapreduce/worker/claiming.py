@@ -5,8 +5,8 @@ It first claims its own tasks: those assigned by `mapreduce.protocol.claims`, or
 locality. After that it claims without naming tasks and gets those that other workers have not started.
 
 A claim is a snapshot: the total room, how much of it could start immediately, and the last grant it accounts
-for. It is resent when the room changes, and periodically in case it was lost. `mapreduce.leader.seats` is the
-other end.
+for. It is resent when the room changes, and periodically in case it was lost. `mapreduce.leader.workers` is
+the other end.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ its status and refute it. After that only a tombstone remains: the last record, 
 stale rumours and provides an address to retry.
 
 An accusation against an unknown node is still stored and gossiped. In addition, a peer that contacts us is
-sent any accusation against it (see `voice`). Together these rules ensure that an accusation reaches its
+sent any accusation against it (see `outgoing`). Together these rules ensure that an accusation reaches its
 subject after a mass restart (hashicorp/memberlist issue 311).
 """
 

@@ -20,7 +20,7 @@ from membership.swim.beliefs import Beliefs
 from membership.swim.config import SwimConfig
 from membership.swim.effects import Effect, Knock, Send
 from membership.swim.messages import Nack, PingRequest
-from membership.swim.voice import Voice
+from membership.swim.outgoing import Voice
 from membership.view import Member, NodeId, Status
 
 __all__ = ["FailureDetector"]

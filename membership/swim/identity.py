@@ -1,8 +1,8 @@
 """Our own member record: refuting accusations, and keeping each node id to one process.
 
 Records about us return through gossip, and only we can correct them. If one overrides ours, we raise our
-incarnation to one above it. `door` defines which process keeps an id; this module sends the challenges and
-acts on their outcome.
+incarnation to one above it. `duplicate_ids` defines which process keeps an id; this module sends the
+challenges and acts on their outcome.
 
 This process is in one of three states:
 
@@ -23,11 +23,11 @@ from msgspec import structs
 from membership.swim.awareness import Awareness
 from membership.swim.beliefs import Beliefs
 from membership.swim.config import SwimConfig
-from membership.swim.door import Challenge, Door, must_be_challenged
+from membership.swim.duplicate_ids import Challenge, Door, must_be_challenged
 from membership.swim.effects import Announce, ConflictingIdentity, Effect, Persist, SelfRefuted, Send
 from membership.swim.history import Cause, WhyEntry
 from membership.swim.messages import Conflict
-from membership.swim.voice import Voice
+from membership.swim.outgoing import Voice
 from membership.view import Member, NodeId, Status, supersedes
 
 __all__ = ["Identity"]

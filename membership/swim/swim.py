@@ -9,13 +9,13 @@ are piggy-backed on messages and also sent between probes (`gossip`). Periodical
 whole state (`sync`). A peer that detects its own slowness waits longer before accusing others (`awareness`).
 
 This module dispatches messages and owns all timing. `beliefs` holds the member table and applies updates,
-`voice` builds outgoing messages, and `identity` maintains our own record.
+`outgoing` builds outgoing messages, and `identity` maintains our own record.
 
     messages ─► receive ─┐                 ┌─► of others: beliefs ─► Announce, the view
                          ├─► _on_… ─► _hear┤
     time ─────► tick ────┘                 └─► of ourselves: identity ─► Persist, Announce
-                  └─► detector, door, gossip, sync, reconnecting ─► voice ─► Send
-    connections ► hung_up, refused ─► detector ─► voice ─► Send, Knock
+                  └─► detector, identity, gossip, sync, reconnecting ─► outgoing ─► Send
+    connections ► hung_up, refused ─► detector ─► outgoing ─► Send, Knock
 
 *Time.* The machine keeps one deadline for each of its concerns; `next_deadline` is their minimum, computed
 once at the end of each call. Nothing is due while there is nothing to do: an idle peer wakes once a period to
@@ -25,9 +25,9 @@ probe.
 replies may still be unread in the inbox. All timeouts on other peers are then extended by the pause, and our
 health score rises. So a peer that was stopped for ten seconds accuses no one when it resumes.
 
-*Identity.* See `door`. *Partitions.* Silent seeds and dead members are retried indefinitely, one of each per
-`reconnect_period_s`. When one answers, a state exchange shows each side which members the other considers
-dead, and those members refute.
+*Identity.* See `duplicate_ids`. *Partitions.* Silent seeds and dead members are retried indefinitely, one of
+each per `reconnect_period_s`. When one answers, a state exchange shows each side which members the other
+considers dead, and those members refute.
 
 Sources: A. Das, I. Gupta, A. Motivala, "SWIM" (DSN 2002); A. Dadgar, J. Phillips, J. Currey, "Lifeguard:
 Local Health Awareness for More Accurate Failure Detection" (2017); behaviour of hashicorp/memberlist where
@@ -63,10 +63,10 @@ from membership.swim.messages import (
     SyncRequest,
     SyncState,
 )
+from membership.swim.outgoing import Voice
 from membership.swim.seeds import Seed, Seeds
 from membership.swim.sync import better_than, sync_period_s
 from membership.swim.table import MemberTable
-from membership.swim.voice import Voice
 from membership.view import Member, NodeId, Status, View, supersedes
 
 __all__ = ["Swim"]

@@ -39,7 +39,7 @@ it. A peer keeps a claim's version, also on disk, until it has stored a later en
 
 *A peer that has just started* knows neither all members nor all names, and would be a majority of one. It
 takes no part until it has compared catalogues with all members or that wait times out
-(`p2p.files.acquaintance`).
+(`p2p.files.catching_up`).
 
 *Not prevented:* two sides of a partition that each consider themselves the whole ring can both assign a name.
 The greater version then wins at all peers, and the two files are never mixed. Jobs are unaffected, because

@@ -2,7 +2,7 @@
 
 `p2p.files.naming` assigns names by the protocol in `p2p.files.catalogue`, and `p2p.files.block_keeper`
 manages blocks. This module connects the two and answers queries. Requests about names wait until this peer
-may take part (`p2p.files.acquaintance`). To keep catalogues equal, each peer compares its own with one other
+may take part (`p2p.files.catching_up`). To keep catalogues equal, each peer compares its own with one other
 peer's every `COMPARE_EVERY_S`, and with a new member's immediately.
 
 It also marks this peer's gossiped meta when the disk is full (`placement.FULL`) or failing
@@ -27,9 +27,9 @@ from p2p.engine.context import Context
 from p2p.engine.part import JobPart
 from p2p.engine.service import Origin
 from p2p.engine.table import JobTable
-from p2p.files.acquaintance import Acquaintance
 from p2p.files.block_keeper import BlockKeeper
 from p2p.files.catalogue import Catalogue, why_no_name
+from p2p.files.catching_up import Acquaintance
 from p2p.files.name_files import NameFiles
 from p2p.files.name_writing import NameWriting
 from p2p.files.naming import Named, Namings, Step, Told

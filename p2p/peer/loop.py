@@ -52,11 +52,11 @@ from p2p.messages.questions import Refused
 from p2p.messages.refusals import Refusals
 from p2p.messages.roles import Role
 from p2p.messages.wire import MAX_CONTROL_BYTES, Envelope, WireFormat, speaking_peer
-from p2p.peer.answers import Answers, describe
 from p2p.peer.cut_off import CUT_OFF, REFUSED_MEANWHILE, CutOff
 from p2p.peer.draining import Draining
 from p2p.peer.forwarding import FORWARD_ROOM, Forward, Forwarding
 from p2p.peer.membership_service import MembershipService
+from p2p.peer.ring_queries import Answers, describe
 from p2p.peer.turns import Turns
 from p2p.transport.addresses import bulk_address
 from p2p.transport.gate import Gate, worth_telling

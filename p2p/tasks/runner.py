@@ -49,7 +49,7 @@ from mapreduce.protocol.record import Failure
 from mapreduce.specs.bounds import MAX_MEASURES_BYTES
 from mapreduce.tasks.child_output import Printed
 from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.copied import NeedsNewProcess
+from mapreduce.tasks.fresh_globals import NeedsNewProcess
 from mapreduce.tasks.loads import Load
 from mapreduce.tasks.orders import (
     AnyOrder,

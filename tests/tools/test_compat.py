@@ -6,7 +6,7 @@ import ast
 
 import pytest
 
-from tools.compat.tomorrow import FIELD, ROOT, STORED, with_field
+from tools.compat.later_release import FIELD, ROOT, STORED, with_field
 
 
 @pytest.mark.parametrize("name", STORED)

@@ -19,8 +19,8 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from tools.compat.later_release import ROOT, STORED, copy_with_fields
 from tools.compat.opening import environment, unpack
-from tools.compat.tomorrow import ROOT, STORED, copy_with_fields
 
 HERE = Path(__file__).parent
 SAMPLES = ROOT / "tests" / "stored"

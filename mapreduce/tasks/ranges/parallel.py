@@ -26,8 +26,8 @@ from time import monotonic, process_time
 from mapreduce.context import task
 from mapreduce.job import Pair, Step
 from mapreduce.machine import available_memory_bytes
-from mapreduce.tasks.copied import NeedsNewProcess, can_be_copied
-from mapreduce.tasks.ranges.copies import RangeCopy
+from mapreduce.tasks.fresh_globals import NeedsNewProcess, can_be_copied
+from mapreduce.tasks.ranges.forks import RangeCopy
 from mapreduce.tasks.ranges.reducing import Cores, Ranges
 from mapreduce.tasks.ranges.state import State, Unverifiable
 from mapreduce.tasks.task_files import resident_bytes

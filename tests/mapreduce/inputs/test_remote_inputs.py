@@ -18,7 +18,7 @@ import pytest
 
 from mapreduce import Text
 from mapreduce.errors import InputError
-from mapreduce.inputs import patience
+from mapreduce.inputs import retries
 from mapreduce.inputs.planning import Source, expand, plan_splits
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.inputs.remote import can_be_reached, file_system
@@ -33,7 +33,7 @@ TEXT = "".join(f"{line}\n" for line in LINES).encode()
 def slept(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     """How long was waited between requests, without waiting."""
     pauses: list[float] = []
-    monkeypatch.setattr(patience.time, "sleep", pauses.append)
+    monkeypatch.setattr(retries.time, "sleep", pauses.append)
     return pauses
 
 

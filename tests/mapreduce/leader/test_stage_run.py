@@ -11,8 +11,8 @@ import pytest
 from mapreduce.copies.keeper import Keeper
 from mapreduce.leader import stage_run
 from mapreduce.leader.counts import Numbers
-from mapreduce.leader.seats import Seats
 from mapreduce.leader.stage_run import Letters, StageRun
+from mapreduce.leader.workers import Seats
 from mapreduce.protocol import messages as m
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import Phase

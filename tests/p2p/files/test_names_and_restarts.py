@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from membership.view import NodeId
 from p2p.engine.service import Origin
-from p2p.files.acquaintance import ALONE_AGAIN_S, ALONE_S, ASK_AGAIN_S, LONGEST_S, Acquaintance
 from p2p.files.catalogue import CLAIM_S, Catalogue
+from p2p.files.catching_up import ALONE_AGAIN_S, ALONE_S, ASK_AGAIN_S, LONGEST_S, Acquaintance
 from p2p.files.claim_file import ClaimFile
 from p2p.messages import files as f
 from p2p.messages.entries import Entry

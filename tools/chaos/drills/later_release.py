@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from membership.features import LEVEL, RELEASE
-from tools.compat.tomorrow import copy_with_fields, with_field
+from tools.compat.later_release import copy_with_fields, with_field
 
 __all__ = ["LATER", "LATER_LEVEL", "environment", "make_later"]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from p2p.engine.ring_clock import RingClock
 from p2p.files import service as ring_files
-from p2p.files.acquaintance import Acquaintance
+from p2p.files.catching_up import Acquaintance
 from p2p.files.claim_file import ClaimFile
 from p2p.peer import engine as job_service
 from p2p.process import runner

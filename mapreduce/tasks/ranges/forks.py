@@ -29,7 +29,7 @@ from mapreduce.context import task
 from mapreduce.job import Pair
 from mapreduce.loading.pickles import opened
 from mapreduce.tasks.child_output import MAX_TASK_OUTPUT_BYTES
-from mapreduce.tasks.copied import end_as, flush_streams
+from mapreduce.tasks.fresh_globals import end_as, flush_streams
 from mapreduce.tasks.orders import STACK_SIGNAL
 from mapreduce.tasks.ranges.guards import CHANGED_STATE, FAILED, REASONS, Guards
 from mapreduce.tasks.ranges.reducing import Ranges
