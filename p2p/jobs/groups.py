@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from mapreduce.copies.placement import can_work
 from membership.consensus.register import AcceptorId, Group, majority, next_group
-from membership.view import NodeId, View
+from membership.view import Member, NodeId, Status, View
 from p2p.engine.context import Context
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
@@ -31,6 +31,8 @@ __all__ = ["is_needed", "next_members", "tell_leavers"]
 
 # The time for a peer's draining status to reach all members.
 NEWS_S = 1.5
+# A leaving peer still counts on a keeper for this long after its death: a slow disk can look like one.
+DOUBT_S = 10.0
 
 
 def next_members(job: str, group: Group, replicas: int, view: View) -> tuple[AcceptorId, ...] | None:
@@ -69,7 +71,12 @@ def tell_leavers(context: Context, registers: JobRegisters, key: str) -> None:
 
 
 def is_needed(
-    context: Context, table: JobTable, registers: JobRegisters, lifetimes: JobLifetimes, drained_s: float
+    context: Context,
+    table: JobTable,
+    registers: JobRegisters,
+    lifetimes: JobLifetimes,
+    drained_s: float,
+    now: float,
 ) -> bool:
     """Whether a running job's register still needs this peer, which is about to leave.
 
@@ -79,7 +86,9 @@ def is_needed(
         registers: its votes.
         lifetimes: says which jobs are over.
         drained_s: how long ago it has said that it is leaving.
+        now: in seconds.
     """
+    here = {member.id for member in context.view if _may_answer(context, member, now)}
     for key in registers.acceptor:
         vote = registers.acceptor.get(key)
         if vote is None or vote.record.terminal or registers.me not in vote.record.members:
@@ -88,7 +97,6 @@ def is_needed(
         if lifetimes.is_over(job) or table.is_gone(job):
             continue
         members = vote.record.members
-        here = {member.id for member in context.view.alive}
         if sum(member.node in here for member in members) < majority(members):
             continue  # then nobody can replace the group, however long this peer waits
         # Others may have begun to leave at the same moment; without them too few stay.
@@ -100,3 +108,9 @@ def is_needed(
         if next_members(job, group, replicas, context.view) is not None:
             return True
     return False
+
+
+def _may_answer(context: Context, member: Member, now: float) -> bool:
+    if member.status is Status.DEAD:
+        return any(now - entry.at_s < DOUBT_S for entry in context.swim.why(member.id)[-1:])
+    return member.status.in_ring

@@ -470,7 +470,7 @@ class JobService:
         has_blocks_elsewhere = self.ring_files.blocks.has_handed_over(now)
         is_free = self.worker.may_leave and has_blocks_elsewhere and self.results.has_handed_over()
         return is_free and not is_needed(
-            self.context, self.table, self.registers, self.lifetimes, now - self._draining_since
+            self.context, self.table, self.registers, self.lifetimes, now - self._draining_since, now
         )
 
     def left_here(self) -> LeftHere:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from mapreduce.copies.placement import DRAINING
 from membership.consensus.register import AcceptorId, Group, Place
 from membership.view import Member, NodeId, Status, View
-from p2p.jobs.groups import NEWS_S, is_needed, next_members, tell_leavers
+from p2p.jobs.groups import DOUBT_S, NEWS_S, is_needed, next_members, tell_leavers
 from p2p.messages.keys import DISK_META, JOB_KEY, LOCK_KEY
 
 JOB = "0" * 32
@@ -24,16 +24,17 @@ def acceptor(name: str) -> AcceptorId:
 class House:
     """Peer a leaves; it keeps one vote, with b and c."""
 
-    def __init__(self, here: str = "abcde", leaving: str = "a", dead: str = "") -> None:
+    def __init__(self, here: str = "abcde", leaving: str = "a", dead: str = "", status=Status.DEAD) -> None:
         self.view = View.of(
             Member(
                 NodeId(name),
                 f"{name}:1",
-                status=Status.DEAD if name in dead else Status.ALIVE,
+                status=status if name in dead else Status.ALIVE,
                 meta=(*(((DRAINING, ""),) if name in leaving else ()), (DISK_META, "00" * 8)),
             )
             for name in here + dead
         )
+        self.swim = SimpleNamespace(why=lambda _: (SimpleNamespace(at_s=0.0),))
         self.me = acceptor("a")
         self.record = SimpleNamespace(terminal=False, members=tuple(map(acceptor, "abc")))
         self.key = JOB_KEY + JOB
@@ -61,7 +62,7 @@ class House:
         mine: Any = self
         lives: Any = SimpleNamespace(is_over=self.over.__contains__)
         table: Any = SimpleNamespace(is_gone=self.gone.__contains__, plan=self.plans.get)
-        return is_needed(mine, table, mine, lives, drained_s)
+        return is_needed(mine, table, mine, lives, drained_s, now=drained_s)
 
 
 def test_who_keeps_a_running_job_is_needed_until_it_is_replaced() -> None:
@@ -91,9 +92,14 @@ def test_who_cannot_be_replaced_waits_only_until_others_that_leave_are_known() -
     assert House(here="abc", leaving="ab").needs_me()  # c goes on alone
 
 
-def test_nobody_waits_for_a_group_that_has_lost_its_majority() -> None:
-    assert not House(here="ade", dead="bc").needs_me()
-    assert House(here="abde", dead="c").needs_me()
+@pytest.mark.parametrize(
+    ("status", "at_first", "later"),
+    [(Status.SUSPECT, True, True), (Status.DEAD, True, False), (Status.LEFT, False, False)],
+)
+def test_a_peer_waits_for_its_groups_majority_while_that_may_only_be_slow(status, at_first, later) -> None:
+    house = House(here="ade", dead="bc", status=status)
+    assert (house.needs_me(DOUBT_S - 0.1), house.needs_me(DOUBT_S)) == (at_first, later)
+    assert House(here="abde", dead="c", status=status).needs_me(DOUBT_S)
 
 
 def test_a_job_without_copies_has_one_keeper_and_the_next_one_too() -> None:
