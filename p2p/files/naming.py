@@ -9,6 +9,8 @@ block must be held by a peer that is staying. The put succeeds only when a holde
 and will therefore hand the block over. Otherwise the client is told which blocks to resend.
 
 If another put is claiming the same name ("busy"), the naming is tried up to `TRIES` times with random pauses.
+The same holds if a minority has another file of the name while other peers grant it. Those may have this
+put's entry from an earlier try, so "exists" could be false; their next comparison decides.
 If peers do not answer, it fails with "quorum" and names them. Retrying with the same entry is idempotent:
 peers recognise their own grants and entries.
 
@@ -87,6 +89,11 @@ class Naming:
     def majority(self) -> int:
         """How many peers have to agree."""
         return len(self.peers) // 2 + 1
+
+    @property
+    def is_taken(self) -> bool:
+        """Whether a majority has another file of this name."""
+        return self.reasons.count(FileReason.EXISTS) >= self.majority
 
 
 class Namings:
@@ -223,7 +230,7 @@ class Namings:
 
     def _go_on(self, naming: Naming, now: float) -> list[Step]:
         """End the round as soon as its outcome is known."""
-        if FileReason.EXISTS in naming.reasons or not naming.waiting:
+        if naming.is_taken or not naming.waiting:
             return self._ended_round(naming, now)
         is_kept = naming.is_writing and len(naming.agreed) >= naming.majority
         if is_kept and not self._lacking(naming.entry, naming.agreed):
@@ -236,21 +243,19 @@ class Namings:
         if FileReason.EXISTS in naming.reasons and naming.entry.is_removal:
             text = f"{naming.entry.name} has just been replaced: try again to remove the new file"
             return self._refused(naming, FileReason.BUSY, text)
+        if FileReason.EXISTS in naming.reasons and naming.agreed and not naming.is_taken:
+            return self._contested(naming, now)
         if FileReason.EXISTS in naming.reasons:
             text = f"{naming.entry.name} exists already: choose another name, or replace it with --force"
             return self._refused(naming, FileReason.EXISTS, text)
         if len(naming.agreed) < naming.majority:
             if FileReason.BUSY in naming.reasons and naming.tries < TRIES:
-                naming.is_paused = True
-                naming.waiting = set()  # a late grant must not be added to the released ones
-                naming.due_at = now + PAUSE_S * naming.tries * (0.5 + self._rng.random())
-                return self._given_back(naming)
+                return self._contested(naming, now)
             if FileReason.DISK in naming.reasons:
                 text = f"too few peers can write to their disks to give the name {naming.entry.name}"
                 return self._refused(naming, FileReason.DISK, text)
             if FileReason.BUSY in naming.reasons:
-                text = f"another put is using the name {naming.entry.name} right now: try again"
-                return self._refused(naming, FileReason.BUSY, text)
+                return self._contested(naming, now)
             return self._refused(naming, FileReason.QUORUM, self._missing(naming))
         if now - naming.began_at > WRITE_WITHIN_S:  # we were paused, and the grants may expire soon
             return self._refused(naming, FileReason.QUORUM, "this peer was too slow: try again")
@@ -270,6 +275,16 @@ class Namings:
         naming.due_at = now + ROUND_LIMIT_S
         keep = KeepName(number=naming.number, entry=naming.entry)
         return [Told(node, keep) for node in naming.peers]
+
+    def _contested(self, naming: Naming, now: float) -> list[Step]:
+        """Release the grants and try again after a pause, or give up after `TRIES`."""
+        if naming.tries >= TRIES:
+            text = f"another put is using the name {naming.entry.name} right now: try again"
+            return self._refused(naming, FileReason.BUSY, text)
+        naming.is_paused = True
+        naming.waiting = set()  # a late grant must not be added to the released ones
+        naming.due_at = now + PAUSE_S * naming.tries * (0.5 + self._rng.random())
+        return self._given_back(naming)
 
     def _ended_writing(self, naming: Naming) -> list[Step]:
         del self._open[naming.number]

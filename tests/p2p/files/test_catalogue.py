@@ -397,11 +397,13 @@ def test_a_version_is_chosen_when_everybody_who_is_here_has_said_what_it_knows()
     assert {type(step.message) for step in steps if isinstance(step, Told)} == {KeepName}
 
 
-def test_a_name_that_somebody_knows_of_is_refused_without_waiting_for_others() -> None:
+def test_a_name_that_a_majority_knows_of_is_refused_without_waiting_for_others() -> None:
     namings, claims = claiming()
     assert not any(claim.replaces for claim in claims)
     first, second, *_ = PEERS
     assert namings.on_claimed(granted(), first, 0.1) == []
+    for other in PEERS[2:4]:
+        assert namings.on_claimed(granted(reason="exists"), other, 0.1) == []
     given_back, named = namings.on_claimed(granted(reason="exists"), second, 0.1)
     assert isinstance(given_back, Told)
     assert given_back.to == first

@@ -119,3 +119,15 @@ def test_all_namings_that_were_in_each_others_way_are_tried_again() -> None:
     for number in (1, 2):
         assert ends(answered(namings, BUSY, BUSY, BUSY, number=number)) == []
     assert len(messages(namings.tick(PEERS, 1.0), object)) == 2 * len(PEERS)
+
+
+def test_a_file_that_only_a_minority_knows_neither_refuses_nor_admits_a_put() -> None:
+    namings = begun()
+    steps = answered(namings, "exists", GRANTED, GRANTED)  # the two may have this put's own entry
+    assert (ends(steps), messages(steps, KeepName)) == ([], [])
+    namings.tick(PEERS, 1.0)
+    assert messages(answered(namings, GRANTED, GRANTED, GRANTED, number=2, now=1.1), KeepName) == list(PEERS)
+
+
+def test_a_name_that_nobody_grants_is_refused_if_one_peer_has_its_file() -> None:
+    assert ends(answered(begun(), "exists", BUSY, BUSY)) == [FileReason.EXISTS]
