@@ -357,3 +357,14 @@ def told_if_full() -> Iterator[None]:
         raise
     except OSError as error:
         raise EnvironmentFailed(f"cannot write to standard output: {error.strerror}") from None
+
+
+@contextlib.contextmanager
+def loading_a_job() -> Iterator[None]:
+    """Within the block a job file cannot print into the results, or move the command's relative paths."""
+    with contextlib.redirect_stdout(sys.stderr), contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError):  # a directory that we may not read cannot be returned to
+            before = os.open(".", os.O_RDONLY)
+            stack.callback(os.close, before)
+            stack.callback(os.fchdir, before)
+        yield

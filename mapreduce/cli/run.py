@@ -25,6 +25,7 @@ from mapreduce.cli.console import (
     Command,
     interruptible,
     iterate_sets_as_children_do,
+    loading_a_job,
     told_if_full,
     undisturbed,
 )
@@ -42,7 +43,7 @@ from mapreduce.job import Job
 from mapreduce.loading import code as loading
 from mapreduce.loading import finding
 from mapreduce.report.job_report import (
-    check_report,
+    check_reports,
     is_page,
     show_summary,
     write_report,
@@ -141,17 +142,13 @@ def execute(
     """
     if options.inline:
         iterate_sets_as_children_do()
-    if options.report is not None:
-        check_report(options.report)
+    check_reports(options.report, options.bad_records, [label, *inputs])
     check_output_options(options.output, by_key=options.by_key, overwrite=options.overwrite)
     if options.output is None and sys.stdout is None:
         raise OutputError("standard output is closed; name a directory for the parts with -o")
     if "-" in inputs and sys.stdin is None:
         raise InputError("-: standard input is closed; name a file")
-    with (
-        _same_directory(),
-        contextlib.redirect_stdout(sys.stderr),
-    ):  # a job file that prints must not print into the results
+    with loading_a_job():
         job, code, params = source(options.param)
         job, code = with_options(job, code, asdict(options))
     with interruptible(), contextlib.ExitStack() as stack:
@@ -187,21 +184,6 @@ def _with_critical_path(report: Mapping[str, Any]) -> Mapping[str, Any]:
     from mapreduce.report.critical_path import critical_path  # networkx loads as slowly as a small job runs
 
     return {**report, "critical_path": critical_path(report["steps"])}
-
-
-@contextlib.contextmanager
-def _same_directory() -> Iterator[None]:
-    """Come back to the current directory: the paths of a command line count from where it was written."""
-    try:
-        before = os.open(".", os.O_RDONLY)
-    except OSError:  # it is not ours to read: then relative paths have to bear what the job file does
-        yield
-        return
-    try:
-        yield
-    finally:
-        os.fchdir(before)
-        os.close(before)
 
 
 def _run(

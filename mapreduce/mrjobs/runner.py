@@ -50,8 +50,10 @@ class Launcher(Protocol):
     def is_remote(self, options: Namespace) -> bool:
         """Whether a job with these options runs on a swarm."""
 
-    def run(self, job: Job, inputs: list[str], output: str, options: Namespace) -> Mapping[str, int]:
-        """Run a job into a directory; return its counters."""
+    def run(
+        self, job: Job, inputs: list[str], output: str, options: Namespace, stdin_copy: str | None
+    ) -> Mapping[str, int]:
+        """Run a job into a directory; return its counters. The input `stdin_copy` ends with this process."""
 
 
 class MRJobRunner:
@@ -91,9 +93,13 @@ class MRJobRunner:
             raise UsageError(f"{options.engine_args[0][0]} needs 'ringreduce mrjob' without -r inline")
         inline = launcher is None and options.runner != "local"
         job = self._plan(remote=remote, inline=inline)
-        run = _run_embedded if launcher is None else launcher.run
         try:
-            counters = run(job, self._inputs(), self._output, options)
+            copy = self._copy_stdin()
+            inputs = [copy if copy and given == "-" else given for given in self._input_paths]
+            if launcher is None:
+                counters = _run_embedded(job, inputs, self._output, options)
+            else:
+                counters = launcher.run(job, inputs, self._output, options, copy)
         except UsageError:
             raise
         except JobError as error:
@@ -214,17 +220,16 @@ class MRJobRunner:
                 arguments[index + 1] = convert(arguments[index + 1])
         return tuple(arguments)
 
-    def _inputs(self) -> list[str]:
-        """Return the job's inputs; standard input is copied to a file."""
-        found = self._input_paths
-        if "-" not in found:
-            return list(found)
+    def _copy_stdin(self) -> str | None:
+        """Copy standard input to a file if the job reads it; return the path."""
+        if "-" not in self._input_paths:
+            return None
         if self._job._stdin is None and os.isatty(0):
             log.info("reading standard input; end it with Ctrl-D")
         path = os.path.join(self._directory, "stdin")
         with open(path, "wb") as file:
             file.writelines(self._job.stdin)
-        return [path if given == "-" else given for given in found]
+        return path
 
 
 def _hide(_: str) -> str:

@@ -97,20 +97,6 @@ class BadRecords:
             self._file.close()
 
 
-def write_list(path: str | os.PathLike[str], lines: Iterable[str]) -> None:
-    """Write the list. Callers write an empty one before any work, so that a wrong path fails early.
-
-    Raises:
-        OutputError: it cannot be written.
-    """
-    try:
-        with open(path, "w", encoding="utf-8") as file:
-            file.writelines(f"{line}\n" for line in lines)
-    except OSError as error:
-        reason = f"the list of bad records cannot be written: {error.strerror}"
-        raise OutputError(f"{os.fspath(path)}: {reason}") from None
-
-
 @contextmanager
 def listing(work_dir: str, path: str | os.PathLike[str] | None) -> Iterator[None]:
     """Have the tasks within the block write what they leave out; behind it write the list, also of a failure.
@@ -125,7 +111,11 @@ def listing(work_dir: str, path: str | os.PathLike[str] | None) -> Iterator[None
     if path is None:
         yield
         return
-    write_list(path, ())
+    try:
+        open(path, "a").close()
+    except OSError as error:
+        reason = f"the list of bad records cannot be written: {error.strerror}"
+        raise OutputError(f"{os.fspath(path)}: {reason}") from None
     folder = os.path.join(work_dir, FOLDER)
     os.mkdir(folder)
     try:

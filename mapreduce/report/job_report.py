@@ -1,4 +1,4 @@
-"""A job's report: its keys, the file that `--report` writes, and its summary on the terminal.
+"""A job's report: its keys, its summary, and the files of `--report` and `--bad-records`.
 
 Shell: writes the report.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import EnvironmentFailed, OutputError
@@ -19,10 +19,12 @@ if TYPE_CHECKING:
 
 __all__ = [
     "check_report",
+    "check_reports",
     "is_page",
     "job_report",
     "show_summary",
     "summary",
+    "write_bad_records",
     "write_report",
 ]
 
@@ -58,19 +60,28 @@ def job_report(
     }
 
 
-def check_report(path: str, option: str = "--report") -> None:
+def check_report(path: str, option: str = "--report", *, reads: Iterable[str] = ()) -> None:
     """Refuse, before any work, a report that could not be written after it.
 
     Raises:
-        OutputError: it is a directory, or lies in one that is missing or not writable.
+        OutputError: it is a directory or a file that the job `reads`, or its directory is unusable.
     """
     directory = os.path.dirname(path) or "."
     if os.path.isdir(path):
         raise OutputError(f"{option} {path}: that is a directory")
     if not os.path.isdir(directory):
         raise OutputError(f"{option} {path}: there is no directory {directory}")
-    if not os.access(path if os.path.exists(path) and not os.path.isfile(path) else directory, os.W_OK):
+    if not os.access(directory if _is_replaced(path) or not os.path.exists(path) else path, os.W_OK):
         raise OutputError(f"{option} {path}: not writable")
+    if os.path.isfile(path) and any(os.path.isfile(read) and os.path.samefile(read, path) for read in reads):
+        raise OutputError(f"{option} {path}: the job reads that file; choose another name")
+
+
+def check_reports(report: str | None, bad_records: str | None, reads: Sequence[str]) -> None:
+    """`check_report` for the two options of a command that runs or follows a job."""
+    for option, path in (("--report", report), ("--bad-records", bad_records)):
+        if path is not None:
+            check_report(path, option, reads=reads)
 
 
 def is_page(path: str) -> bool:
@@ -105,9 +116,19 @@ def write_report(path: str, content: Mapping[str, Any] | JobTrace, *, has_failed
         _tell(f"warning: {error}")
 
 
+def write_bad_records(path: str, lines: Sequence[str], count: int) -> str:
+    """Write the lines that peers have kept of `count` bad records; return a note if some are missing."""
+    _write_whole(path, "".join(f"{line}\n" for line in lines))
+    return f"{path} lists the first {len(lines):,} of {count:,} bad records" if count > len(lines) else ""
+
+
+def _is_replaced(path: str) -> bool:
+    """Whether a file is written by a rename. Pipes, devices and links like /dev/stdout must stay."""
+    return not os.path.islink(path) and (os.path.isfile(path) or not os.path.exists(path))
+
+
 def _write_whole(path: str, text: str) -> None:
-    # A pipe or a device cannot be renamed over.
-    whole = not os.path.exists(path) or os.path.isfile(path)
+    whole = _is_replaced(path)
     target = f"{path}.{os.getpid()}.tmp" if whole else path
     try:
         with open(target, "w", encoding="utf-8") as file:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 __all__ = ["get", "ls", "put", "rm"]
 
-_quiet = click.option("--quiet", is_flag=True, help="Show no progress.")
+_quiet = click.option("-q", "--quiet", is_flag=True, help="Show no progress.")
 
 
 def _client(given: dict[str, Any]) -> FileClient:

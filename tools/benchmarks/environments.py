@@ -31,9 +31,7 @@ class Engine:
         programs: which must be on the PATH besides.
         standing: it has workers that outlive a job, so its start is told apart.
         cannot: questions that its documentation shows no way to answer, or for which no form is written.
-        worker, coordinator: stand in the command lines of its processes, see
-            `tools.benchmarks.growth.strikes`; no
-            worker: it has one process.
+        worker, coordinator: text in the command lines of its processes; `worker` is empty if it has only one.
     """
 
     name: str

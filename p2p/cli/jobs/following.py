@@ -9,21 +9,19 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2p.cli.options import Where
+from p2p.cli.options import Where, split_addresses
 
 if TYPE_CHECKING:
     from mapreduce.report.progress import Reporter
     from p2p.client.handles import JobHandle
-    from p2p.client.results import SwarmResult
-    from p2p.messages.jobs import JobView
 
-__all__ = ["ID_CHARS", "INTERRUPTED", "FollowOptions", "check_output", "deliver", "follow_job"]
+__all__ = ["ID_CHARS", "INTERRUPTED", "FollowOptions", "follow_job"]
 
 INTERRUPTED = 130
 ID_CHARS = 12
@@ -62,66 +60,39 @@ class FollowOptions:
         """The directory that messages name."""
         return None if self.is_output_temporary else self.output
 
-    def check(self, *, by_key: bool = False) -> None:
-        """Raise `UsageError` now for any file that could not be written after the job."""
-        from mapreduce.report.job_report import check_report
+    def check(self, reads: Sequence[str] = (), *, by_key: bool = False) -> None:
+        """Raise `UsageError` now for a file that the job `reads`, or that could not be written after it.
 
-        if self.report is not None:
-            check_report(self.report)
-        check_output(self.output, by_key=by_key, overwrite=self.overwrite)
-        if self.bad_records is not None:
-            from mapreduce.readers.bad_records import write_list
+        The output directory is created and removed again, since permissions alone do not tell.
+        """
+        from mapreduce.cli.console import interruptible
+        from mapreduce.cli.options import check_output_options
+        from mapreduce.report.job_report import check_reports
 
-            write_list(self.bad_records, ())
+        check_reports(self.report, self.bad_records, reads)
+        check_output_options(self.output, by_key=by_key, overwrite=self.overwrite)
+        if self.output is not None:
+            from mapreduce.outputs.places import place_of
+            from mapreduce.outputs.styles import Style
+
+            place = place_of(self.output, Style(), overwrite=self.overwrite)
+            place.check()
+            with interruptible():
+                place.prepare()
+                place.abort()
 
     def way_back(self, job: str) -> str:
-        """Return the hint with the command that follows the job again."""
-        into = ""
-        if self.shown_output is not None:
-            into = f" -o {shlex.quote(self.shown_output)}{' --overwrite' * self.overwrite}"
-        return f"come back with  ringreduce attach {job}{into} {self.where.flags}"
+        """Return the hint with the command that follows the job again and writes the same files."""
+        files = {"-o": self.shown_output, "--report": self.report, "--bad-records": self.bad_records}
+        words = [word for flag, path in files.items() if path is not None for word in (flag, path)]
+        if self.shown_output is not None and self.overwrite:
+            words.append("--overwrite")
+        return f"come back with  ringreduce attach {shlex.join([job, *words])} {self.where.flags}"
 
-
-def check_output(
-    output: str | None, *, by_key: bool = False, overwrite: bool = False, tries: bool = True
-) -> None:
-    """Create the output directory and remove it again, so that no job runs for an unwritable result.
-
-    Args:
-        output: the directory or URL; None: standard output.
-        by_key: a file for each key is wanted.
-        overwrite: an earlier output may be there.
-        tries: False only looks, and creates nothing.
-
-    Raises:
-        UsageError: it cannot be used.
-    """
-    from mapreduce.cli.console import interruptible
-    from mapreduce.cli.options import check_output_options
-
-    check_output_options(output, by_key=by_key, overwrite=overwrite)
-    if output is not None:
-        from mapreduce.outputs.places import place_of
-        from mapreduce.outputs.styles import Style
-
-        place = place_of(output, Style(), overwrite=overwrite)
-        place.check()
-        if not tries:
-            return
-        with interruptible():
-            place.prepare()
-            place.abort()
-
-
-def deliver(result: SwarmResult, output: str | None, *, overwrite: bool) -> None:
-    """Write a result into a directory, or to standard output."""
-    from mapreduce.cli.console import told_if_full
-
-    if output is not None:
-        result.save(output, overwrite=overwrite)
-        return
-    with told_if_full():
-        result.write_to(sys.stdout.buffer)
+    def through(self, addresses: Sequence[str]) -> FollowOptions:
+        """Return these options with the peer that a client now talks to: the given ones may have died."""
+        peers = dict.fromkeys((*split_addresses(self.where.peer), *addresses[:1]))
+        return replace(self, where=replace(self.where, peer=",".join(peers)))
 
 
 def follow_job(
@@ -149,12 +120,13 @@ def follow_job(
     Raises:
         JobError, PeerError: the job failed, no peer answers, or the timeout has passed.
     """
+    from mapreduce.cli.console import told_if_full
     from mapreduce.errors import JobError
-    from mapreduce.report.job_report import is_page, show_summary, write_report
+    from mapreduce.report.job_report import is_page, show_summary, write_bad_records, write_report
     from p2p.client.handles import JobTimeout
     from p2p.errors import PeerError
 
-    name, way_back = f"job {handle.id[:ID_CHARS]}", options.way_back(handle.id)
+    name = f"job {handle.id[:ID_CHARS]}"
     try:
         _show_events(handle, options.timeout_s, reporter)
     except KeyboardInterrupt:
@@ -162,10 +134,11 @@ def follow_job(
             handle.cancel()
             click.echo(f"{name} is cancelled: it read this command's standard input", err=True)
         else:
+            way_back = options.through(handle.client.addresses).way_back(handle.id)
             click.echo(f"detached: {name} continues; {way_back}", err=True)
         return INTERRUPTED
     except JobTimeout as error:
-        error.add_note(way_back)
+        error.add_note(options.through(handle.client.addresses).way_back(handle.id))
         raise
 
     # These are written for a failed job too.
@@ -177,15 +150,22 @@ def follow_job(
         content = handle.trace() if is_page(options.report) else report
         write_report(options.report, content, has_failed=view.failure is not None)
     if options.bad_records is not None:
-        _list_bad_records(options.bad_records, view, reporter)
+        count = view.counters.get("bad_records", 0)
+        if incomplete := write_bad_records(options.bad_records, view.left_out, count):
+            reporter.message(incomplete)
 
     result = handle.result()
     try:
-        deliver(result, options.output, overwrite=options.overwrite)
+        if options.output is not None:
+            result.save(options.output, overwrite=options.overwrite)
+        else:
+            with told_if_full():
+                result.write_to(sys.stdout.buffer)
     except BrokenPipeError:
         raise
     except (JobError, PeerError, OSError) as error:
-        command = f"ringreduce result {handle.id} -o DIR {options.where.flags}"
+        flags = options.through(handle.client.addresses).where.flags
+        command = f"ringreduce result {handle.id} -o DIR {flags}"
         error.add_note(f"the job is done; fetch its result with  {command}")
         raise
     reporter.close()
@@ -203,12 +183,3 @@ def _show_events(handle: JobHandle, timeout_s: float | None, reporter: Reporter)
             had_leader = True  # only a change of leader is news
         elif event.kind in WORTH_TELLING:
             reporter.message(f"{event.node} {event.text}".strip())
-
-
-def _list_bad_records(path: str, view: JobView, reporter: Reporter) -> None:
-    from mapreduce.readers.bad_records import write_list
-
-    write_list(path, view.left_out)
-    count = view.counters.get("bad_records", 0)
-    if count > len(view.left_out):
-        reporter.message(f"{path} lists the first {len(view.left_out):,} of {count:,} bad records")

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.cli.console import Command
-from p2p.cli.jobs.following import ID_CHARS, FollowOptions, check_output, deliver, follow_job
+from p2p.cli.jobs.following import ID_CHARS, FollowOptions, follow_job
 from p2p.cli.options import (
     Seconds,
     Where,
@@ -135,13 +135,15 @@ def attach(
 @output_option
 @overwrite_option
 @peer_options
-def result(job: str, output: str | None, overwrite: bool, format: str, **where_to: Any) -> None:  # noqa: ARG001
+def result(job: str, output: str | None, overwrite: bool, format: str, **where_to: Any) -> int:  # noqa: ARG001
     """Fetch the result of JOB, an id or id prefix; without -o all parts go to stdout in order."""
     from mapreduce.cli.console import interruptible
+    from mapreduce.report.progress import Reporter
     from p2p.client.handles import JobHandle, JobTimeout
 
-    check_output(output, overwrite=overwrite, tries=False)
-    with interruptible(), Where(**where_to).client() as client:
+    options = FollowOptions(where=Where(**where_to), output=output, overwrite=overwrite, quiet=True)
+    options.check()
+    with interruptible(), options.where.client() as client:
         handle = JobHandle(client, client.find(job))
         view = handle.status()
         if not view.state.is_final:
@@ -149,7 +151,7 @@ def result(job: str, output: str | None, overwrite: bool, format: str, **where_t
                 f"job {view.job[:ID_CHARS]} is still running; wait for it with "
                 f" {same_swarm('attach', view.job)}"
             )
-        deliver(handle.result(), output, overwrite=overwrite)
+        return follow_job(handle, options, Reporter(quiet=True), label=f"job {view.job[:ID_CHARS]}")
 
 
 @click.command(cls=Command, short_help="Cancel a job.")

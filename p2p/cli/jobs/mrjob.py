@@ -38,7 +38,9 @@ class _Launcher:
         """Whether the job runs on a swarm."""
         return self._settings(options)["peer"] is not None
 
-    def run(self, job: Any, inputs: list[str], output: str, options: Namespace) -> Mapping[str, int]:
+    def run(
+        self, job: Any, inputs: list[str], output: str, options: Namespace, stdin_copy: str | None
+    ) -> Mapping[str, int]:
         """Run a job into a directory; return its counters."""
         settings = self._settings(options)
         counters: dict[str, int] = {}
@@ -50,6 +52,7 @@ class _Launcher:
             label=job.name,
             output=output,
             tells_output=is_named,
+            stdin_copy=stdin_copy,
             on_report=lambda report: counters.update(report["counters"]),
         )
         if code:

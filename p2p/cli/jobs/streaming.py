@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any
 
 import click
 
 from mapreduce.cli.console import Command
-from p2p.cli.jobs.submit import submit
+from p2p.cli.jobs.submit import follow_options, run_on_swarm, submit, submit_options
 
 __all__ = ["engine_options", "run_job", "streaming"]
 
@@ -57,6 +58,7 @@ def run_job(
     compress: str | None = None,
     tells_output: bool = True,
     on_report: Callable[[Mapping[str, Any]], None] = lambda _report: None,
+    stdin_copy: str | None = None,
 ) -> int:
     """Run a job where the options say.
 
@@ -68,6 +70,7 @@ def run_job(
         output, out_format, compress: as of `submit`.
         tells_output: whether the summary names the output directory.
         on_report: is called with the report when the job has ended.
+        stdin_copy: see `run_on_swarm`.
 
     Returns:
         The exit code.
@@ -99,18 +102,19 @@ def run_job(
         report = execute(lambda _: (job, code, {}), inputs, options, label=label, tells_output=tells_output)
         on_report(report)
         return 0
-    from p2p.cli.jobs.submit import run_on_swarm
-
+    given = given | shared
+    following = replace(
+        follow_options(given, inputs), is_output_temporary=not tells_output, on_report=on_report
+    )
     return run_on_swarm(
         job,
         code,
         inputs,
-        given | shared,
+        given,
+        submit_options(given, label, {}),
+        following,
         label=label,
-        name=label,
-        params={},
-        is_output_temporary=not tells_output,
-        on_report=on_report,
+        stdin_copy=stdin_copy,
     )
 
 

@@ -12,13 +12,13 @@ import contextlib
 import os
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from mapreduce.cli.console import Command
+from mapreduce.cli.console import Command, loading_a_job
 from mapreduce.cli.options import job_options, reading_options, with_options
 from mapreduce.plan import DEFAULT_REPLICAS, DEFAULT_TTL_S
 from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, FollowOptions, follow_job
@@ -27,12 +27,9 @@ from p2p.cli.options import DEFAULT_ADDRESS, Seconds, Where, some_peer
 if TYPE_CHECKING:
     from mapreduce.job import Job
     from mapreduce.loading.code import Code
-    from mapreduce.report.progress import Reporter
     from mapreduce.specs.building import SubmitOptions
-    from p2p.client.jobs import JobClient
-    from p2p.client.submission import SubmittedJob
 
-__all__ = ["run_on_swarm", "submit"]
+__all__ = ["follow_options", "run_on_swarm", "submit", "submit_options"]
 
 
 def _submit_parameters() -> list[click.Parameter]:
@@ -96,11 +93,47 @@ def _submit(job_argument: str, inputs: tuple[str, ...], **given: Any) -> int:
     from mapreduce.loading import finding
     from mapreduce.loading.code import name_of
 
-    with contextlib.redirect_stdout(sys.stderr):  # a job file that prints must not print into the results
+    following = follow_options(given, [job_argument, *inputs])
+    with loading_a_job():
         job, code, params = finding.load(job_argument, given["param"])
         job, code = with_options(job, code, given)
-    return run_on_swarm(
-        job, code, inputs, given, label=job_argument, name=name_of(job_argument), params=params
+    options = submit_options(given, name_of(job_argument), params)
+    return run_on_swarm(job, code, inputs, given, options, following, label=job_argument)
+
+
+def follow_options(given: Mapping[str, Any], reads: Sequence[str]) -> FollowOptions:
+    """Return what `submit` is to write, checked before any of the user's code runs."""
+    following = FollowOptions(
+        where=Where(timeout=3.0, **{key: given[key] for key in ("peer", "keys", "cluster", "token")}),
+        output=given["output"],
+        overwrite=given["overwrite"],
+        report=given["report"],
+        bad_records=given.get("bad_records"),
+        timeout_s=given["timeout"],
+        quiet=given["quiet"],
+    )
+    if given["detach"]:
+        _refuse_what_only_a_follower_does()
+    else:
+        following.check(reads, by_key=given["by_key"])
+    return following
+
+
+def submit_options(given: Mapping[str, Any], name: str, params: Mapping[str, Any]) -> SubmitOptions:
+    """Return how the swarm is to run the job; `name` is used unless the job has its own."""
+    from mapreduce.outputs.styles import style_of
+    from mapreduce.specs.building import SubmitOptions
+
+    return SubmitOptions(
+        name=name,
+        partitions=given["partitions"],
+        split_bytes=given["split_size"],
+        params=params,
+        out_format=str(style_of(given["out_format"], given["compress"], given["by_key"])),
+        replicas=given["replicas"],
+        strict_replicas=given["strict_replicas"],
+        priority=given["priority"],
+        ttl_s=given["ttl"],
     )
 
 
@@ -109,22 +142,21 @@ def run_on_swarm(
     code: Code,
     inputs: Sequence[str],
     given: Mapping[str, Any],
+    options: SubmitOptions,
+    following: FollowOptions,
     *,
     label: str,
-    name: str,
-    params: Mapping[str, Any],
-    is_output_temporary: bool = False,
-    on_report: Callable[[Mapping[str, Any]], None] | None = None,
+    stdin_copy: str | None = None,
 ) -> int:
     """Submit a job and follow it, unless `--detach` is given.
 
     Args:
-        job, code, params: the loaded job.
+        job, code: the loaded job.
         inputs: as the user wrote them.
         given: the options of `submit`, as click has read them.
+        options, following: see `submit_options` and `follow_options`.
         label: the job's name in the summary.
-        name: its name on the swarm, unless it has its own.
-        is_output_temporary, on_report: see `FollowOptions`.
+        stdin_copy: one of the inputs, into which the caller has copied standard input.
 
     Returns:
         The exit code.
@@ -132,33 +164,42 @@ def run_on_swarm(
     from mapreduce.cli.console import interruptible
     from mapreduce.loading.finding import note_on
     from mapreduce.report.progress import Reporter
+    from mapreduce.specs.bundling import bundle
+    from p2p.cli.file_progress import FileProgress
+    from p2p.client.submission import submit_job
 
-    following = FollowOptions(
-        where=Where(timeout=3.0, **{key: given[key] for key in ("peer", "keys", "cluster", "token")}),
-        output=given["output"],
-        is_output_temporary=is_output_temporary,
-        overwrite=given["overwrite"],
-        report=given["report"],
-        bad_records=given.get("bad_records"),
-        timeout_s=given["timeout"],
-        quiet=given["quiet"],
-        on_report=on_report,
-    )
-    if given["detach"]:
-        _refuse_what_only_a_follower_does()
-    else:
-        following.check(by_key=given["by_key"])
     with interruptible(), contextlib.ExitStack() as stack:
         reporter = stack.enter_context(Reporter(quiet=following.quiet))
         client = stack.enter_context(following.where.client())
+        began_at = time.monotonic()
         try:
-            options = _submit_options(given, name, params)
-            submitted = _submitted(client, job, code, inputs, options, given, reporter, stack)
+            if "-" in inputs:
+                stdin_copy = stack.enter_context(_standard_input())
+            with FileProgress("put", quiet=following.quiet) as progress:
+                submitted = submit_job(
+                    client,
+                    job,
+                    bundle(code),
+                    inputs,
+                    options,
+                    stdin_path=stdin_copy,
+                    on_move=lambda moved: reporter.message(str(moved)),
+                    tell=progress.message,
+                    on_progress=progress.add,
+                    brings_stdin=given["detach"] or following.timeout_s is not None,  # the job may outlive us
+                    hidden=given["hidden"],
+                    job_id=given.get("job_id", ""),
+                    began_at=began_at,
+                )
+            import tempfile  # noqa: F401  # for the result; loaded while the peers begin with the job
+
             handle = submitted.handle
             for warning in handle.warnings:
                 reporter.message(f"warning: {warning}")
             if given["detach"]:
                 click.echo(handle.id)
+                if following.shown_output is not None:  # a setting, or an option of Hadoop or mrjob
+                    reporter.message(f"--detach writes no output; {following.way_back(handle.id)}")
                 return 0
             reporter.message(f"job {handle.id[:ID_CHARS]} is submitted; {submitted.where}")
             return follow_job(
@@ -206,60 +247,6 @@ submit = Command(
     A step has at most 16,384 map tasks and 16,384 partitions, and their product is at most 67,108,864.
     """,
 )
-
-
-def _submit_options(given: Mapping[str, Any], name: str, params: Mapping[str, Any]) -> SubmitOptions:
-    from mapreduce.outputs.styles import style_of
-    from mapreduce.specs.building import SubmitOptions
-
-    return SubmitOptions(
-        name=name,
-        partitions=given["partitions"],
-        split_bytes=given["split_size"],
-        params=params,
-        out_format=str(style_of(given["out_format"], given["compress"], given["by_key"])),
-        replicas=given["replicas"],
-        strict_replicas=given["strict_replicas"],
-        priority=given["priority"],
-        ttl_s=given["ttl"],
-    )
-
-
-def _submitted(
-    client: JobClient,
-    job: Job,
-    code: Code,
-    inputs: Sequence[str],
-    options: SubmitOptions,
-    given: Mapping[str, Any],
-    reporter: Reporter,
-    stack: contextlib.ExitStack,
-) -> SubmittedJob:
-    from mapreduce.specs.bundling import bundle
-    from p2p.cli.file_progress import FileProgress
-    from p2p.client.submission import submit_job
-
-    began_at = time.monotonic()
-    spooled = stack.enter_context(_standard_input()) if "-" in inputs else None
-    with FileProgress("put", quiet=given["quiet"]) as progress:
-        submitted = submit_job(
-            client,
-            job,
-            bundle(code),
-            inputs,
-            options,
-            stdin_path=spooled,
-            on_move=lambda moved: reporter.message(str(moved)),
-            tell=progress.message,
-            on_progress=progress.add,
-            brings_stdin=given["detach"],
-            hidden=given["hidden"],
-            job_id=given.get("job_id", ""),
-            began_at=began_at,
-        )
-    import tempfile  # noqa: F401  # for the result; loaded while the peers begin with the job
-
-    return submitted
 
 
 @contextlib.contextmanager

@@ -19,7 +19,7 @@ from mapreduce.plain_text import counted
 from mapreduce.protocol.outcome import NOBODY, JobStatus, Totals
 from p2p.cli import COMMANDS, cli
 from p2p.cli import files as commands_files
-from p2p.cli.jobs.following import check_output
+from p2p.cli.jobs.following import FollowOptions
 from p2p.cli.options import Where
 from p2p.client.swarm import Swarm
 from p2p.errors import BadAddress
@@ -175,7 +175,7 @@ def test_an_output_that_cannot_be_made_is_known_before_the_job_is_handed_in(
 
 
 def test_trying_the_output_leaves_nothing_behind(tmp_path: Path) -> None:
-    check_output(str(tmp_path / "a" / "out"))
+    FollowOptions(where=None, output=str(tmp_path / "a" / "out")).check()
     assert list(tmp_path.iterdir()) == []
 
 

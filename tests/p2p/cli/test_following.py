@@ -26,6 +26,7 @@ OPTIONS = FollowOptions(where=WHERE, output="it's $here", overwrite=True, quiet=
 @pytest.fixture
 def handle():
     handle = MagicMock(id=JOB)
+    handle.client.addresses = ("127.0.0.1:1", "127.0.0.1:2")
     handle.report.return_value = {"counters": {"skipped": 3}, "input_bytes": 9, "output_records": 0}
     return handle
 
@@ -88,3 +89,33 @@ def test_a_report_that_cannot_be_written_does_not_hide_why_the_job_failed(handle
     with pytest.raises(JobError, match="the mapper raised"):
         follow(handle, replace(OPTIONS, report=str(tmp_path / "gone" / "report.json")))
     assert "warning: cannot write the report" in capsys.readouterr().err
+
+
+def test_the_way_back_keeps_all_files_and_names_the_peer_that_still_answers(handle, capsys):
+    handle.events.side_effect = KeyboardInterrupt
+    handle.client.addresses = ("127.0.0.1:2", "127.0.0.1:1")
+    follow(handle, FollowOptions(where=WHERE, report="r", bad_records="b"))
+    assert " --report r --bad-records b --peer 127.0.0.1:1,127.0.0.1:2 " in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["run", "submit"])
+@pytest.mark.parametrize("option", ["--report", "--bad-records"])
+@pytest.mark.parametrize("name", ["in.txt", "job.py"])
+def test_no_report_replaces_a_file_that_the_job_reads(tmp_path, monkeypatch, command, option, name):
+    monkeypatch.chdir(tmp_path)
+    Path(name).write_text("raise SystemExit")
+    outcome = CliRunner().invoke(cli, [command, "job.py", "in.txt", option, f"./{name}"])
+    assert (outcome.exit_code, "the job reads that file" in outcome.stderr) == (2, True)
+    assert Path(name).read_text() == "raise SystemExit"
+
+
+def test_an_earlier_list_of_bad_records_stays_until_there_is_a_new_one(handle, tmp_path):
+    (path := tmp_path / "list").write_text("earlier\n")
+    (tmp_path / "link").symlink_to(path)
+    options = FollowOptions(where=WHERE, bad_records=str(tmp_path / "link"), quiet=True)
+    options.check()
+    assert path.read_text() == "earlier\n"
+    handle.status.return_value = MagicMock(left_out=["new"], counters={"bad_records": 2})
+    follow_job(handle, options, Reporter(shown := io.StringIO()), label="count")
+    assert path.read_text() == "new\n"
+    assert "lists the first 1 of 2 bad records" in shown.getvalue()

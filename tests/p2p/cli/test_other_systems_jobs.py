@@ -69,6 +69,7 @@ def run(home: Path, *arguments: str, exit_code: int = 0) -> tuple[str, str]:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RINGREDUCE_")}
     done = subprocess.run(
         [sys.executable, "-m", "p2p", *arguments],
+        input="a b\n",
         capture_output=True,
         text=True,
         check=False,
@@ -157,3 +158,30 @@ def test_an_error_in_an_mrjob_script_is_printed_as_python_would(home: Path) -> N
     lines = run(home, "mrjob", "bad.py", exit_code=1)[1].splitlines()
     assert 'bad.py", line 1' in lines[1]
     assert lines[-1] == "ModuleNotFoundError: No module named 'no_such_module'"
+
+
+@pytest.mark.parametrize(
+    "command", ["submit wordcount -", "mrjob word-count.py", "streaming -input - -mapper cat"]
+)
+def test_standard_input_is_put_on_the_ring_for_a_job_that_may_outlive_its_command(
+    home: Path, address: str, keys_directory: Path, command: str
+) -> None:
+    _, told = run(home, *command.split(), "--peer", address, "--keys", str(keys_directory), "--timeout", "60")
+    assert "1 of its inputs were put on the ring" in told
+
+
+def test_a_detached_job_says_how_to_get_the_output_that_it_names(
+    home: Path, address: str, keys_directory: Path
+) -> None:
+    where = ("--peer", address, "--keys", str(keys_directory))
+    _, told = run(home, "streaming", "-input", "in", "-mapper", "cat", "-output", "out", "--detach", *where)
+    run(home, *told.partition("  ringreduce ")[2].split())
+    assert (home / "out" / "_SUCCESS").exists()
+
+
+def test_a_job_file_that_changes_directory_moves_no_path_of_submit(
+    home: Path, address: str, keys_directory: Path
+) -> None:
+    (home / "away.py").write_text("import os\nos.chdir('/')\ndef mapper(line):\n    yield line, 1\n")
+    output, _ = run(home, "submit", "away.py", "in", "--peer", address, "--keys", str(keys_directory))
+    assert len(output.splitlines()) == 3

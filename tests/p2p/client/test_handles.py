@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import io
 from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock, Mock
 
 import pytest
 
+from mapreduce.cli.console import told_if_full
 from mapreduce.job import Job
 from mapreduce.protocol.record import born
 from p2p.answers.views import view_of
-from p2p.cli.jobs.following import deliver
 from p2p.client.handles import JobHandle, JobTimeout, QuorumMissing
 from p2p.client.local_swarm import LocalSwarm
 from p2p.client.results import SwarmResult
@@ -87,5 +88,5 @@ def test_a_full_temporary_disk_is_not_blamed_on_standard_output() -> None:
     handle = MagicMock()
     handle.client.parts.return_value = [Mock(part=0, size_bytes=1)]
     handle.client.write_part.side_effect = OSError(28, "No space left on device")
-    with pytest.raises(OSError, match="No space left on device; set TMPDIR"):
-        deliver(SwarmResult(handle, MagicMock(counters={}, out_format="text")), None, overwrite=False)
+    with pytest.raises(OSError, match="No space left on device; set TMPDIR"), told_if_full():
+        SwarmResult(handle, MagicMock(counters={}, out_format="text")).write_to(io.BytesIO())

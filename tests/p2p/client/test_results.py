@@ -11,7 +11,7 @@ import pytest
 
 from mapreduce.errors import OutputError, UsageError
 from mapreduce.examples import wordcount
-from p2p.cli.jobs.following import check_output
+from p2p.cli.jobs.following import FollowOptions
 from p2p.client.local_peers import LocalPeers
 from p2p.client.swarm import Swarm
 from tests.p2p.jobs_inputs import words_in
@@ -75,11 +75,11 @@ def test_submit_takes_the_options_of_run(ringreduce: Run, address: str, tmp_path
 
 def test_what_cannot_be_written_is_refused_and_nothing_is_made(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="--by-key needs a directory"):
-        check_output(None, by_key=True)
+        FollowOptions(where=None).check(by_key=True)
     (tmp_path / "out").mkdir()
     (tmp_path / "out/thesis.txt").touch()
     for overwrite in (False, True):
         with pytest.raises(OutputError):
-            check_output(str(tmp_path / "out"), overwrite=overwrite)
-    check_output(str(tmp_path / "new"))
+            FollowOptions(where=None, output=str(tmp_path / "out"), overwrite=overwrite).check()
+    FollowOptions(where=None, output=str(tmp_path / "new")).check()
     assert [entry.name for entry in tmp_path.iterdir()] == ["out"]
