@@ -44,7 +44,8 @@ takes no part until it has compared catalogues with all members or that wait tim
 *Not prevented:* two sides of a partition that each consider themselves the whole ring can both assign a name.
 The greater version then wins at all peers, and the two files are never mixed. Jobs are unaffected, because
 they refer to their input files by id. An interrupted put can also win if the majority includes peers of a
-release without `ClaimName.least_version`.
+release without `ClaimName.least_version`. If two puts of one name are both interrupted while they write, the
+repeat of the later one can be told that the name exists although its own entry wins.
 
 `p2p.files.service` does the I/O, and `p2p.files.name_files` stores the entries.
 

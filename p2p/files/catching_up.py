@@ -16,7 +16,7 @@ from typing import Final
 
 from membership.view import NodeId
 
-__all__ = ["Acquaintance"]
+__all__ = ["CatchingUp"]
 
 ALONE_S: Final = 0.5
 ALONE_AGAIN_S: Final = 2.5  # the others look for a lost peer every two seconds
@@ -24,7 +24,7 @@ LONGEST_S: Final = 10.0
 ASK_AGAIN_S: Final = 1.0
 
 
-class Acquaintance:
+class CatchingUp:
     """Tracks the catalogue comparisons since this peer started.
 
     Args:

@@ -10,7 +10,8 @@ and will therefore hand the block over. Otherwise the client is told which block
 
 If another put is claiming the same name ("busy"), the naming is tried up to `TRIES` times with random pauses.
 The same holds if a minority has another file of the name while other peers grant it. Those may have this
-put's entry from an earlier try, so "exists" could be false; their next comparison decides.
+put's entry from an earlier try, so "exists" could be false; the coordinator compares catalogues with all
+of them before it tries again.
 If peers do not answer, it fails with "quorum" and names them. Retrying with the same entry is idempotent:
 peers recognise their own grants and entries.
 
@@ -243,8 +244,11 @@ class Namings:
         if FileReason.EXISTS in naming.reasons and naming.entry.is_removal:
             text = f"{naming.entry.name} has just been replaced: try again to remove the new file"
             return self._refused(naming, FileReason.BUSY, text)
-        if FileReason.EXISTS in naming.reasons and naming.agreed and not naming.is_taken:
-            return self._contested(naming, now)
+        if FileReason.EXISTS in naming.reasons and not naming.is_taken:
+            if naming.agreed:
+                return self._contested(naming, now)
+            if len(naming.reasons) < naming.majority:
+                return self._refused(naming, FileReason.QUORUM, self._missing(naming))
         if FileReason.EXISTS in naming.reasons:
             text = f"{naming.entry.name} exists already: choose another name, or replace it with --force"
             return self._refused(naming, FileReason.EXISTS, text)

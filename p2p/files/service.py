@@ -29,7 +29,7 @@ from p2p.engine.service import Origin
 from p2p.engine.table import JobTable
 from p2p.files.block_keeper import BlockKeeper
 from p2p.files.catalogue import Catalogue, why_no_name
-from p2p.files.catching_up import Acquaintance
+from p2p.files.catching_up import CatchingUp
 from p2p.files.name_files import NameFiles
 from p2p.files.name_writing import NameWriting
 from p2p.files.naming import Named, Namings, Step, Told
@@ -106,7 +106,7 @@ class RingFiles(JobPart):
         self._store = store
         self._rng = rng
         self.catalogue = Catalogue(names.load() if names is not None else ())
-        self._acquaintance = Acquaintance(had_life=bool(self.catalogue.rows("", 1)), now=now)
+        self._catching_up = CatchingUp(had_life=bool(self.catalogue.rows("", 1)), now=now)
         self._view_version = -1
         self._waiting: list[tuple[f.NameFile | f.ClaimName, Origin]] = []
         keeps_unnamed = names is not None and bool(names.unknown)
@@ -139,7 +139,7 @@ class RingFiles(JobPart):
 
     def receive(self, message: Any, origin: Origin, now: float) -> None:
         """Take a message of a type in `handles`."""
-        if isinstance(message, f.NameFile | f.ClaimName) and not self._acquaintance.is_made:
+        if isinstance(message, f.NameFile | f.ClaimName) and not self._catching_up.is_made:
             if len(self._waiting) < MAX_WAITING:  # otherwise the sender retries
                 self._waiting.append((message, origin))
             return
@@ -183,6 +183,10 @@ class RingFiles(JobPart):
                 self.blocks.put_goes_on(put, now)
                 self._writing.take(message, sender)
             case f.NameClaimed():
+                if message.reason == FileReason.EXISTS:
+                    self._known_peers = (
+                        frozenset()
+                    )  # catalogues may differ: compare with all at the next tick
                 self._perform(self._namings.on_claimed(message, sender, now))
             case f.UnclaimName(name=name, put=put):
                 self._waiting = [
@@ -206,8 +210,8 @@ class RingFiles(JobPart):
                     names = tuple(wanted[: f.NAMES_AT_A_TIME])
                     self._context.say(sender, f.AskNames(names=names, more_after=message.last))
                 else:
-                    self._acquaintance.compared(sender)
-                    self._get_acquainted(now)
+                    self._catching_up.compared(sender)
+                    self._catch_up(now)
             case f.AskNames(names=names, more_after=more_after):
                 for name in names:
                     known = self.catalogue.known(name)
@@ -338,7 +342,7 @@ class RingFiles(JobPart):
         here = [member.id for member in self._context.view.ring_members]
         if self._namings.next_deadline() <= now:
             self._perform(self._namings.tick(here, now))
-        self._get_acquainted(now)
+        self._catch_up(now)
         newcomers = frozenset(here) - self._known_peers
         self._known_peers = frozenset(here)
         if now >= self._compare_at:
@@ -352,14 +356,14 @@ class RingFiles(JobPart):
             self._say_marks(now)
         self.blocks.tick(now)
 
-    def _get_acquainted(self, now: float) -> None:
-        if self._acquaintance.is_made:
+    def _catch_up(self, now: float) -> None:
+        if self._catching_up.is_made:
             return
         self._view_version = self._context.swim.version
         others = [member.id for member in self._context.view.ring_members if member.id != self._context.me]
-        for node in self._acquaintance.look(others, now, is_joining=self._context.swim.is_joining):
+        for node in self._catching_up.look(others, now, is_joining=self._context.swim.is_joining):
             self._context.say(node, f.CompareNames(state=NO_STATE))
-        if self._acquaintance.is_made:
+        if self._catching_up.is_made:
             waiting, self._waiting = self._waiting, []
             for message, origin in waiting:
                 self.receive(message, origin, now)
@@ -402,13 +406,13 @@ class RingFiles(JobPart):
     def next_deadline(self) -> float:
         """When to be ticked again."""
         now = self._ticked_at
-        is_new = not self._acquaintance.is_made and self._view_version != self._context.swim.version
+        is_new = not self._catching_up.is_made and self._view_version != self._context.swim.version
         if self._writing or is_new:
             return now
         return min(
             self._namings.next_deadline(),
             self._compare_at,
             self._marks_at,
-            self._acquaintance.next_deadline(now),
+            self._catching_up.next_deadline(now),
             self.blocks.next_deadline(now),
         )

@@ -88,7 +88,8 @@ def is_needed(
         drained_s: how long ago it has said that it is leaving.
         now: in seconds.
     """
-    here = {member.id for member in context.view if _may_answer(context, member, now)}
+    in_doubt = {member.id for member in context.view if _is_in_doubt(context, member, now)}
+    here = {member.id for member in context.view.alive}
     for key in registers.acceptor:
         vote = registers.acceptor.get(key)
         if vote is None or vote.record.terminal or registers.me not in vote.record.members:
@@ -97,6 +98,8 @@ def is_needed(
         if lifetimes.is_over(job) or table.is_gone(job):
             continue
         members = vote.record.members
+        if any(member.node in in_doubt for member in members):
+            return True  # which group can follow is not known yet
         if sum(member.node in here for member in members) < majority(members):
             continue  # then nobody can replace the group, however long this peer waits
         # Others may have begun to leave at the same moment; without them too few stay.
@@ -110,7 +113,7 @@ def is_needed(
     return False
 
 
-def _may_answer(context: Context, member: Member, now: float) -> bool:
+def _is_in_doubt(context: Context, member: Member, now: float) -> bool:
     if member.status is Status.DEAD:
         return any(now - entry.at_s < DOUBT_S for entry in context.swim.why(member.id)[-1:])
-    return member.status.in_ring
+    return member.status is Status.SUSPECT

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from membership.view import NodeId
 from p2p.engine.service import Origin
 from p2p.files.catalogue import CLAIM_S, Catalogue
-from p2p.files.catching_up import ALONE_AGAIN_S, ALONE_S, ASK_AGAIN_S, LONGEST_S, Acquaintance
+from p2p.files.catching_up import ALONE_AGAIN_S, ALONE_S, ASK_AGAIN_S, LONGEST_S, CatchingUp
 from p2p.files.claim_file import ClaimFile
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
@@ -211,7 +211,7 @@ def test_a_torn_claim_spoils_no_other(tmp_path: Path) -> None:
 
 
 def test_a_peer_takes_part_when_it_has_compared_with_everybody() -> None:
-    known = Acquaintance(had_life=False, now=0.0)
+    known = CatchingUp(had_life=False, now=0.0)
     assert known.look(OTHERS[:1], 0.0, is_joining=False) == OTHERS[:1]
     assert known.look(OTHERS, 0.1, is_joining=False) == OTHERS[1:]
     known.compared(OTHERS[0])
@@ -229,7 +229,7 @@ def test_a_peer_takes_part_when_it_has_compared_with_everybody() -> None:
 def test_a_peer_that_is_alone_waits_for_others_but_not_for_ever(
     had_life: bool, is_joining: bool, until: float
 ) -> None:
-    known = Acquaintance(had_life=had_life, now=0.0)
+    known = CatchingUp(had_life=had_life, now=0.0)
     known.look([], until - 0.01, is_joining=is_joining)
     assert not known.is_made
     known.look([], until, is_joining=is_joining)
@@ -244,3 +244,18 @@ def test_a_removal_that_arrives_late_spares_a_later_file(swarm: MemorySwarm) -> 
     for version, reason in ((1, "busy"), (2, "")):
         removal = Entry(name="x", version=version, file="c" * 40, is_removal=True)
         assert asker.ask(a, f.NameFile(number=1, entry=removal, replaces=True)).reason == reason
+
+
+@pytest.mark.parametrize("asked", ["a", "c"])
+def test_a_repeated_put_succeeds_although_one_peer_has_an_interrupted_puts_entry(
+    swarm: MemorySwarm, monkeypatch, asked
+) -> None:
+    monkeypatch.setattr("p2p.files.service.COMPARE_EVERY_S", 1e6)
+    nodes = swarm.start("a", "b", "c")
+    swarm.run(3)
+    for node, file, version in zip(nodes, "00f", (2, 2, 1), strict=True):
+        node.engine.ring_files.catalogue.learn(replace(naming(file).entry, version=version))
+    asker = Asker(swarm)
+    asker.say(swarm.nodes[asked], naming("0"))
+    swarm.run(4)
+    assert [answer.reason for answer in asker.heard()] == [""]

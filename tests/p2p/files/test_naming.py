@@ -131,3 +131,9 @@ def test_a_file_that_only_a_minority_knows_neither_refuses_nor_admits_a_put() ->
 
 def test_a_name_that_nobody_grants_is_refused_if_one_peer_has_its_file() -> None:
     assert ends(answered(begun(), "exists", BUSY, BUSY)) == [FileReason.EXISTS]
+
+
+def test_one_peers_file_proves_nothing_while_the_majority_is_silent() -> None:
+    namings = begun()
+    answered(namings, "exists")
+    assert ends(namings.tick(PEERS, ROUND_LIMIT_S)) == [FileReason.QUORUM]

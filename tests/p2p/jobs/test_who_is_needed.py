@@ -127,3 +127,11 @@ def test_peers_that_leave_hear_that_a_register_goes_on_without_them() -> None:
     assert told(House(leaving="ab")) == ["a"]
     assert told(House(leaving="ab"), settled=False) == []
     assert told(House(), place=Place(1, 0)) == ["a", "e"]  # perhaps one keeps the generation before
+
+
+@pytest.mark.parametrize("status", [Status.SUSPECT, Status.DEAD])
+@pytest.mark.parametrize(("here", "leaving", "dead"), [("a", "a", "bc"), ("ab", "a", "c"), ("ab", "ab", "c")])
+def test_without_spare_peers_too_nobody_leaves_while_a_member_is_in_doubt(
+    status, here, leaving, dead
+) -> None:
+    assert House(here, leaving, dead, status).needs_me()

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from p2p.engine.ring_clock import RingClock
 from p2p.files import service as ring_files
-from p2p.files.catching_up import Acquaintance
+from p2p.files.catching_up import CatchingUp
 from p2p.files.claim_file import ClaimFile
 from p2p.peer import engine as job_service
 from p2p.process import runner
@@ -27,7 +27,7 @@ class Plant:
     patch: Callable[[Interception], None]
 
 
-class _KnowsEverybody(Acquaintance):
+class _KnowsEverybody(CatchingUp):
     """Takes part in giving names as soon as it runs."""
 
     is_made = property(lambda _self: True, lambda _self, _value: None)
@@ -48,7 +48,7 @@ PLANTS: dict[str, Plant] = {
         Plant(
             "names-from-the-start",
             "a peer gives names before it has compared catalogues with the others",
-            lambda interception: interception.replace(ring_files, "Acquaintance", _KnowsEverybody),
+            lambda interception: interception.replace(ring_files, "CatchingUp", _KnowsEverybody),
         ),
         Plant(
             "own-clock-counts",
