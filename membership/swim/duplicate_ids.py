@@ -35,7 +35,7 @@ from math import inf
 
 from membership.view import Member, NodeId, Status
 
-__all__ = ["Challenge", "Door", "must_be_challenged"]
+__all__ = ["Challenge", "IdChallenges", "must_be_challenged"]
 
 
 def must_be_challenged(claimant: Member, holder: Member | None) -> bool:
@@ -66,7 +66,7 @@ class Challenge:
     due_s: float
 
 
-class Door:
+class IdChallenges:
     """The pending challenges, by id.
 
     Args:

@@ -20,7 +20,7 @@ from membership.swim.beliefs import Beliefs
 from membership.swim.config import SwimConfig
 from membership.swim.effects import Effect, Knock, Send
 from membership.swim.messages import Nack, PingRequest
-from membership.swim.outgoing import Voice
+from membership.swim.outgoing import MessageBuilder
 from membership.view import Member, NodeId, Status
 
 __all__ = ["FailureDetector"]
@@ -31,7 +31,7 @@ class FailureDetector:
 
     Args:
         beliefs: the member table, which receives our accusations.
-        voice: builds the messages.
+        outgoing: builds the messages.
         awareness: our health score; failed probes raise it, and it stretches our timeouts.
         config: settings.
         rng: for the choice of targets and relays.
@@ -48,9 +48,9 @@ class FailureDetector:
         "_followed_hint",
         "_hints",
         "_next_at",
+        "_outgoing",
         "_probe",
         "_rng",
-        "_voice",
         "detours",
         "relays",
     )
@@ -59,13 +59,13 @@ class FailureDetector:
         self,
         *,
         beliefs: Beliefs,
-        voice: Voice,
+        outgoing: MessageBuilder,
         awareness: Awareness,
         config: SwimConfig,
         rng: random.Random,
     ) -> None:
         self._beliefs = beliefs
-        self._voice = voice
+        self._outgoing = outgoing
         self._awareness = awareness
         self._config = config
         self._rng = rng
@@ -121,7 +121,7 @@ class FailureDetector:
                 self._awareness.improve()
             probe.answer(sender)
         elif (relay := self.relays.pop(number)) is not None:
-            out.append(self._voice.ack(relay.number, relay.requester, relay.reply_to))
+            out.append(self._outgoing.ack(relay.number, relay.requester, relay.reply_to))
         else:
             return False
         return True
@@ -155,7 +155,7 @@ class FailureDetector:
 
     def relay(self, request: PingRequest, sender: NodeId, now: float, out: list[Effect]) -> None:
         """Ping a target for another peer."""
-        number = self._voice.next_number()
+        number = self._outgoing.next_number()
         relay = Relay(
             number=request.number,
             requester=sender,
@@ -168,7 +168,7 @@ class FailureDetector:
             target = self._beliefs.members.get(request.target)
             if target is None or target.address != request.target_address:
                 target = Member(id=request.target, address=request.target_address)
-            out.append(self._voice.ping(target, number))
+            out.append(self._outgoing.ping(target, number))
             out.append(Knock(request.target_address))
 
     def tell_silence(self, now: float, out: list[Effect]) -> None:
@@ -200,13 +200,13 @@ class FailureDetector:
             return
         self._next_at = now + self._awareness.scale(self._config.probe_period_s)
         self._probe = Probe(
-            number=self._voice.next_number(),
+            number=self._outgoing.next_number(),
             target=member.id,
             incarnation=member.incarnation,
             accused=member.status is Status.SUSPECT,
             direct_until_s=now + self._awareness.scale(self._config.probe_timeout_s),
         )
-        out.append(self._voice.ping(member, self._probe.number))
+        out.append(self._outgoing.ping(member, self._probe.number))
         if hinted is not None:
             out.append(Knock(member.address))
 
@@ -247,6 +247,6 @@ class FailureDetector:
         probe.silent_relays = relays.copy()
         if not probe.refused:
             out.append(Knock(target.address))
-        out.extend(self._voice.ping_request(relay, target, probe.number) for relay in relays)
+        out.extend(self._outgoing.ping_request(relay, target, probe.number) for relay in relays)
         if len(relays) < k:
-            out.append(self._voice.ping(target, probe.number))
+            out.append(self._outgoing.ping(target, probe.number))

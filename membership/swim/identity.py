@@ -23,11 +23,11 @@ from msgspec import structs
 from membership.swim.awareness import Awareness
 from membership.swim.beliefs import Beliefs
 from membership.swim.config import SwimConfig
-from membership.swim.duplicate_ids import Challenge, Door, must_be_challenged
+from membership.swim.duplicate_ids import Challenge, IdChallenges, must_be_challenged
 from membership.swim.effects import Announce, ConflictingIdentity, Effect, Persist, SelfRefuted, Send
 from membership.swim.history import Cause, WhyEntry
 from membership.swim.messages import Conflict
-from membership.swim.outgoing import Voice
+from membership.swim.outgoing import MessageBuilder
 from membership.view import Member, NodeId, Status, supersedes
 
 __all__ = ["Identity"]
@@ -46,7 +46,7 @@ class Identity:
 
     Args:
         beliefs: where our own record is kept.
-        voice: builds the messages.
+        outgoing: builds the messages.
         awareness: our health score, which a refutation raises.
         config: settings.
         admitted: whether other peers already hold our record at start.
@@ -58,14 +58,20 @@ class Identity:
     """
 
     def __init__(
-        self, *, beliefs: Beliefs, voice: Voice, awareness: Awareness, config: SwimConfig, admitted: bool
+        self,
+        *,
+        beliefs: Beliefs,
+        outgoing: MessageBuilder,
+        awareness: Awareness,
+        config: SwimConfig,
+        admitted: bool,
     ) -> None:
         self._beliefs = beliefs
-        self._voice = voice
+        self._outgoing = outgoing
         self._awareness = awareness
         self._config = config
         self._admitted = admitted
-        self.door = Door(config.challenges_max)
+        self.door = IdChallenges(config.challenges_max)
         self.refused = False
         self.leaving = False
 
@@ -160,7 +166,7 @@ class Identity:
         if claimant.id in self.door:
             return
         due_s = now + self._config.probe_timeout_s
-        examination = Challenge(claimant, holder, self._voice.next_number(), 1, due_s)
+        examination = Challenge(claimant, holder, self._outgoing.next_number(), 1, due_s)
         if self.door.put(examination):
             out.append(self._ask(examination))
 
@@ -168,8 +174,8 @@ class Identity:
         holder = examination.holder
         if holder.id == self._beliefs.me.id:
             # It answers a message under its own id not with an ack, but with a `Conflict`.
-            return Send(holder.address, holder.id, self._voice.sync_request())
-        return self._voice.ping(holder, examination.number)
+            return Send(holder.address, holder.id, self._outgoing.sync_request())
+        return self._outgoing.ping(holder, examination.number)
 
     def hear_holder(self, number: int, out: list[Effect]) -> None:
         """The holder of an id has answered: the claimant is refused. Other numbers are ignored."""
@@ -191,4 +197,4 @@ class Identity:
             else:
                 claimant = examination.claimant
                 self._beliefs.hear(claimant, (), now, out)
-                out.append(Send(claimant.address, claimant.id, self._voice.sync_request()))
+                out.append(Send(claimant.address, claimant.id, self._outgoing.sync_request()))

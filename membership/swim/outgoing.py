@@ -26,10 +26,10 @@ from membership.swim.messages import (
 from membership.swim.sync import chunks, differing
 from membership.view import Member, NodeId, Status
 
-__all__ = ["Voice"]
+__all__ = ["MessageBuilder"]
 
 
-class Voice:
+class MessageBuilder:
     """Builds messages from the member table.
 
     Args:

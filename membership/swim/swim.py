@@ -63,7 +63,7 @@ from membership.swim.messages import (
     SyncRequest,
     SyncState,
 )
-from membership.swim.outgoing import Voice
+from membership.swim.outgoing import MessageBuilder
 from membership.swim.seeds import Seed, Seeds
 from membership.swim.sync import better_than, sync_period_s
 from membership.swim.table import MemberTable
@@ -106,17 +106,17 @@ class Swim:
         self._rng = rng
         self._awareness = Awareness(config.awareness_max)
         self._beliefs = Beliefs(me=me, config=config, awareness=self._awareness, base=base)
-        self._voice = Voice(beliefs=self._beliefs, config=config, rng=rng)
+        self._outgoing = MessageBuilder(beliefs=self._beliefs, config=config, rng=rng)
         self._identity = Identity(
             beliefs=self._beliefs,
-            voice=self._voice,
+            outgoing=self._outgoing,
             awareness=self._awareness,
             config=config,
             admitted=mine is not None and mine.session == me.session,
         )
         self._seeds = Seeds([address for address in seeds if address != me.address])
         self._detector = FailureDetector(
-            beliefs=self._beliefs, voice=self._voice, awareness=self._awareness, config=config, rng=rng
+            beliefs=self._beliefs, outgoing=self._outgoing, awareness=self._awareness, config=config, rng=rng
         )
         self._known_as_we_are = mine == me
         self._started = False
@@ -230,7 +230,7 @@ class Swim:
         if self._gossip_at <= now:
             self._gossip_at = inf
             self._gossiped_at = now
-            out.extend(self._voice.gossip(now))
+            out.extend(self._outgoing.gossip(now))
         self._schedule(now)
         return out
 
@@ -426,10 +426,10 @@ class Swim:
         if ping.target != self.me.id:
             return
         self._hear_all(ping.rumours, sender, now, out)
-        out.append(self._voice.ack(ping.number, sender, ping.reply_to))
+        out.append(self._outgoing.ack(ping.number, sender, ping.reply_to))
         if self._beliefs.known(sender) is None:
             # It knows us, we don't know it: we have restarted, or its introduction was lost.
-            out.append(Send(ping.reply_to, sender, self._voice.sync_request()))
+            out.append(Send(ping.reply_to, sender, self._outgoing.sync_request()))
 
     def _on_ack(self, ack: Ack, sender: NodeId, now: float, out: list[Effect]) -> None:
         if not self._detector.hear_ack(ack.number, sender, out):
@@ -450,7 +450,7 @@ class Swim:
         if known is not None and known.status is Status.DEAD:
             # Only the sender can refute this. If each peer considers the other dead, Gossip replies would
             # bounce for ever. A state exchange informs both and terminates.
-            out.append(Send(known.address, sender, self._voice.sync_request()))
+            out.append(Send(known.address, sender, self._outgoing.sync_request()))
 
     def _on_double(self, message: Message, out: list[Effect]) -> None:
         """A message under our own id: we talk to ourselves, or to a second process (see `identity`)."""
@@ -486,7 +486,7 @@ class Swim:
     def _sync_with_one(self, now: float, out: list[Effect]) -> None:
         self._sync_at = now + self._sync_period_s() if self._beliefs.roster else inf
         for node in self._beliefs.roster.sample(1, self._rng):
-            out.append(self._send(node, self._voice.sync_request()))
+            out.append(self._send(node, self._outgoing.sync_request()))
 
     def _on_sync_request(self, request: SyncRequest, sender: NodeId, now: float, out: list[Effect]) -> None:
         if request.me.id != sender:
@@ -496,7 +496,7 @@ class Swim:
         self._hear(request.me, (), sender, now, out)
         # A challenged claimant gets no reply and will retry.
         if not doubtful:
-            out.extend(self._voice.sync_answer(request))
+            out.extend(self._outgoing.sync_answer(request))
 
     def _on_sync_state(self, state: SyncState, sender: NodeId, now: float, out: list[Effect]) -> None:
         if state.me.id != sender:
@@ -510,7 +510,7 @@ class Swim:
                 self._beliefs.hear_in_state(member, sender, now, out)
         if state.reply_wanted:
             mine = [member for _, some in self._beliefs.members.in_buckets(state.buckets) for member in some]
-            out.extend(self._voice.sync_reply(state, better_than(mine, (state.me, *state.members))))
+            out.extend(self._outgoing.sync_reply(state, better_than(mine, (state.me, *state.members))))
 
     def _sync_period_s(self) -> float:
         return sync_period_s(self._config.sync_period_s, len(self._beliefs.roster) + 1)
@@ -529,7 +529,7 @@ class Swim:
         if lost:
             member = self._beliefs.lost_one(int(self._rng.random() * lost))
             if member is not None:
-                out.append(Send(member.address, member.id, self._voice.sync_request()))
+                out.append(Send(member.address, member.id, self._outgoing.sync_request()))
         self._reconnect_at = now + self._reconnect_period_s() if silent or lost else inf
 
     def _reconnect_period_s(self) -> float:
@@ -537,7 +537,7 @@ class Swim:
         return self._config.join_retry_s if alone else self._config.reconnect_period_s
 
     def _ask(self, seed: Seed, out: list[Effect]) -> None:
-        request = self._voice.sync_request()
+        request = self._outgoing.sync_request()
         seed.number = request.number
         out.append(Send(seed.address, None, request))
 
@@ -554,7 +554,7 @@ class Swim:
     # ------------------------------------------------------------------ odds and ends
 
     def _send(self, node: NodeId, message: Message) -> Send:
-        return self._voice.send(node, message)
+        return self._outgoing.send(node, message)
 
     def _refuse_if_stopped(self) -> None:
         if self.stopped:

@@ -56,7 +56,7 @@ from p2p.peer.cut_off import CUT_OFF, REFUSED_MEANWHILE, CutOff
 from p2p.peer.draining import Draining
 from p2p.peer.forwarding import FORWARD_ROOM, Forward, Forwarding
 from p2p.peer.membership_service import MembershipService
-from p2p.peer.ring_queries import Answers, describe
+from p2p.peer.ring_queries import RingQueries, describe
 from p2p.peer.turns import Turns
 from p2p.transport.addresses import bulk_address
 from p2p.transport.gate import Gate, worth_telling
@@ -126,7 +126,7 @@ class Peer:
         self._cut_off = CutOff(wire.version)
         self._held_back: list[Arrival] = []
         self._decides_at = -inf
-        self.answers = Answers(cluster, swim, lambda: self._refusals.counts, self.counters, self.cut_off)
+        self.answers = RingQueries(cluster, swim, lambda: self._refusals.counts, self.counters, self.cut_off)
         self._engine = engine
         self._draining = Draining(swim, engine)
         self._services: tuple[Service, ...] = (

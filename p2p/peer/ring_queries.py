@@ -32,7 +32,7 @@ from p2p.messages.ring import (
 )
 from p2p.transport.interface import Connection
 
-__all__ = ["Answers", "describe"]
+__all__ = ["RingQueries", "describe"]
 
 MAX_WATCHERS = 64
 MAX_LEASE_S = 60.0
@@ -47,7 +47,7 @@ class _Watcher:
     told: int = 0
 
 
-class Answers:
+class RingQueries:
     """A service of the peer's loop.
 
     Args:

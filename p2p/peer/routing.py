@@ -1,4 +1,4 @@
-"""Routes all input of a peer's engine to its parts: from clients, peers, child processes and registers.
+"""Routes what clients, peers, child processes and registers say to the parts of a peer's engine.
 
 Theory
 ------
@@ -70,7 +70,7 @@ Request = (
     | q.CancelJob
     | q.AskLogs
 )
-Inquiry = (
+OtherMessage = (
     Answer
     | iq.FetchSegment
     | iq.NotHeld
@@ -93,7 +93,7 @@ _FROM_CLIENTS = frozenset(get_args(Request))
 _OF_CANDIDATES = frozenset((AskHearing, Prepare))
 _LOCKS = frozenset((WantLocks, HasLocks))
 
-HANDLES = frozenset(get_args(Inquiry)).union(
+HANDLES = frozenset(get_args(OtherMessage)).union(
     _REGISTER_MESSAGES,
     _TO_WORKER,
     _TO_LEADER,
@@ -209,7 +209,7 @@ class MessageRouter:
         elif kind in ResultKeeper.handles:
             self.results.hear(message, sender, now)
         else:
-            self._hear_inquiry(message, sender, now)
+            self._hear_other(message, sender, now)
 
     def _hear_leader(self, message: m.ToWorker, sender: NodeId, now: float) -> None:
         job = message.job
@@ -229,7 +229,7 @@ class MessageRouter:
         elif isinstance(message, m.AskFate):
             self.outcomes.tell(message.job, sender, now)
 
-    def _hear_inquiry(self, message: Inquiry, sender: NodeId, now: float) -> None:
+    def _hear_other(self, message: OtherMessage, sender: NodeId, now: float) -> None:
         match message:
             case Received() | NotReadable() | Stored():
                 self.transfers.ended(self.bulk.receive(message, sender, now), now)

@@ -3,7 +3,7 @@
 The order matters.  The directory's lock comes first, so that a second peer changes nothing; then the
 keys; then the inboxes, which are bound and have passed their self-test; then our identity is raised on
 disk; and only then does anybody hear of us. `ready` is printed last: when the peer has joined, or its seeds
-have been silent for `JOIN_WAIT_S`. A job submitted before that would begin with a single record keeper.
+have been silent for `JOIN_PATIENCE_S`. Before that, a seed would begin a job without this peer.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from p2p.messages.leader_worker import MAX_RECORD_BYTES
 from p2p.messages.questions import AskMembers
 from p2p.peer.engine import JobService, OwnLimits
 from p2p.peer.forwarding import send_chunk
-from p2p.peer.loop import Peer
+from p2p.peer.loop import JOIN_PATIENCE_S, Peer
 from p2p.peer.message_table import wire_format
 from p2p.process.clock_file import ClockFile, clock_of
 from p2p.process.config import SAFE, PeerConfig
@@ -63,7 +63,6 @@ from p2p.transport.zmq_transport import ZmqTransport
 
 __all__ = ["run_peer"]
 
-JOIN_WAIT_S = 1.0
 MAX_DISK_META = "max_disk"  # for `members` to show
 INTERRUPTED = 130  # as a shell says of a command that Ctrl-C has ended
 
@@ -166,7 +165,7 @@ def run_peer(
         peer.start(time.monotonic())
         ready = ReadyLine(
             swim,
-            at_latest=time.monotonic() + (JOIN_WAIT_S if config.join or token.addresses else 0.0),
+            at_latest=time.monotonic() + JOIN_PATIENCE_S,
             then_silent=is_silent_when_ready,
         )
 
@@ -183,7 +182,7 @@ def run_peer(
 
 
 class ReadyLine:
-    """Prints `ready` once: when another member is known, or `at_latest`."""
+    """Prints `ready` once: when the peer has joined, or `at_latest`."""
 
     def __init__(self, swim: Swim, *, at_latest: float, then_silent: bool = False) -> None:
         self._swim = swim
@@ -193,7 +192,7 @@ class ReadyLine:
 
     def print_if_due(self, now: float) -> None:
         """Call this after each turn."""
-        if self._is_printed or (len(self._swim.view.members) == 1 and now < self._at_latest):
+        if self._is_printed or (self._swim.is_joining and now < self._at_latest):
             return
         self._is_printed = True
         if self._then_silent:

@@ -36,14 +36,14 @@ from mapreduce.tasks.ranges.reducing import Ranges
 from mapreduce.tasks.ranges.state import State
 from mapreduce.values.columns import pack_column, unpack_column
 
-__all__ = ["RangeCopy"]
+__all__ = ["RangeFork"]
 
 _LENGTH = struct.Struct("<Q")
 # Above this size a list of pairs may repeat one large value, which its reader should hold only once.
 LARGE_CHUNK_BYTES = 4 << 20
 
 
-class RangeCopy:
+class RangeFork:
     """Forks a copy that reduces the ranges from `start` up to `stop`.
 
     Attributes:

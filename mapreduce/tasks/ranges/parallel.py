@@ -27,7 +27,7 @@ from mapreduce.context import task
 from mapreduce.job import Pair, Step
 from mapreduce.machine import available_memory_bytes
 from mapreduce.tasks.fresh_globals import NeedsNewProcess, can_be_copied
-from mapreduce.tasks.ranges.forks import RangeCopy
+from mapreduce.tasks.ranges.forks import RangeFork
 from mapreduce.tasks.ranges.reducing import Cores, Ranges
 from mapreduce.tasks.ranges.state import State, Unverifiable
 from mapreduce.tasks.task_files import resident_bytes
@@ -60,7 +60,7 @@ class Parallel:
     def __init__(self, step: Step, cores: Cores, prefix: str, *, may_move: bool) -> None:
         self._may_move = may_move
         self._step, self._cores, self._prefix = step, cores, prefix
-        self._copies: deque[RangeCopy] = deque()  # in key order
+        self._copies: deque[RangeFork] = deque()  # in key order
         self._has_given_up = False
         self._next = 0  # the first range that no process has taken
         self._range_s = self._digest_s = self._asked_at = 0.0
@@ -151,7 +151,7 @@ class Parallel:
         self._allowed, self._asked_at = min(self._cores.ask(waits_for), fitting), monotonic()
         return self._allowed
 
-    def _running(self) -> list[RangeCopy]:
+    def _running(self) -> list[RangeFork]:
         return [copy for copy in self._copies if copy.is_running]
 
     def _wait(self) -> None:
@@ -176,7 +176,7 @@ class Parallel:
             if not can_be_copied():
                 return
             try:
-                self._copies.append(RangeCopy(ranges, self._next, stop, state, self._prefix))
+                self._copies.append(RangeFork(ranges, self._next, stop, state, self._prefix))
             except OSError:  # no more processes or descriptors: the caller reduces the rest
                 self._has_given_up, stop = True, ranges.count
             self._next = stop

@@ -123,7 +123,7 @@ def test_buddy_system_a_suspect_is_told_in_the_very_ping_and_objects_in_the_ack(
     accusation = Rumour(member=record(2, status=Status.SUSPECT), accusers=(node(1),))
     prober.receive(Gossip(rumours=(accusation,)), node(1), 0.0)
     while prober._beliefs.queue:
-        prober._voice.news()  # told often enough already, so that it does not ride on the ping anyway
+        prober._outgoing.news()  # told often enough already, so that it does not ride on the ping anyway
     pings: list[Send] = []
     while not pings:
         effects = prober.tick(prober.next_deadline())

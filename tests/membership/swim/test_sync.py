@@ -20,7 +20,7 @@ def exchange(one: Swim, other: Swim, now: float) -> list[SyncState]:
     """Let `one` compare notes with `other`; return the states that went either way."""
     states: list[SyncState] = []
     machines = {one.me.address: one, other.me.address: other}
-    flying = [(one.me, Send(other.me.address, other.me.id, one._voice.sync_request()))]
+    flying = [(one.me, Send(other.me.address, other.me.id, one._outgoing.sync_request()))]
     while flying:
         sender, send = flying.pop(0)
         if isinstance(send.message, SyncState):
