@@ -25,14 +25,14 @@ from msgspec.structs import replace
 
 from mapreduce.protocol.record import NOBODY
 from membership.view import NodeId
-from p2p.answers.knowledge import NOBODY_ANSWERS, JobKnowledge
-from p2p.answers.views import MOVES, Waits, age_s
 from p2p.engine.context import Context
 from p2p.engine.part import JobPart
 from p2p.engine.queue import EffectQueue
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
+from p2p.jobs.knowledge import NOBODY_ANSWERS, JobKnowledge
 from p2p.jobs.leading import JobLeading
+from p2p.jobs.views import MOVES, Waits, age_s
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY

@@ -1,4 +1,4 @@
-"""Maintains the register groups of running jobs as peers join, die and leave.
+"""Chooses the record keepers of a job, and replaces them as peers join, die and leave.
 
 Theory
 ------
@@ -18,21 +18,45 @@ For a job that has ended, the leaving peers hand over the record themselves (`p2
 
 from __future__ import annotations
 
-from mapreduce.copies.placement import can_work
+from mapreduce.copies.placement import can_work, holders_ring
 from membership.consensus.register import AcceptorId, Group, majority, next_group
 from membership.view import Member, NodeId, Status, View
 from p2p.engine.context import Context
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
 from p2p.jobs.lifetimes import JobLifetimes
-from p2p.jobs.submissions import acceptors
+from p2p.messages.keys import DISK_META
 
-__all__ = ["is_needed", "next_members", "tell_leavers"]
+__all__ = ["acceptors", "first_group", "is_needed", "next_members", "tell_leavers"]
 
 # The time for a peer's draining status to reach all members.
 NEWS_S = 1.5
 # A leaving peer still counts on a keeper for this long after its death: a slow disk can look like one.
 DOUBT_S = 10.0
+
+
+def acceptor_of(member: Member) -> AcceptorId | None:
+    """Return the acceptor that a member runs, None if it names no disk."""
+    disk = dict(member.meta).get(DISK_META)
+    return AcceptorId(member.id, disk) if disk else None
+
+
+def acceptors(job: str, view: View) -> list[AcceptorId]:
+    """Return all acceptors of members that are here, in the order of the job's owners on the ring."""
+    ring = holders_ring(view)
+    if not len(ring):
+        return []
+    by_id = {member.id: member for member in view.ring_members}
+    owners = ring.owners(f"job/{job}", len(ring))
+    found = (acceptor_of(by_id[node]) for node in owners if node in by_id)
+    return [acceptor for acceptor in found if acceptor is not None]
+
+
+def first_group(job: str, replicas: int, view: View, willing: set[NodeId]) -> tuple[AcceptorId, ...]:
+    """Return C0: the first 2R-1 willing owners of the job's key, or the largest odd number there is."""
+    found = [acceptor for acceptor in acceptors(job, view) if acceptor.node in willing]
+    count = min(2 * replicas - 1, len(found))
+    return tuple(found[: count - (count + 1) % 2])
 
 
 def next_members(job: str, group: Group, replicas: int, view: View) -> tuple[AcceptorId, ...] | None:

@@ -15,7 +15,7 @@ from membership.view import NodeId
 from p2p.engine.context import Context
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
-from p2p.jobs.finals import FinalRecords
+from p2p.jobs.knowledge import FinalRecords
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.messages.keys import JOB_KEY
 from p2p.messages.results import TimeIsOver

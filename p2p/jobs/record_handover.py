@@ -29,8 +29,8 @@ from membership.errors import UnknownRegister
 from p2p.engine.context import Context
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
+from p2p.jobs.groups import acceptors
 from p2p.jobs.lifetimes import JobLifetimes
-from p2p.jobs.submissions import acceptors
 from p2p.messages.keys import JOB_KEY
 
 __all__ = ["RecordHandover"]

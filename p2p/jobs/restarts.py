@@ -59,8 +59,8 @@ from p2p.engine.part import JobPart
 from p2p.engine.registers import JobRegisters
 from p2p.engine.service import Origin
 from p2p.engine.table import JobTable
+from p2p.jobs.groups import first_group
 from p2p.jobs.restart_votes import AskVote, Left, Refusal, VoteIs, find
-from p2p.jobs.submissions import first_group
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT, nodes_of
 from p2p.messages.restarts import JobRestarted, RestartJob
 from p2p.messages.specs import spec_digest

@@ -53,7 +53,7 @@ from p2p.engine.part import JobPart
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
 from p2p.files.block_keeper import BlockKeeper
-from p2p.jobs.finals import FinalRecords
+from p2p.jobs.knowledge import FinalRecords
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.record_handover import RecordHandover
 from p2p.messages import results as r

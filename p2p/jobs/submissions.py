@@ -1,4 +1,4 @@
-"""Jobs on their way in: asked about everywhere, then born.
+"""Accepts a client's job: has all peers vet it, chooses its record keepers, and writes its first record.
 
 Theory
 ------
@@ -21,40 +21,198 @@ another peer, which finds the same id.  Two births of one job are births of one 
 same group (`membership.consensus.register`, what is not promised).  Peers cannot see to that: one that slept,
 or was cut off, has another view of who is here than the one that was asked in its stead.  So the client does:
 it is one process, takes the first group that it is told, and names that one to everybody from then on.
-
-`p2p.jobs.vetting` performs what this module decides.
-
-Pure: no clock, socket, file or process.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from math import inf
 
+from msgspec.structs import replace
+
 from mapreduce.copies.placement import holders_ring, why_no_holder
-from mapreduce.specs.spec import JobPlan
-from membership.consensus.register import AcceptorId
-from membership.view import Member, NodeId, View
+from mapreduce.failpoints import failpoint
+from mapreduce.protocol.record import born
+from mapreduce.specs.spec import JobPlan, job_id_of
+from membership.consensus.register import AcceptorId, Group, Record
+from membership.view import NodeId, View
+from p2p.engine.context import Context
+from p2p.engine.part import JobPart
+from p2p.engine.registers import JobRegisters
+from p2p.engine.table import JobTable
+from p2p.errors import MalformedFrame
+from p2p.jobs.groups import first_group
+from p2p.jobs.lifetimes import JobLifetimes
+from p2p.jobs.uploads import Uploads
+from p2p.jobs.vetting import CONTESTED, VET_LIMIT_S, JobVetting, id_taken
+from p2p.messages import inquiries as iq
+from p2p.messages import jobs as q
 from p2p.messages.inquiries import Vetted
 from p2p.messages.jobs import Submitted
-from p2p.messages.keys import DISK_META
+from p2p.messages.keys import JOB_KEY, nodes_of
+from p2p.messages.leader_worker import pack_record
+from p2p.messages.specs import spec_digest, unpack_spec
 from p2p.reasons import SubmitReason
 from p2p.transport.interface import Connection
 
-__all__ = [
-    "Answered",
-    "Submission",
-    "Submissions",
-    "acceptors",
-    "first_group",
-]
+__all__ = ["JobIntake", "Submissions"]
 
-VET_LIMIT_S = 10.0
+MAX_PEERS_TOLD = 32
 BIRTH_LIMIT_S = 10.0
 MAX_SUBMISSIONS = 16
 """So many a peer has in hand; further clients try again (`p2p.client.jobs`)."""
+
+
+class JobIntake(JobPart):
+    """Takes submissions from clients and answers them.
+
+    Args:
+        context: this peer.
+        table: its jobs.
+        registers: where a job's record begins.
+        lifetimes: hears that a job has begun.
+        vetting: reserves ids and stores specs.
+        submissions: counts the peers' replies.
+        born: hears who keeps a new job.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        table: JobTable,
+        registers: JobRegisters,
+        lifetimes: JobLifetimes,
+        vetting: JobVetting,
+        submissions: Submissions,
+        born: Callable[[str, tuple[NodeId, ...]], None],
+    ) -> None:
+        self._context = context
+        self._table = table
+        self._registers = registers
+        self._lifetimes = lifetimes
+        self._vetting = vetting
+        self._submissions = submissions
+        self._born = born
+        self.uploads = Uploads()
+
+    def submit(self, submit: q.Submit, connection: Connection, now: float) -> None:
+        """Take a job from a client; it is answered with the job's group, or why it is refused.
+
+        With a group, which its client has fixed, it is answered when the job is born.
+        """
+        chosen, client = submit.group, (connection, submit.number)
+
+        def refuse(job: str, reason: SubmitReason, text: str) -> None:
+            self._tell_client(client, Submitted(number=0, job=job, reason=reason, text=text))
+
+        packed = self.uploads.whole(submit.upload) if submit.upload else submit.spec
+        if packed is None:
+            refuse("", SubmitReason.UPLOAD, "the upload is missing: submit it again")
+            return
+        digest = spec_digest(packed)
+        job = submit.job or job_id_of(digest, submit.nonce)
+        under_way = self._submissions.get(job)
+        if under_way is None and self._submissions.is_full:
+            refuse(job, SubmitReason.BUSY, "this peer has too many submissions in progress: try again")
+            return
+        try:
+            spec = unpack_spec(packed)
+        except (MalformedFrame, ValueError) as error:
+            refuse("", SubmitReason.SPEC, f"the submission is malformed: {error}")
+            return
+        if len({acceptor.node for acceptor in chosen}) != len(chosen):
+            refuse("", SubmitReason.SPEC, "the submission is malformed: its group names a peer twice")
+            return
+        if under_way is not None and under_way.digest != digest:
+            refuse(job, SubmitReason.BUSY, CONTESTED)
+            return
+        if under_way is not None and (under_way.is_being_born or not chosen):
+            self._submissions.join(job, client)
+            self._tell_client(client, Submitted(number=0, job=job, reason=SubmitReason.PENDING))
+            return
+        if self._table.is_gone(job):
+            refuse(
+                job,
+                SubmitReason.GONE,
+                f"job {job[:12]} has ended and its time to live is over: choose another id",
+            )
+            return
+        if (members := self._vetting.keepers(job)) is not None:
+            if self._vetting.is_another(job, digest, packed):
+                refuse(job, SubmitReason.TAKEN, id_taken(job))
+                return
+            self._tell_client(client, Submitted(number=0, job=job, members=members))
+            return
+        if not self._vetting.reserve(job, digest, submit.nonce, now):
+            refuse(job, SubmitReason.BUSY, CONTESTED)
+            return
+        try:
+            self._vetting.take_spec(job, packed, digest, spec.plan, now)
+        except OSError as error:
+            refuse(job, SubmitReason.DISK, f"this peer cannot store the job: {error.strerror or error}")
+            self._vetting.release(job)
+            return
+        failpoint("submit.stored")
+        if chosen:
+            self._submissions.begin_birth(job, digest, spec.plan, client, now)
+            self._give_birth(job, digest, chosen, now)
+            return
+        here = [member.id for member in self._context.view.ring_members]
+        self._submissions.begin(job, digest, spec.plan, client, here, now)
+        inline = packed if len(packed) <= q.INLINE_SPEC_BYTES else b""
+        for node in here:
+            vet = iq.Vet(
+                number=0,
+                job=job,
+                spec_digest=digest,
+                spec=inline if node != self._context.me else b"",
+                nonce=submit.nonce,
+            )
+            self._context.say(node, vet)
+        failpoint("submit.asked")
+
+    def _give_birth(self, job: str, digest: str, members: tuple[AcceptorId, ...], now: float) -> None:
+        failpoint("birth.begin")
+        record = born(job, digest, self._context.clock.at(now))
+        first = Record(generation=0, epoch=0, members=members, payload=pack_record(record))
+        self._registers.found(JOB_KEY + job, first, now)
+
+    def founded(self, group: Group) -> None:
+        """A majority holds a job's first record."""
+        failpoint("birth.done")
+        job = group.key.removeprefix(JOB_KEY)
+        self._lifetimes.goes_on(job)
+        for step in self._submissions.founded(job, group.members):
+            for client in step.clients:
+                self._tell_client(client, step.answer)
+        self._born(job, nodes_of(group.members))
+
+    def _tell_client(self, client: tuple[Connection, int], answer: Submitted) -> None:
+        here = (member.address for member in self._context.view.alive if member.id != self._context.me)
+        peers = tuple(islice(here, MAX_PEERS_TOLD))
+        self._context.answer(client[0], replace(answer, number=client[1], peers=peers))
+
+    def on_vetted(self, message: Vetted, sender: NodeId, now: float) -> None:
+        """A peer has looked at a job."""
+        self._submissions.on_vetted(message, sender)
+        self.tick(now)
+
+    def peer_is_gone(self, node: NodeId, _now: float, /) -> None:
+        """Do not wait for it."""
+        self._submissions.peer_is_gone(node)
+
+    def tick(self, now: float) -> None:
+        """Answer what is decided, and drop stalled uploads."""
+        self.uploads.tick(now)
+        for step in self._submissions.due(self._context.view, now):
+            for client in step.clients:
+                self._tell_client(client, step.answer)
+
+    def next_deadline(self) -> float:
+        """When to be ticked again."""
+        return self._submissions.next_deadline()
 
 
 @dataclass(slots=True)
@@ -94,6 +252,10 @@ class Submissions:
     def get(self, job: str) -> Submission | None:
         """Return a submission under way."""
         return self._open.get(job)
+
+    def digest_of(self, job: str) -> str:
+        """Return the spec digest of a submission under way, "" if there is none."""
+        return self._open[job].digest if job in self._open else ""
 
     @property
     def is_full(self) -> bool:
@@ -247,27 +409,3 @@ class Submissions:
             paths=paths,
         )
         return Answered(tuple(submission.clients), answer)
-
-
-def acceptor_of(member: Member) -> AcceptorId | None:
-    """Return the acceptor that a member runs, None if it names no disk."""
-    disk = dict(member.meta).get(DISK_META)
-    return AcceptorId(member.id, disk) if disk else None
-
-
-def acceptors(job: str, view: View) -> list[AcceptorId]:
-    """Return all acceptors of members that are here, in the order of the job's owners on the ring."""
-    ring = holders_ring(view)
-    if not len(ring):
-        return []
-    by_id = {member.id: member for member in view.ring_members}
-    owners = ring.owners(f"job/{job}", len(ring))
-    found = (acceptor_of(by_id[node]) for node in owners if node in by_id)
-    return [acceptor for acceptor in found if acceptor is not None]
-
-
-def first_group(job: str, replicas: int, view: View, willing: set[NodeId]) -> tuple[AcceptorId, ...]:
-    """Return C0: the first 2R-1 willing owners of the job's key, or the largest odd number there is."""
-    found = [acceptor for acceptor in acceptors(job, view) if acceptor.node in willing]
-    count = min(2 * replicas - 1, len(found))
-    return tuple(found[: count - (count + 1) % 2])

@@ -1,7 +1,6 @@
-"""Accepts submissions: on the peer that a client talks to, and on the peers that it asks to vet the job.
+"""Checks whether a submitted job can run on this peer.
 
-`p2p.jobs.submissions` decides the next step.  This module performs it: it stores the spec, asks all peers,
-has a child check the job's code and inputs, and writes the first record.
+It stores the spec, and has a child load the job's code and look for its inputs.
 
 Clients may choose job ids, so two different specs can compete for one.  A peer that vets a spec reserves the
 id for that submission for `RESERVED_S` and answers BUSY to others; one such answer stops a submission.  The
@@ -15,19 +14,15 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 from functools import partial
-from itertools import accumulate, islice
+from itertools import accumulate
 from typing import NamedTuple
-
-from msgspec.structs import replace
 
 from mapreduce.failpoints import failpoint
 from mapreduce.inputs.streams import is_url
 from mapreduce.protocol.outcome import FailureKind
-from mapreduce.protocol.record import born
 from mapreduce.protocol.report_limits import MAX_MESSAGE_CHARS, plain
-from mapreduce.specs.spec import JobPlan, job_id_of
+from mapreduce.specs.spec import JobPlan
 from mapreduce.tasks.orders import TaskError
-from membership.consensus.register import AcceptorId, Group, Record
 from membership.view import NodeId
 from p2p.blocks import RING
 from p2p.engine.arrivals import JobArrivals
@@ -37,29 +32,24 @@ from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
 from p2p.errors import MalformedFrame, NewerFormat
 from p2p.jobs.lifetimes import JobLifetimes
-from p2p.jobs.submissions import VET_LIMIT_S, Submissions
-from p2p.jobs.uploads import Uploads
 from p2p.messages import inquiries as iq
-from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT, nodes_of
-from p2p.messages.leader_worker import pack_record
 from p2p.messages.specs import are_alike, spec_digest, unpack_spec
 from p2p.reasons import SubmitReason
 from p2p.storage.job_files import JobFiles
 from p2p.storage.segments import SPEC_STAGE, DamagedSegment
 from p2p.storage.store import Store
 from p2p.tasks.runner import TaskRunner
-from p2p.transport.interface import Connection
 
-__all__ = ["JobVetting"]
+__all__ = ["CONTESTED", "VET_LIMIT_S", "JobVetting", "id_taken"]
 
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
+VET_LIMIT_S = 10.0
 UNBORN_S = 60.0
 RESERVED_S = VET_LIMIT_S + 2.0
-MAX_PEERS_TOLD = 32
 MAX_ASKERS = 16
 MAX_PATHS_BYTES = 600 << 10
-_CONTESTED = "another submission with this id is in progress: try again"
+CONTESTED = "another submission with this id is in progress: try again"
 
 
 class _Reservation(NamedTuple):
@@ -69,18 +59,18 @@ class _Reservation(NamedTuple):
 
 
 class JobVetting(JobPart):
-    """Submissions to one peer, and what others ask it of theirs.
+    """Answers the peer that has accepted a submission (`p2p.jobs.submissions`).
 
     Args:
         context: this peer.
         table: its jobs.
-        registers: where a job's record begins.
+        registers: know which jobs exist.
         store: where specs lie.
         files: the jobs' own files.
         runner: has a child look at a job's code.
         arrivals: brings specs here.
         lifetimes: says how long a job is kept that may never be born.
-        born: hears who keeps a new job.
+        submitted_here: returns the digest of this peer's open submission of a job id, or "".
     """
 
     def __init__(
@@ -93,7 +83,7 @@ class JobVetting(JobPart):
         runner: TaskRunner,
         arrivals: JobArrivals,
         lifetimes: JobLifetimes,
-        born: Callable[[str, tuple[NodeId, ...]], None],
+        submitted_here: Callable[[str], str],
     ) -> None:
         self._context = context
         self._table = table
@@ -103,91 +93,12 @@ class JobVetting(JobPart):
         self._runner = runner
         self._arrivals = arrivals
         self._lifetimes = lifetimes
-        self._born = born
-        self.uploads = Uploads()
-        self._submissions = Submissions()
+        self._submitted_here = submitted_here
         self._vets: dict[str, list[tuple[NodeId, int]]] = {}
         self._reserved: dict[str, _Reservation] = {}
 
-    # ---- the peer that takes a submission ------------------------------------------------------------------
-
-    def submit(self, submit: q.Submit, connection: Connection, now: float) -> None:
-        """Take a job from a client; it is answered with the job's group, or why it is refused.
-
-        With a group, which its client has fixed, it is answered when the job is born.
-        """
-        chosen, client = submit.group, (connection, submit.number)
-
-        def refuse(job: str, reason: SubmitReason, text: str) -> None:
-            self._tell_client(client, q.Submitted(number=0, job=job, reason=reason, text=text))
-
-        packed = self.uploads.whole(submit.upload) if submit.upload else submit.spec
-        if packed is None:
-            refuse("", SubmitReason.UPLOAD, "the upload is missing: submit it again")
-            return
-        digest = spec_digest(packed)
-        job = submit.job or job_id_of(digest, submit.nonce)
-        under_way = self._submissions.get(job)
-        if under_way is None and self._submissions.is_full:
-            refuse(job, SubmitReason.BUSY, "this peer has too many submissions in progress: try again")
-            return
-        try:
-            spec = unpack_spec(packed)
-        except (MalformedFrame, ValueError) as error:
-            refuse("", SubmitReason.SPEC, f"the submission is malformed: {error}")
-            return
-        if len({acceptor.node for acceptor in chosen}) != len(chosen):
-            refuse("", SubmitReason.SPEC, "the submission is malformed: its group names a peer twice")
-            return
-        if under_way is not None and under_way.digest != digest:
-            refuse(job, SubmitReason.BUSY, _CONTESTED)
-            return
-        if under_way is not None and (under_way.is_being_born or not chosen):
-            self._submissions.join(job, client)
-            self._tell_client(client, q.Submitted(number=0, job=job, reason=SubmitReason.PENDING))
-            return
-        if self._table.is_gone(job):
-            refuse(
-                job,
-                SubmitReason.GONE,
-                f"job {job[:12]} has ended and its time to live is over: choose another id",
-            )
-            return
-        if (members := self._keepers(job)) is not None:
-            if self._is_another(job, digest, packed):
-                refuse(job, SubmitReason.TAKEN, _taken(job))
-                return
-            self._tell_client(client, q.Submitted(number=0, job=job, members=members))
-            return
-        if not self._reserve(job, digest, submit.nonce, now):
-            refuse(job, SubmitReason.BUSY, _CONTESTED)
-            return
-        try:
-            self._take_spec(job, packed, digest, spec.plan, now)
-        except OSError as error:
-            refuse(job, SubmitReason.DISK, f"this peer cannot store the job: {error.strerror or error}")
-            del self._reserved[job]
-            return
-        failpoint("submit.stored")
-        if chosen:
-            self._submissions.begin_birth(job, digest, spec.plan, client, now)
-            self._give_birth(job, digest, chosen, now)
-            return
-        here = [member.id for member in self._context.view.ring_members]
-        self._submissions.begin(job, digest, spec.plan, client, here, now)
-        inline = packed if len(packed) <= q.INLINE_SPEC_BYTES else b""
-        for node in here:
-            vet = iq.Vet(
-                number=0,
-                job=job,
-                spec_digest=digest,
-                spec=inline if node != self._context.me else b"",
-                nonce=submit.nonce,
-            )
-            self._context.say(node, vet)
-        failpoint("submit.asked")
-
-    def _take_spec(self, job: str, packed: bytes, digest: str, plan: JobPlan, now: float) -> None:
+    def take_spec(self, job: str, packed: bytes, digest: str, plan: JobPlan, now: float) -> None:
+        """Store the spec of a job that may yet begin; raises `OSError`."""
         self.keep_only(job, digest)
         if not self._store.holds(job, SPEC_STAGE, SPEC_ATTEMPT):
             self._store.put(job, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
@@ -202,17 +113,20 @@ class JobVetting(JobPart):
             self._table.forget_plan(job)
             self._store.drop(job, (SPEC_STAGE,))
 
-    def _reserve(self, job: str, digest: str, nonce: str, now: float) -> bool:
+    def reserve(self, job: str, digest: str, nonce: str, now: float) -> bool:
         """Reserve a job id for a submission; return False if another submission has it."""
-        under_way = self._submissions.get(job)
-        if under_way is not None and under_way.digest != digest:
+        if self._submitted_here(job) not in ("", digest):
             return False
         held = self._reserved.get(job)
         if held is None or held.until <= now or (held.nonce == nonce and held.digest != digest):
             held = self._reserved[job] = _Reservation(digest, nonce, now + RESERVED_S)
         return held.digest == digest
 
-    def _keepers(self, job: str) -> tuple[NodeId, ...] | None:
+    def release(self, job: str) -> None:
+        """End the reservation of a job id."""
+        self._reserved.pop(job, None)
+
+    def keepers(self, job: str) -> tuple[NodeId, ...] | None:
         """Return the record keepers of a job, None if this peer does not know that it exists."""
         group, heard = self._registers.job_group(job), self._table.heard.get(job)
         if group is not None:
@@ -227,7 +141,7 @@ class JobVetting(JobPart):
         except (DamagedSegment, OSError):
             return None
 
-    def _is_another(self, job: str, digest: str, packed: bytes) -> bool:
+    def is_another(self, job: str, digest: str, packed: bytes) -> bool:
         """Whether the job that exists under an id is another one than is submitted now."""
         held = self._held(job)
         if held is None or spec_digest(held) == digest:
@@ -242,64 +156,21 @@ class JobVetting(JobPart):
         if job not in self._table.heard and self._registers.group(JOB_KEY + job) is None:
             self._lifetimes.expires(job, now + UNBORN_S)
 
-    def _give_birth(self, job: str, digest: str, members: tuple[AcceptorId, ...], now: float) -> None:
-        failpoint("birth.begin")
-        record = born(job, digest, self._context.clock.at(now))
-        first = Record(generation=0, epoch=0, members=members, payload=pack_record(record))
-        self._registers.found(JOB_KEY + job, first, now)
-
-    def founded(self, group: Group) -> None:
-        """A majority holds a job's first record."""
-        failpoint("birth.done")
-        job = group.key.removeprefix(JOB_KEY)
-        self._lifetimes.goes_on(job)
-        for step in self._submissions.founded(job, group.members):
-            for client in step.clients:
-                self._tell_client(client, step.answer)
-        self._born(job, nodes_of(group.members))
-
-    def _tell_client(self, client: tuple[Connection, int], answer: q.Submitted) -> None:
-        here = (member.address for member in self._context.view.alive if member.id != self._context.me)
-        peers = tuple(islice(here, MAX_PEERS_TOLD))
-        self._context.answer(client[0], replace(answer, number=client[1], peers=peers))
-
-    def on_vetted(self, message: iq.Vetted, sender: NodeId, now: float) -> None:
-        """A peer has looked at a job."""
-        self._submissions.on_vetted(message, sender)
-        self.tick(now)
-
     def forget_job(self, job: str) -> None:
         """Nobody waits to hear any more whether it can run."""
         self._vets.pop(job, None)
         self._reserved.pop(job, None)
 
-    def peer_is_gone(self, node: NodeId, _now: float, /) -> None:
-        """Do not wait for it."""
-        self._submissions.peer_is_gone(node)
-
-    def tick(self, now: float) -> None:
-        """Answer what is decided, and drop stalled uploads."""
-        self.uploads.tick(now)
-        for step in self._submissions.due(self._context.view, now):
-            for client in step.clients:
-                self._tell_client(client, step.answer)
-
-    def next_deadline(self) -> float:
-        """When to be ticked again."""
-        return self._submissions.next_deadline()
-
-    # ---- the peers that are asked --------------------------------------------------------------------------
-
     def vet(self, message: iq.Vet, sender: NodeId, now: float) -> None:
         """A peer asks whether a job could run here."""
         job = message.job
         reason, text = SubmitReason.NONE, ""
-        if (members := self._keepers(job)) is not None:
+        if (members := self.keepers(job)) is not None:
             reason, text = SubmitReason.KNOWN, " ".join(members)
-            if self._is_another(job, message.spec_digest, message.spec):
-                reason, text = SubmitReason.TAKEN, _taken(job)
-        elif not self._reserve(job, message.spec_digest, message.nonce, now):
-            reason, text = SubmitReason.BUSY, _CONTESTED
+            if self.is_another(job, message.spec_digest, message.spec):
+                reason, text = SubmitReason.TAKEN, id_taken(job)
+        elif not self.reserve(job, message.spec_digest, message.nonce, now):
+            reason, text = SubmitReason.BUSY, CONTESTED
         if reason:
             self._context.say(sender, iq.Vetted(number=message.number, job=job, reason=reason, text=text))
             return
@@ -309,7 +180,7 @@ class JobVetting(JobPart):
             try:
                 if spec_digest(message.spec) != message.spec_digest:
                     raise MalformedFrame("its digest does not match")
-                self._take_spec(job, message.spec, message.spec_digest, unpack_spec(message.spec).plan, now)
+                self.take_spec(job, message.spec, message.spec_digest, unpack_spec(message.spec).plan, now)
             except (MalformedFrame, ValueError) as error:
                 self.answer(job, SubmitReason.SPEC, f"the spec cannot be read: {error}")
                 return
@@ -369,7 +240,7 @@ class JobVetting(JobPart):
         """Tell whoever has asked whether the job can run here; `reason` is why not."""
         failpoint("vet.answer")
         if reason not in (SubmitReason.NONE, SubmitReason.INPUTS):
-            self._reserved.pop(job, None)  # a corrected job need not wait
+            self.release(job)  # a corrected job need not wait
         text = plain(text, MAX_MESSAGE_CHARS)  # the job's own code may have chosen it
         for sender, number in self._vets.pop(job, ()):
             self._context.say(
@@ -377,7 +248,8 @@ class JobVetting(JobPart):
             )
 
 
-def _taken(job: str) -> str:
+def id_taken(job: str) -> str:
+    """Return the refusal of a submission whose id belongs to another job."""
     return f"another job has the id {job}: 'ringreduce attach' follows it; a new job needs a new id"
 
 

@@ -39,10 +39,7 @@ from membership.consensus.config import RegisterConfig
 from membership.swim.effects import Event, MemberDied, MemberLeft
 from membership.swim.swim import Swim
 from membership.view import NodeId
-from p2p.answers.gatherings import Gatherings
-from p2p.answers.job_list import JobList
-from p2p.answers.knowledge import JobKnowledge
-from p2p.answers.parts import ResultParts
+from p2p.answers.queries import Gatherings, JobList, ResultParts
 from p2p.answers.watches import JobWatches
 from p2p.engine.arrivals import JobArrivals
 from p2p.engine.context import Context
@@ -57,14 +54,15 @@ from p2p.files.service import RingFiles
 from p2p.files.task_inputs import RingInputs
 from p2p.jobs.admission import JobAdmission
 from p2p.jobs.faults import JobFaults
-from p2p.jobs.finals import FinalRecords
 from p2p.jobs.groups import is_needed
+from p2p.jobs.knowledge import FinalRecords, JobKnowledge
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.locks import JobLocks
 from p2p.jobs.outcomes import JobOutcomes
 from p2p.jobs.restarts import JobRestarts
 from p2p.jobs.results import ResultKeeper
+from p2p.jobs.submissions import JobIntake, Submissions
 from p2p.jobs.vetting import JobVetting
 from p2p.messages.ring import ClockIs
 from p2p.peer.effects import EffectPerformer
@@ -244,11 +242,10 @@ class JobService:
         self.lifetimes.remains = self.results
         self.ring_inputs = RingInputs(context, store, runner, self.arrivals, blocks, self._task_failed)
         self.locks = JobLocks(context, table, registers, runner, self.leading, jobs)
-        knowledge = JobKnowledge(
-            context, table, registers, self.leading, self.finals, self.results, self.admission
-        )
+        knowledge = JobKnowledge(context, table, registers, self.leading, self.finals, self.admission)
         self.watches = JobWatches(context, table, queue, registers, self.leading, knowledge)
         gatherings = Gatherings(context)
+        submissions = Submissions()
         self.vetting = JobVetting(
             context,
             table,
@@ -258,7 +255,10 @@ class JobService:
             runner,
             self.arrivals,
             self.lifetimes,
-            born=self.watches.learn,
+            submissions.digest_of,
+        )
+        intake = JobIntake(
+            context, table, registers, self.lifetimes, self.vetting, submissions, born=self.watches.learn
         )
         self.restarts = JobRestarts(
             context, table, registers, store, worker, random.Random(f"{self.me} {session}")
@@ -269,7 +269,7 @@ class JobService:
             context, table, registers, self.leading, self.lifetimes, tell_fate=self.outcomes.tell
         )
         self._parts += [
-            *(self.leading, self.admission, self.arrivals, self.vetting, self.finals),
+            *(self.leading, self.admission, self.arrivals, intake, self.vetting, self.finals),
             *(self.watches, gatherings),
             *(self.results, self.ring_files, self.ring_inputs, self.locks, self.faults, self.restarts),
             self.traces,
@@ -290,6 +290,7 @@ class JobService:
             results=self.results,
             ring_files=self.ring_files,
             vetting=self.vetting,
+            intake=intake,
             restarts=self.restarts,
             admission=self.admission,
             outcomes=self.outcomes,
@@ -303,6 +304,10 @@ class JobService:
             job_list=JobList(context, knowledge, gatherings),
             parts=ResultParts(
                 context=context,
+                table=table,
+                knowledge=knowledge,
+                finals=self.finals,
+                results=self.results,
                 store=store,
                 gatherings=gatherings,
                 keepers=self.watches.keepers,

@@ -22,10 +22,7 @@ from mapreduce.worker.worker import Worker
 from membership.consensus import effects as reg
 from membership.consensus.messages import AskHearing, Prepare, RegisterMessage
 from membership.view import NodeId
-from p2p.answers.gatherings import Gatherings
-from p2p.answers.job_list import JobList
-from p2p.answers.knowledge import JobKnowledge
-from p2p.answers.parts import ResultParts
+from p2p.answers.queries import Gatherings, JobList, ResultParts
 from p2p.answers.watches import JobWatches
 from p2p.engine.arrivals import JobArrivals
 from p2p.engine.context import Context
@@ -37,13 +34,14 @@ from p2p.files.service import RingFiles
 from p2p.files.task_inputs import RingInputs
 from p2p.jobs.admission import JobAdmission
 from p2p.jobs.faults import JobFaults
-from p2p.jobs.finals import FinalRecords
+from p2p.jobs.knowledge import FinalRecords, JobKnowledge
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.locks import JobLocks
 from p2p.jobs.outcomes import JobOutcomes
 from p2p.jobs.restarts import JobRestarts
 from p2p.jobs.results import ResultKeeper
+from p2p.jobs.submissions import JobIntake
 from p2p.jobs.vetting import JobVetting
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
@@ -125,6 +123,7 @@ class MessageRouter:
     finals: FinalRecords
     results: ResultKeeper
     ring_files: RingFiles
+    intake: JobIntake
     vetting: JobVetting
     restarts: JobRestarts
     admission: JobAdmission
@@ -164,9 +163,9 @@ class MessageRouter:
         answer = self.context.answer
         match request:
             case q.Upload():
-                answer(connection, self.vetting.uploads.take(request, now))
+                answer(connection, self.intake.uploads.take(request, now))
             case q.Submit():
-                self.vetting.submit(request, connection, now)
+                self.intake.submit(request, connection, now)
             case q.Follow():
                 self.watches.follow(request, client, connection, now)
             case q.AskParts():
@@ -240,8 +239,10 @@ class MessageRouter:
             case iq.Vet():
                 self.vetting.vet(message, sender, now)
             case iq.Vetted():
-                self.vetting.on_vetted(message, sender, now)
-            case iq.ReadJob() | iq.ReadParts():
+                self.intake.on_vetted(message, sender, now)
+            case iq.ReadParts():
+                self.parts.tell_peer(message, sender, now)
+            case iq.ReadJob():
                 self.knowledge.tell_peer(message, sender, now)
             case iq.JobRead():
                 self.watches.on_read(message, sender, now)
@@ -305,7 +306,7 @@ class MessageRouter:
             return
         match event:
             case reg.Founded(group=group):
-                self.vetting.founded(group)
+                self.intake.founded(group)
                 self.restarts.founded(group)
             case reg.Committed():
                 self._committed(event, now)

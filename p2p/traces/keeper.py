@@ -29,14 +29,14 @@ from mapreduce.protocol.record import JobRecord
 from mapreduce.traces.archive import Archive
 from mapreduce.traces.head import HEAD, pack_head
 from membership.view import NodeId
-from p2p.answers.views import view_of
 from p2p.engine.context import Context
 from p2p.engine.part import JobPart
 from p2p.engine.registers import JobRegisters
 from p2p.engine.service import Origin
 from p2p.engine.table import JobTable
-from p2p.jobs.finals import FinalRecords
+from p2p.jobs.knowledge import FinalRecords
 from p2p.jobs.leading import JobLeading
+from p2p.jobs.views import view_of
 from p2p.messages.keys import nodes_of
 from p2p.messages.traces import AskHistory, AskOutput, AskTrace, OutputIs, PullTrace, TracePiece
 from p2p.tasks.job_logs import JobLogs

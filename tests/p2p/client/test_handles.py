@@ -12,11 +12,11 @@ import pytest
 from mapreduce.cli.console import told_if_full
 from mapreduce.job import Job
 from mapreduce.protocol.record import born
-from p2p.answers.views import view_of
 from p2p.client.handles import JobHandle, JobTimeout, QuorumMissing
 from p2p.client.local_swarm import LocalSwarm
 from p2p.client.results import SwarmResult
 from p2p.client.swarm import Swarm
+from p2p.jobs.views import view_of
 from p2p.reasons import Condition
 from p2p.transport.keys import generate, store
 from p2p.transport.zmq_transport import new_key_pair

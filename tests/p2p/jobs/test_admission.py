@@ -12,7 +12,7 @@ from mapreduce.protocol.record import born
 from mapreduce.specs.spec import InputSplit, JobPlan, StepPlan
 from membership.consensus.register import Record
 from p2p.jobs import admission as job_turns
-from p2p.jobs.submissions import acceptors
+from p2p.jobs.groups import acceptors
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY
 from p2p.messages.leader_worker import pack_record

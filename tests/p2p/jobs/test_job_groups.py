@@ -12,11 +12,10 @@ from mapreduce.protocol.record import JobStatus, born
 from mapreduce.specs.spec import InputSplit, JobPlan, StepPlan
 from membership.consensus.register import AcceptorId, Group, Place, Record
 from membership.view import Member, NodeId, View
-from p2p.jobs.groups import next_members
+from p2p.jobs.groups import first_group, next_members
 from p2p.jobs.locks import LOCK_KEY
-from p2p.jobs.submissions import DISK_META, first_group
 from p2p.messages import jobs as q
-from p2p.messages.keys import JOB_KEY
+from p2p.messages.keys import DISK_META, JOB_KEY
 from p2p.messages.leader_worker import pack_record
 from p2p.peer.loop import DRAIN_LIMIT_S
 from tests.p2p.memory_swarm import Asker, MemorySwarm, Node

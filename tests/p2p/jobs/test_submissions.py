@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from mapreduce.copies.placement import FULL
 from mapreduce.specs.spec import JobPlan
 from membership.view import Member, NodeId, View
-from p2p.jobs.submissions import DISK_META, VET_LIMIT_S, Submissions
+from p2p.jobs.submissions import VET_LIMIT_S, Submissions
 from p2p.messages.inquiries import Vetted
+from p2p.messages.keys import DISK_META
 from p2p.reasons import SubmitReason
 from p2p.transport.interface import Connection
 

@@ -24,12 +24,12 @@ from membership.swim.config import LOCAL
 from membership.swim.messages import Gossip, Rumour
 from membership.swim.swim import Swim
 from membership.view import Member, NodeId, Status
-from p2p.answers.views import MOVES, Waits, view_of
 from p2p.answers.watches import MAX_FOLLOWERS
 from p2p.engine.ring_clock import RingClock
 from p2p.engine.service import Effect, Origin, Reply, Say
 from p2p.jobs.locks import LOCK_KEY
 from p2p.jobs.vetting import UNBORN_S
+from p2p.jobs.views import MOVES, Waits, view_of
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT

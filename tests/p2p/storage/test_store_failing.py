@@ -14,7 +14,7 @@ import pytest
 
 import p2p.storage.disk
 from mapreduce.protocol.effects import RunTask
-from p2p.answers.parts import ResultParts
+from p2p.answers.queries import ResultParts
 from p2p.client.connection import Client
 from p2p.client.scrub import STALLED_S, scrub_all
 from p2p.engine.table import JobTable

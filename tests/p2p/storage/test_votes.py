@@ -17,7 +17,7 @@ from membership.consensus.vote_format import Vote, encode_vote
 from membership.errors import DamagedVote
 from membership.view import NodeId
 from p2p.errors import DataDirectoryUnusable
-from p2p.jobs.submissions import acceptor_of
+from p2p.jobs.groups import acceptor_of
 from p2p.storage.votes import VoteStore
 from tests.p2p.memory_swarm import MemorySwarm
 

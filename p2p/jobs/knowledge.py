@@ -1,0 +1,287 @@
+"""What one peer knows of jobs by itself, without asking anybody.
+
+=====================  ==================================================================================
+who is asked           knows
+=====================  ==================================================================================
+the leader             its record: the truth
+a member, job running  its own vote, which may be old or never chosen (`is_fresh` is False)
+a member, job queued   the same, and that nobody leads the job yet
+a member, job over     the record, once it is known to be chosen (`FinalRecords`)
+who has the spec       that there is such a job, and that nobody who keeps its record answers
+anybody else           nothing
+=====================  ==================================================================================
+
+A final vote alone may be a minority's.
+A member of a job's group reads the register only when its own vote is final: a read outbids whoever leads,
+and a job that runs must not be disturbed by questions.  A final record absorbs, so this read can change
+nothing.  Whoever asks meanwhile is answered when the read is done, or has come to nothing.
+
+A job that was committed needs no read where its leader has said so: a leadership proposes one `Finish`, so a
+member whose vote holds it knows what was chosen.  (Failures may be proposed by several peers.)
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Iterable
+
+from mapreduce.protocol.record import NOBODY, JobRecord, JobStatus
+from mapreduce.worker.worker import Worker
+from membership.consensus.register import Record, majority
+from membership.view import NodeId
+from p2p.engine.context import Context
+from p2p.engine.part import JobPart
+from p2p.engine.registers import JobRegisters
+from p2p.engine.table import JobTable
+from p2p.jobs.admission import JobAdmission
+from p2p.jobs.leading import JobLeading
+from p2p.jobs.views import MOVES, Waits, row_of, view_of
+from p2p.messages import inquiries as iq
+from p2p.messages import jobs as q
+from p2p.messages.keys import JOB_KEY
+from p2p.reasons import Condition
+
+__all__ = ["MAX_ROWS", "NOBODY_ANSWERS", "FinalRecords", "JobKnowledge"]
+
+MAX_ROWS = 1_000
+QUEUED: Waits = (Condition.QUEUED, "queued: it starts when a peer has capacity")
+NOBODY_ANSWERS: Waits = (
+    Condition.QUORUM_LOST,
+    "waiting for the peers that keep its record: none of them answers",
+)
+
+MAX_FINAL = 1_024
+MAX_ASKERS = 64
+
+Answer = Callable[[], None]
+
+
+class FinalRecords(JobPart):
+    """The final records that one peer knows.
+
+    Args:
+        table: this peer's jobs.
+        registers: where they are read.
+        worker: knows which jobs' leaders have told of their end.
+        leading: knows the jobs that this peer leads itself.
+    """
+
+    def __init__(self, table: JobTable, registers: JobRegisters, worker: Worker, leading: JobLeading) -> None:
+        self._table = table
+        self._worker = worker
+        self._registers = registers
+        self._leading = leading
+        self._final: OrderedDict[str, JobRecord] = OrderedDict()
+        # {job: the number of a read under way, and who waits for it}
+        self._reads: dict[str, tuple[int, list[Answer]]] = {}
+
+    def get(self, job: str) -> JobRecord | None:
+        """Return the record of a job that is known to be over."""
+        return self._final.get(job)
+
+    def when_known(self, job: str, answer: Answer, now: float) -> None:
+        """Call `answer` when as much is known as can be: at once, or after the register was read.
+
+        Of those who wait the oldest are forgotten beyond `MAX_ASKERS`; they ask again.
+        """
+        self._believe_the_leader(job)
+        vote = self._registers.acceptor.get(JOB_KEY + job)
+        if (
+            self._leading.get(job) is not None
+            or job in self._final
+            or vote is None
+            or not vote.record.terminal
+        ):
+            answer()
+            return
+        if job in self._reads:
+            self._reads[job][1].append(answer)
+            del self._reads[job][1][:-MAX_ASKERS]
+            return
+        number = self._registers.propose(job, _unchanged, now)
+        if number is None:
+            answer()
+        else:
+            self._reads[job] = (number, [answer])
+
+    def seek(self, job: str, now: float) -> JobRecord | None:
+        """Return the record of a job that is known to be over; None: it is being read, ask again."""
+        leader = self._leading.get(job)
+        if leader is not None and leader.has_ended:
+            return leader.record  # it need not ask the others
+        self._believe_the_leader(job)
+        if job not in self._final and job not in self._reads:
+            number = self._registers.propose(job, _unchanged, now)
+            if number is not None:
+                self._reads[job] = (number, [])
+        return self._final.get(job)
+
+    def as_told(self, job: str) -> JobRecord | None:
+        """Return our own final vote, if the job's announced end matches it; this reads no register."""
+        fate, vote = self._worker.fate_of(job), self._registers.acceptor.get(JOB_KEY + job)
+        if fate is None or vote is None or not vote.record.terminal:
+            return None
+        record = self._table.record_in(vote.record)
+        return record if (record.status, record.ballot) == (fate.status, fate.ballot) else None
+
+    def on_read(self, job: str, number: int, record: JobRecord) -> None:
+        """A read of a register is done."""
+        if record.status.is_final:
+            self._keep(job, record)
+        self._read_ended(job, number)
+
+    def _keep(self, job: str, record: JobRecord) -> None:
+        self._final[job] = record
+        if len(self._final) > MAX_FINAL:
+            self._final.popitem(last=False)
+
+    def _believe_the_leader(self, job: str) -> None:
+        """Take the end in our own vote for the chosen one, if that is what the leader has told everybody."""
+        fate = self._worker.fate_of(job)
+        if job in self._final or fate is None or fate.status is not JobStatus.COMMITTED:
+            return
+        if (record := self.as_told(job)) is not None:
+            self._keep(job, record)
+
+    def on_abandoned(self, job: str, numbers: Iterable[int]) -> None:
+        """Reads that came to nothing."""
+        for number in numbers:
+            self._read_ended(job, number)
+
+    def _read_ended(self, job: str, number: int) -> None:
+        known = self._reads.get(job)
+        if known is not None and known[0] == number:
+            del self._reads[job]
+            for answer in known[1]:
+                answer()
+
+    def forget_job(self, job: str) -> None:
+        """Answer whoever waits, too."""
+        self._final.pop(job, None)
+        _, answers = self._reads.pop(job, (0, []))
+        for answer in answers:
+            answer()
+
+
+class JobKnowledge:
+    """What is known here.
+
+    Args:
+        context: this peer.
+        table: its jobs.
+        registers: its votes.
+        leading: the jobs that it leads.
+        finals: records of jobs that are over.
+        admission: the jobs that wait for their turn.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        table: JobTable,
+        registers: JobRegisters,
+        leading: JobLeading,
+        finals: FinalRecords,
+        admission: JobAdmission,
+    ) -> None:
+        self._context = context
+        self._table = table
+        self._registers = registers
+        self._leading = leading
+        self._finals = finals
+        self._admission = admission
+
+    def chosen(self, job: str) -> JobRecord | None:
+        """Return a job's record if this peer leads the job or knows its end."""
+        leader = self._leading.get(job)
+        return leader.record if leader is not None else self._finals.get(job)
+
+    def tell_peer(self, read: iq.ReadJob, sender: NodeId, now: float) -> None:
+        """Answer a peer: at once, or for an ended job when its record is known to be chosen."""
+
+        def answer() -> None:
+            leader = self._registers.leader(JOB_KEY + read.job) or NOBODY
+            view = self.view(read.job)
+            self._context.say(sender, iq.JobRead(number=read.number, job=read.job, leader=leader, view=view))
+
+        self._finals.when_known(read.job, answer, now)
+
+    def view(self, job: str) -> q.JobView | None:
+        """A job as this peer knows it."""
+        group = self._registers.group(JOB_KEY + job)
+        members = tuple(member.node for member in group.members) if group is not None else ()
+        epoch = group.place.epoch if group is not None else 0
+        leader = self._leading.get(job)
+        if leader is not None:
+            # A job whose record cannot be written is waiting, even before that counts as a stall.
+            waits = self._quorum_unheard(job)
+            if leader.lacks_quorum:
+                waits = Condition.QUORUM_LOST, leader.waiting_for
+            elif waits == MOVES and self._table.stalled.get(job):
+                waits = Condition.STALLED, self._table.stalled[job]
+            return view_of(leader.record, self._table.plan(job), members=members, epoch=epoch, waits=waits)
+        final = self._finals.get(job)
+        if final is not None:
+            return view_of(final, self._table.plan(job), members=members, epoch=epoch)
+        vote = self._registers.acceptor.get(JOB_KEY + job)
+        if vote is None or not any(member.node == self._context.me for member in vote.record.members):
+            return None
+        record, waits = self._table.record_in(vote.record), self._quorum_unheard(job)
+        if waits == MOVES and self._admission.is_queued(job):
+            waits = QUEUED
+        return view_of(
+            record, self._table.plan(job), members=members, epoch=epoch, waits=waits, is_fresh=False
+        )
+
+    def _quorum_unheard(self, job: str) -> Waits:
+        """Name the silent members of a job's group, if the others are too few to write its record.
+
+        An isolated peer is slow to declare the others dead, and a leader with nothing to write does not
+        notice a lost quorum. Silence is therefore enough to inform the job's followers.
+        """
+        group = self._registers.group(JOB_KEY + job)
+        if group is None:
+            return MOVES
+        heard = {member.id for member in self._context.view.alive}
+        missing = sorted(member.node for member in group.members if member.node not in heard)
+        if len(group.members) - len(missing) >= majority(group.members):
+            return MOVES
+        return Condition.QUORUM_LOST, f"waiting for a quorum: {{{', '.join(missing)}}} do not answer"
+
+    def hearsay(self, job: str) -> q.JobView | None:
+        """Return the view of a job for which this peer has only the spec, and no record keeper is present.
+
+        There may be a single keeper if the ring was small when the job was submitted.
+        """
+        if self._table.is_gone(job) or self._table.plan(job) is None:
+            return None
+        unread = JobRecord(job=job, spec_digest="", born_at_s=0.0)
+        return view_of(
+            unread, self._table.plan(job), members=(), epoch=0, waits=NOBODY_ANSWERS, is_fresh=False
+        )
+
+    def rows(self, prefix: str) -> list[q.JobRow]:
+        """Return the jobs whose record this peer keeps, `MAX_ROWS` at most; their ids begin with `prefix`."""
+        rows: list[q.JobRow] = []
+        for key in self._registers.acceptor:
+            job = key.removeprefix(JOB_KEY)
+            if key == job or not job.startswith(prefix) or len(rows) >= MAX_ROWS:
+                continue
+            record = self.chosen(job)
+            is_fresh = record is not None
+            if record is None:
+                vote = self._registers.acceptor.get(key)
+                if vote is None or not vote.record.payload:
+                    continue
+                record = self._table.record_in(vote.record)
+            group = self._registers.group(key)
+            members = [member.node for member in group.members] if group is not None else []
+            condition = Condition.QUEUED if self._admission.is_queued(job) else Condition.NONE
+            plan = self._table.plan(job)
+            rows.append(row_of(record, plan, members, is_fresh=is_fresh, condition=condition))
+        return rows
+
+
+def _unchanged(record: Record) -> bytes:
+    """A change that only reads."""
+    return record.payload
