@@ -71,17 +71,22 @@ def check_report(path: str, option: str = "--report", *, reads: Iterable[str] = 
         raise OutputError(f"{option} {path}: that is a directory")
     if not os.path.isdir(directory):
         raise OutputError(f"{option} {path}: there is no directory {directory}")
-    if not os.access(directory if _is_replaced(path) or not os.path.exists(path) else path, os.W_OK):
+    if not os.access(directory if _is_replaced(path) else path, os.W_OK):
         raise OutputError(f"{option} {path}: not writable")
     if os.path.isfile(path) and any(os.path.isfile(read) and os.path.samefile(read, path) for read in reads):
         raise OutputError(f"{option} {path}: the job reads that file; choose another name")
 
 
 def check_reports(report: str | None, bad_records: str | None, reads: Sequence[str]) -> None:
-    """`check_report` for the two options of a command that runs or follows a job."""
-    for option, path in (("--report", report), ("--bad-records", bad_records)):
-        if path is not None:
-            check_report(path, option, reads=reads)
+    """`check_report` for a command's two options; `reads` are its job argument and its inputs."""
+    reads = [*reads, *(job.rpartition(":")[0] for job in reads[:1])]  # FILE:NAME
+    if report is not None:
+        check_report(report, reads=reads)
+    if bad_records is not None:
+        is_dangling = os.path.islink(bad_records) and not os.path.exists(bad_records)
+        check_report(
+            os.path.realpath(bad_records) if is_dangling else bad_records, "--bad-records", reads=reads
+        )
 
 
 def is_page(path: str) -> bool:
@@ -109,7 +114,7 @@ def write_report(path: str, content: Mapping[str, Any] | JobTrace, *, has_failed
 
         text = report_html(content)
     try:
-        _write_whole(path, text)
+        _write(path, text, whole=_is_replaced(path))
     except EnvironmentFailed as error:
         if not has_failed:
             raise
@@ -118,20 +123,29 @@ def write_report(path: str, content: Mapping[str, Any] | JobTrace, *, has_failed
 
 def write_bad_records(path: str, lines: Sequence[str], count: int) -> str:
     """Write the lines that peers have kept of `count` bad records; return a note if some are missing."""
-    _write_whole(path, "".join(f"{line}\n" for line in lines))
+    _write(path, "".join(f"{line}\n" for line in lines), whole=False)
     return f"{path} lists the first {len(lines):,} of {count:,} bad records" if count > len(lines) else ""
 
 
 def _is_replaced(path: str) -> bool:
-    """Whether a file is written by a rename. Pipes, devices and links like /dev/stdout must stay."""
-    return not os.path.islink(path) and (os.path.isfile(path) or not os.path.exists(path))
+    """Whether a report is written by a rename. Pipes and devices must stay."""
+    return not _own_descriptor(path) and (os.path.isfile(path) or not os.path.exists(path))
 
 
-def _write_whole(path: str, text: str) -> None:
-    whole = _is_replaced(path)
+def _own_descriptor(path: str) -> int:
+    """Return 1 or 2 for a link like /dev/stdout, else 0. Opening it again would overwrite what it has."""
+    for descriptor in (1, 2) if os.path.islink(path) else ():
+        with contextlib.suppress(OSError):
+            if os.path.samestat(os.stat(path), os.fstat(descriptor)):
+                return descriptor
+    return 0
+
+
+def _write(path: str, text: str, *, whole: bool) -> None:
+    own = _own_descriptor(path)
     target = f"{path}.{os.getpid()}.tmp" if whole else path
     try:
-        with open(target, "w", encoding="utf-8") as file:
+        with open(own or target, "w", encoding="utf-8", closefd=not own) as file:
             file.write(text)
         if whole:
             os.replace(target, path)

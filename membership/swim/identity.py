@@ -71,7 +71,7 @@ class Identity:
         self._awareness = awareness
         self._config = config
         self._admitted = admitted
-        self.door = IdChallenges(config.challenges_max)
+        self.challenges = IdChallenges(config.challenges_max)
         self.refused = False
         self.leaving = False
 
@@ -163,11 +163,11 @@ class Identity:
         self._begin(self._beliefs.me, rival, now, out)
 
     def _begin(self, claimant: Member, holder: Member, now: float, out: list[Effect]) -> None:
-        if claimant.id in self.door:
+        if claimant.id in self.challenges:
             return
         due_s = now + self._config.probe_timeout_s
         examination = Challenge(claimant, holder, self._outgoing.next_number(), 1, due_s)
-        if self.door.put(examination):
+        if self.challenges.put(examination):
             out.append(self._ask(examination))
 
     def _ask(self, examination: Challenge) -> Send:
@@ -179,7 +179,7 @@ class Identity:
 
     def hear_holder(self, number: int, out: list[Effect]) -> None:
         """The holder of an id has answered: the claimant is refused. Other numbers are ignored."""
-        examination = self.door.answered(number)
+        examination = self.challenges.answered(number)
         if examination is not None:
             claimant = examination.claimant
             refusal = Conflict(session=claimant.session, holder=examination.holder)
@@ -187,10 +187,10 @@ class Identity:
 
     def examine_due(self, now: float, out: list[Effect]) -> None:
         """Ping silent holders again, and admit the claimants whose holders never answered."""
-        for examination in self.door.pop_due(now):
+        for examination in self.challenges.pop_due(now):
             if examination.pings < self._config.challenge_pings:
                 due_s = now + self._config.probe_timeout_s
-                self.door.put(replace(examination, pings=examination.pings + 1, due_s=due_s))
+                self.challenges.put(replace(examination, pings=examination.pings + 1, due_s=due_s))
                 out.append(self._ask(examination))
             elif examination.claimant.id == self._beliefs.me.id:
                 self._outbid(examination.holder, out)

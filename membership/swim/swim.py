@@ -219,7 +219,7 @@ class Swim:
             self._beliefs.bury_due(now, out)
         if self._detector.relays.deadline_s <= now:
             self._detector.tell_silence(now, out)
-        if self._identity.door.deadline_s <= now:
+        if self._identity.challenges.deadline_s <= now:
             self._identity.examine_due(now, out)
         if self._sync_at <= now:
             self._sync_with_one(now, out)
@@ -371,7 +371,7 @@ class Swim:
         """Shift the timeouts on other peers, and move our own overdue timers to `now`."""
         self._detector.postpone(by_s, now)
         self._beliefs.suspicions.postpone(by_s)
-        self._identity.door.postpone(by_s)
+        self._identity.challenges.postpone(by_s)
         set_back_s = min(0.0, by_s)
         self._gossiped_at += set_back_s
         self._gossip_at = max(now, self._gossip_at + set_back_s)
@@ -401,7 +401,7 @@ class Swim:
             self._sync_at,
             self._reconnect_at,
             self._leave_at,
-            self._identity.door.deadline_s,
+            self._identity.challenges.deadline_s,
             beliefs.suspicions.deadline_s,
             beliefs.reap_at,
         )

@@ -181,5 +181,5 @@ def _where(in_place: int, on_ring: int, brought: int) -> str:
     if on_ring:
         parts.append(f"{on_ring} of its inputs are on the ring")
     if brought:
-        parts.append(f"{brought} of its inputs were put on the ring for it, as some peer does not see them")
+        parts.append(f"{brought} of its inputs were put on the ring for it")
     return ", ".join(parts)

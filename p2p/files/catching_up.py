@@ -37,7 +37,7 @@ class CatchingUp:
         self._until = now + LONGEST_S
         self._compared: set[NodeId] = set()
         self._asked: dict[NodeId, float] = {}  # the time of each unanswered request
-        self.is_made = False
+        self.is_done = False
 
     def compared(self, node: NodeId) -> None:
         """Note that we have all of a peer's entries."""
@@ -45,7 +45,7 @@ class CatchingUp:
         self._asked.pop(node, None)
 
     def look(self, others: Collection[NodeId], now: float, *, is_joining: bool) -> Iterable[NodeId]:
-        """Check whether this peer may take part. If so, `is_made` stays true from then on.
+        """Check whether this peer may take part. If so, `is_done` stays true from then on.
 
         Args:
             others: the other peers of the ring.
@@ -58,8 +58,8 @@ class CatchingUp:
         strangers = set(others) - self._compared
         self._asked = {node: at for node, at in self._asked.items() if node in strangers}
         is_alone_too_soon = not others and (is_joining or now < self._alone_until)
-        self.is_made |= now >= self._until or not (strangers or is_alone_too_soon)
-        if self.is_made:
+        self.is_done |= now >= self._until or not (strangers or is_alone_too_soon)
+        if self.is_done:
             return ()
         due = sorted(node for node in strangers if now - self._asked.get(node, -inf) >= ASK_AGAIN_S)
         self._asked.update(dict.fromkeys(due, now))
@@ -67,7 +67,7 @@ class CatchingUp:
 
     def next_deadline(self, now: float) -> float:
         """When to call `look` again, unless a peer joins or answers first."""
-        if self.is_made:
+        if self.is_done:
             return inf
         if self._asked:
             return min(self._asked.values()) + ASK_AGAIN_S

@@ -302,7 +302,8 @@ class Namings:
         return [Named(naming.client, naming.entry, FileReason.QUORUM, self._missing(naming))]
 
     def _missing(self, naming: Naming) -> str:
-        silent = ", ".join(sorted(set(naming.peers) - naming.agreed)) or "nobody is here"
+        answered = naming.agreed if naming.is_writing else naming.versions
+        silent = ", ".join(sorted(set(naming.peers).difference(answered))) or "none"
         return (
             f"no majority of the {len(naming.peers)} peers has agreed to the name {naming.entry.name} "
             f"(no answer from: {silent}): try again"

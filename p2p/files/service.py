@@ -139,7 +139,7 @@ class RingFiles(JobPart):
 
     def receive(self, message: Any, origin: Origin, now: float) -> None:
         """Take a message of a type in `handles`."""
-        if isinstance(message, f.NameFile | f.ClaimName) and not self._catching_up.is_made:
+        if isinstance(message, f.NameFile | f.ClaimName) and not self._catching_up.is_done:
             if len(self._waiting) < MAX_WAITING:  # otherwise the sender retries
                 self._waiting.append((message, origin))
             return
@@ -184,9 +184,8 @@ class RingFiles(JobPart):
                 self._writing.take(message, sender)
             case f.NameClaimed():
                 if message.reason == FileReason.EXISTS:
-                    self._known_peers = (
-                        frozenset()
-                    )  # catalogues may differ: compare with all at the next tick
+                    # Catalogues may differ: the next tick compares ours with all.
+                    self._known_peers = frozenset()
                 self._perform(self._namings.on_claimed(message, sender, now))
             case f.UnclaimName(name=name, put=put):
                 self._waiting = [
@@ -357,13 +356,13 @@ class RingFiles(JobPart):
         self.blocks.tick(now)
 
     def _catch_up(self, now: float) -> None:
-        if self._catching_up.is_made:
+        if self._catching_up.is_done:
             return
         self._view_version = self._context.swim.version
         others = [member.id for member in self._context.view.ring_members if member.id != self._context.me]
         for node in self._catching_up.look(others, now, is_joining=self._context.swim.is_joining):
             self._context.say(node, f.CompareNames(state=NO_STATE))
-        if self._catching_up.is_made:
+        if self._catching_up.is_done:
             waiting, self._waiting = self._waiting, []
             for message, origin in waiting:
                 self.receive(message, origin, now)
@@ -406,7 +405,7 @@ class RingFiles(JobPart):
     def next_deadline(self) -> float:
         """When to be ticked again."""
         now = self._ticked_at
-        is_new = not self._catching_up.is_made and self._view_version != self._context.swim.version
+        is_new = not self._catching_up.is_done and self._view_version != self._context.swim.version
         if self._writing or is_new:
             return now
         return min(

@@ -13,6 +13,7 @@ a peer that leaves             stays as long as it is a member of a group that t
                                (`is_needed`), but no longer than a peer may drain; the leader, too
 =============================  =======================================================================
 
+A leaving peer also stays while a member of its group is suspected or has just been declared dead.
 For a job that has ended, the leaving peers hand over the record themselves (`p2p.jobs.record_handover`).
 """
 

@@ -31,6 +31,9 @@ if TYPE_CHECKING:
 
 __all__ = ["follow_options", "run_on_swarm", "submit", "submit_options"]
 
+SMALL_STDIN_BYTES = 8 << 20
+"""With --timeout so much standard input is put on the ring, in case the job outlives the command."""
+
 
 def _submit_parameters() -> list[click.Parameter]:
     return [
@@ -175,6 +178,7 @@ def run_on_swarm(
         try:
             if "-" in inputs:
                 stdin_copy = stack.enter_context(_standard_input())
+            is_small = stdin_copy is not None and os.path.getsize(stdin_copy) <= SMALL_STDIN_BYTES
             with FileProgress("put", quiet=following.quiet) as progress:
                 submitted = submit_job(
                     client,
@@ -186,14 +190,14 @@ def run_on_swarm(
                     on_move=lambda moved: reporter.message(str(moved)),
                     tell=progress.message,
                     on_progress=progress.add,
-                    brings_stdin=given["detach"] or following.timeout_s is not None,  # the job may outlive us
+                    brings_stdin=given["detach"] or (following.timeout_s is not None and is_small),
                     hidden=given["hidden"],
                     job_id=given.get("job_id", ""),
                     began_at=began_at,
                 )
             import tempfile  # noqa: F401  # for the result; loaded while the peers begin with the job
 
-            handle = submitted.handle
+            handle, following = submitted.handle, following.through(client.addresses)
             for warning in handle.warnings:
                 reporter.message(f"warning: {warning}")
             if given["detach"]:
@@ -210,7 +214,8 @@ def run_on_swarm(
             if not begun:
                 raise
             what = "is on the swarm" if client.submitted else "may have been submitted"
-            click.echo(f"detached: job {begun[:ID_CHARS]} {what}; {following.way_back(begun)}", err=True)
+            way_back = following.through(client.addresses).way_back(begun)
+            click.echo(f"detached: job {begun[:ID_CHARS]} {what}; {way_back}", err=True)
             return INTERRUPTED
 
 

@@ -79,3 +79,11 @@ def test_an_interrupted_report_leaves_no_file(tmp_path: Path, monkeypatch: pytes
     with pytest.raises(KeyboardInterrupt):
         write_report(str(tmp_path / "r.json"), {})
     assert not list(tmp_path.iterdir())
+
+
+def test_a_report_to_redirected_standard_output_joins_what_is_there(tmp_path: Path, capfd) -> None:
+    (link := tmp_path / "stdout").symlink_to("/dev/fd/1")
+    os.write(1, b"before ")
+    write_report(str(link), {})
+    os.write(1, b"after")
+    assert capfd.readouterr().out == "before {}\nafter"

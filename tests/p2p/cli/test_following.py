@@ -14,7 +14,7 @@ from mapreduce.report.progress import Reporter
 from p2p.cli import cli
 from p2p.cli.jobs.following import FollowOptions, follow_job
 from p2p.cli.options import Where
-from p2p.client.handles import JobEvent, JobTimeout
+from p2p.client.handles import JobEvent, JobTimeout, QuorumMissing
 from p2p.errors import NoPeerReached
 
 JOB = "ab" * 16
@@ -104,7 +104,7 @@ def test_the_way_back_keeps_all_files_and_names_the_peer_that_still_answers(hand
 def test_no_report_replaces_a_file_that_the_job_reads(tmp_path, monkeypatch, command, option, name):
     monkeypatch.chdir(tmp_path)
     Path(name).write_text("raise SystemExit")
-    outcome = CliRunner().invoke(cli, [command, "job.py", "in.txt", option, f"./{name}"])
+    outcome = CliRunner().invoke(cli, [command, "job.py:job", "in.txt", option, f"./{name}"])
     assert (outcome.exit_code, "the job reads that file" in outcome.stderr) == (2, True)
     assert Path(name).read_text() == "raise SystemExit"
 
@@ -119,3 +119,13 @@ def test_an_earlier_list_of_bad_records_stays_until_there_is_a_new_one(handle, t
     follow_job(handle, options, Reporter(shown := io.StringIO()), label="count")
     assert path.read_text() == "new\n"
     assert "lists the first 1 of 2 bad records" in shown.getvalue()
+
+
+@pytest.mark.parametrize("error", [JobTimeout, QuorumMissing])
+def test_a_timeout_warns_if_the_jobs_input_ends_with_the_command(handle, error):
+    handle.events.side_effect = error("late")
+    with pytest.raises(error) as caught:
+        follow(handle, reads_stdin=True)
+    warning, way_back = caught.value.__notes__
+    assert "standard input" in warning
+    assert pasted(way_back)[:2] == ["attach", JOB]

@@ -219,7 +219,7 @@ def test_a_peer_takes_part_when_it_has_compared_with_everybody() -> None:
     assert known.look(OTHERS, 0.1 + ASK_AGAIN_S, is_joining=False) == OTHERS[1:]  # the question may be lost
     known.compared(OTHERS[1])
     known.look(OTHERS, 0.2 + ASK_AGAIN_S, is_joining=False)
-    assert known.is_made
+    assert known.is_done
 
 
 @pytest.mark.parametrize(
@@ -231,9 +231,9 @@ def test_a_peer_that_is_alone_waits_for_others_but_not_for_ever(
 ) -> None:
     known = CatchingUp(had_life=had_life, now=0.0)
     known.look([], until - 0.01, is_joining=is_joining)
-    assert not known.is_made
+    assert not known.is_done
     known.look([], until, is_joining=is_joining)
-    assert known.is_made
+    assert known.is_done
 
 
 def test_a_removal_that_arrives_late_spares_a_later_file(swarm: MemorySwarm) -> None:

@@ -30,7 +30,7 @@ class Plant:
 class _KnowsEverybody(CatchingUp):
     """Takes part in giving names as soon as it runs."""
 
-    is_made = property(lambda _self: True, lambda _self, _value: None)
+    is_done = property(lambda _self: True, lambda _self, _value: None)
 
 
 def _own_clock(_directory: Path, *, others_known: int) -> RingClock:
