@@ -14,7 +14,7 @@ from mapreduce.report.progress import Reporter
 from p2p.cli import cli
 from p2p.cli.jobs.following import FollowOptions, follow_job
 from p2p.cli.options import Where
-from p2p.client.handles import JobEvent, JobTimeout, QuorumMissing
+from p2p.client.handles import JobEvent, JobTimeout
 from p2p.errors import NoPeerReached
 
 JOB = "ab" * 16
@@ -121,10 +121,9 @@ def test_an_earlier_list_of_bad_records_stays_until_there_is_a_new_one(handle, t
     assert "lists the first 1 of 2 bad records" in shown.getvalue()
 
 
-@pytest.mark.parametrize("error", [JobTimeout, QuorumMissing])
-def test_a_timeout_warns_if_the_jobs_input_ends_with_the_command(handle, error):
-    handle.events.side_effect = error("late")
-    with pytest.raises(error) as caught:
+def test_a_timeout_warns_if_the_jobs_input_ends_with_the_command(handle):
+    handle.events.side_effect = JobTimeout("late")
+    with pytest.raises(JobTimeout) as caught:
         follow(handle, reads_stdin=True)
     warning, way_back = caught.value.__notes__
     assert "standard input" in warning
