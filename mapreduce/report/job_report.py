@@ -113,17 +113,12 @@ def write_report(path: str, content: Mapping[str, Any] | JobTrace, *, has_failed
         from mapreduce.report.page import report_html
 
         text = report_html(content)
-    try:
-        _write(path, text, whole=_is_replaced(path))
-    except EnvironmentFailed as error:
-        if not has_failed:
-            raise
-        _tell(f"warning: {error}")
+    _write(path, text, whole=_is_replaced(path), only_warns=has_failed)
 
 
-def write_bad_records(path: str, lines: Sequence[str], count: int) -> str:
+def write_bad_records(path: str, lines: Sequence[str], count: int, *, has_failed: bool) -> str:
     """Write the lines that peers have kept of `count` bad records; return a note if some are missing."""
-    _write(path, "".join(f"{line}\n" for line in lines), whole=False)
+    _write(path, "".join(f"{line}\n" for line in lines), whole=False, only_warns=has_failed)
     return f"{path} lists the first {len(lines):,} of {count:,} bad records" if count > len(lines) else ""
 
 
@@ -141,7 +136,7 @@ def _own_descriptor(path: str) -> int:
     return 0
 
 
-def _write(path: str, text: str, *, whole: bool) -> None:
+def _write(path: str, text: str, *, whole: bool, only_warns: bool) -> None:
     own = _own_descriptor(path)
     target = f"{path}.{os.getpid()}.tmp" if whole else path
     try:
@@ -153,9 +148,12 @@ def _write(path: str, text: str, *, whole: bool) -> None:
         if whole:
             with contextlib.suppress(OSError):
                 os.unlink(target)
-        if isinstance(error, OSError):
-            raise EnvironmentFailed(f"cannot write the report {path}: {error.strerror}") from None
-        raise
+        if not isinstance(error, OSError):
+            raise
+        reason = f"cannot write the report {path}: {error.strerror}"
+        if not only_warns:
+            raise EnvironmentFailed(reason) from None
+        _tell(f"warning: {reason}")
 
 
 def show_summary(

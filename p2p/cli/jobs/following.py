@@ -146,14 +146,15 @@ def follow_job(
     # These are written for a failed job too.
     view = handle.status()
     report = handle.report()
+    has_failed = view.failure is not None
     if options.on_report is not None:
         options.on_report(report)
     if options.report is not None:
         content = handle.trace() if is_page(options.report) else report
-        write_report(options.report, content, has_failed=view.failure is not None)
+        write_report(options.report, content, has_failed=has_failed)
     if options.bad_records is not None:
         count = view.counters.get("bad_records", 0)
-        if incomplete := write_bad_records(options.bad_records, view.left_out, count):
+        if incomplete := write_bad_records(options.bad_records, view.left_out, count, has_failed=has_failed):
             reporter.message(incomplete)
 
     result = handle.result()

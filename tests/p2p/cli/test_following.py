@@ -84,10 +84,12 @@ def test_a_quiet_attach_says_so_if_the_job_has_only_counted(handle, monkeypatch)
     assert outcome.stderr == f"job {JOB[:12]}: no output; skipped = 3\n"
 
 
-def test_a_report_that_cannot_be_written_does_not_hide_why_the_job_failed(handle, tmp_path, capsys):
+@pytest.mark.parametrize("option", ["report", "bad_records"])
+def test_a_report_that_cannot_be_written_does_not_hide_why_the_job_failed(handle, tmp_path, capsys, option):
+    handle.status().counters = {}
     handle.result.side_effect = JobError("the mapper raised")
     with pytest.raises(JobError, match="the mapper raised"):
-        follow(handle, replace(OPTIONS, report=str(tmp_path / "gone" / "report.json")))
+        follow(handle, replace(OPTIONS, **{option: str(tmp_path / "gone" / "report.json")}))
     assert "warning: cannot write the report" in capsys.readouterr().err
 
 
