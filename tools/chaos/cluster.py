@@ -47,7 +47,7 @@ __all__ = ["NO_FILE", "Cluster", "Mark", "mark_of"]
 
 START_LIMIT_S = 30.0
 STOP_LIMIT_S = 10.0
-LEAVE_LIMIT_S = 30.0  # more than a peer may spend on handing over its copies
+LEAVE_LIMIT_S = 20.0
 LOG_TAIL_BYTES = 8_192
 MAX_PEERS = 64
 MAX_LIVES = 10_000  # of one peer: starts within one run
