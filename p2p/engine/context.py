@@ -45,6 +45,7 @@ class Context:
         self.log = log
         self.warn = warn or log
         self._say_to_ourselves = say_to_ourselves
+        self.perform_early: Callable[[Sequence[Effect], float], None] | None = None  # set by the loop
         self._out: list[Effect] = []
         self._number = swim.me.session * NUMBERS_A_LIFE % NUMBERS
 
@@ -80,9 +81,10 @@ class Context:
         self._number += 1
         return self._number
 
-    def leave_to_others(self, effects: Sequence[Effect]) -> None:
-        """Queue effects for the loop."""
-        self._out += effects
+    def flush(self, now: float) -> None:
+        """Send the queued messages now, so that others can work while this peer waits for its disk."""
+        if self.perform_early is not None:
+            self.perform_early(self.taken(), now)
 
     def taken(self) -> list[Effect]:
         """Return and clear the effects queued for the loop."""

@@ -53,7 +53,6 @@ class JobRegisters:
         votes: the acceptor's, on disk.
         config: settings of registers and elections.
         now: in seconds.
-        send_early: sends the queued messages before this peer waits for its disk.
         saved: called with the job whose vote is now on disk.
         told: called with the registers' events.
 
@@ -73,7 +72,6 @@ class JobRegisters:
         config: RegisterConfig,
         now: float,
         *,
-        send_early: Callable[[float], None],
         saved: Callable[[str, float], None],
         told: Callable[[reg.RegisterEvent, float], None],
     ) -> None:
@@ -81,7 +79,6 @@ class JobRegisters:
         self._table = table
         self._queue = queue
         self._votes = votes
-        self._send_early = send_early
         self._saved = saved
         self._told = told
         self._forgotten = votes.forgotten()
@@ -226,8 +223,7 @@ class JobRegisters:
                 self._context.say(to, message)
             case reg.Save(key=key, state=state):
                 try:
-                    # The others may write what they were asked for while we write.
-                    self._send_early(now)
+                    self._context.flush(now)
                     failpoint("vote.save")
                     self._votes.save(key, state)
                     failpoint("vote.saved")

@@ -23,7 +23,7 @@ The register has no election: the job's leader alone proposes to it, as long as 
 that it leads. The keeper goes with the leadership; a later leader finds the group's name in the record.
 
 *The end.* Votes on locks are forgotten when the job has ended, never earlier (`p2p.jobs.lifetimes`). From
-then on this peer ignores the register (`p2p.peer.routing`), so a deposed leader that missed the end gets no
+then on this peer ignores the register (`p2p.peer.engine`), so a deposed leader that missed the end gets no
 majority. A peer that has restarted and does not know of the end could still vote for a repeated token; that
 would go to a task of an ended job.
 """

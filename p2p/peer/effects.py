@@ -4,7 +4,7 @@ Theory
 ------
 The worker asks for tasks to be run and outputs to be pushed or fetched. Child processes, transfers and the
 store do this asynchronously. This module gives each effect to its performer, and the outcomes of transfers
-back to the worker. What children report takes the way of all input (`p2p.peer.routing`).
+back to the worker. What children report takes the way of all input (`p2p.peer.engine`).
 
 A disk error fails one attempt, push or fetch, which is retried elsewhere. A damaged output counts as missing,
 and its leader is notified. If it was damaged before any place had stored it, its attempt fails.

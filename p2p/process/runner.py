@@ -35,10 +35,11 @@ from p2p.files.name_files import NameFiles
 from p2p.messages.keys import DISK_META
 from p2p.messages.leader_worker import MAX_RECORD_BYTES
 from p2p.messages.questions import AskMembers
-from p2p.peer.engine import JobService, OwnLimits
+from p2p.peer.engine import JobService
 from p2p.peer.forwarding import send_chunk
 from p2p.peer.loop import JOIN_PATIENCE_S, Peer
 from p2p.peer.message_table import wire_format
+from p2p.peer.parts import EngineParts, OwnLimits
 from p2p.process.clock_file import ClockFile, clock_of
 from p2p.process.config import SAFE, PeerConfig
 from p2p.process.key_file import KeyFile
@@ -214,7 +215,7 @@ def _jobs(
 ) -> JobService:
     registers = LOCAL_REGISTER if config.swim is LOCAL else LAN_REGISTER
     history_bytes = min(MAX_BYTES, config.max_disk_bytes // 20) if config.max_disk_bytes else MAX_BYTES
-    return JobService(
+    parts = EngineParts(
         swim=swim,
         store=store,
         votes=votes,
@@ -236,6 +237,7 @@ def _jobs(
         stopwatch=time.monotonic,
         history=Archive.configured(str(directory / "history"), logger.warning, history_bytes),
     )
+    return JobService(parts)
 
 
 def _swim(

@@ -20,10 +20,11 @@ from p2p.files.name_files import NameFiles
 from p2p.messages.keys import DISK_META
 from p2p.messages.roles import Role
 from p2p.messages.wire import Envelope
-from p2p.peer.engine import JobService, OwnLimits
+from p2p.peer.engine import JobService
 from p2p.peer.forwarding import send_chunk
 from p2p.peer.loop import DRAIN_LIMIT_S, Peer
 from p2p.peer.message_table import wire_format
+from p2p.peer.parts import EngineParts, OwnLimits
 from p2p.storage.job_files import JobFiles
 from p2p.storage.store import Store
 from p2p.storage.votes import VoteStore
@@ -85,23 +86,25 @@ class MemorySwarm:
         log: list[str] = []
 
         engine = JobService(
-            swim=swim,
-            store=Store(str(where / "segments"), low_free_bytes=0, high_free_bytes=0),
-            votes=votes,
-            files=JobFiles(str(where / "jobs")),
-            limits=OwnLimits(slots=1, memory_bytes=256 << 20),
-            jobs=JobsConfig(),
-            registers=LOCAL_REGISTER,
-            send_chunk=partial(send_chunk, swim, end),
-            log=log.append,
-            now=self.now,
-            clock=RingClock(
-                WALL_S + self.now + self.clock_errors_s.get(name, 0.0),
-                self.now,
-                others_known=self._known.get(name, 0),
-            ),
-            names=NameFiles(str(where / "names")),
-            history=Archive(str(where / "history")),
+            EngineParts(
+                swim=swim,
+                store=Store(str(where / "segments"), low_free_bytes=0, high_free_bytes=0),
+                votes=votes,
+                files=JobFiles(str(where / "jobs")),
+                limits=OwnLimits(slots=1, memory_bytes=256 << 20),
+                jobs=JobsConfig(),
+                registers=LOCAL_REGISTER,
+                send_chunk=partial(send_chunk, swim, end),
+                log=log.append,
+                now=self.now,
+                clock=RingClock(
+                    WALL_S + self.now + self.clock_errors_s.get(name, 0.0),
+                    self.now,
+                    others_known=self._known.get(name, 0),
+                ),
+                names=NameFiles(str(where / "names")),
+                history=Archive(str(where / "history")),
+            )
         )
         engine.warmth_is_wanted = False
         peer = Peer(
@@ -128,9 +131,9 @@ class MemorySwarm:
     def crash(self, name: str, *, wipe: bool = False) -> None:
         """End a peer without a word; its directory stays, unless it is wiped."""
         node = self.nodes.pop(name)
-        self._known[name] = 0 if wipe else len(node.engine.context.here() - {node.id})
+        self._known[name] = 0 if wipe else len(node.engine.parts.context.here() - {node.id})
         node.end.close()
-        node.engine.runner.close()
+        node.engine.parts.runner.close()
         if wipe:
             shutil.rmtree(self.directory / name)
 

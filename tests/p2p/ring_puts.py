@@ -84,7 +84,7 @@ def holders(swarm: MemorySwarm, block: int, file: str = "a" * 40) -> set[str]:
     return {
         name
         for name, node in swarm.nodes.items()
-        if node.engine.store.holds(file, FILE_STAGE, attempt_of(block))
+        if node.engine.parts.store.holds(file, FILE_STAGE, attempt_of(block))
     }
 
 

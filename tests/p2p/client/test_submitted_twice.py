@@ -63,7 +63,9 @@ def test_a_job_is_the_same_when_its_inputs_were_put_on_the_ring_meanwhile() -> N
 @pytest.fixture
 def peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Talking]:
     made = Talking(tmp_path)
-    monkeypatch.setattr(made.engine.vetting, "look_at", lambda job, now: made.engine.vetting.answer(job))
+    monkeypatch.setattr(
+        made.engine.parts.vetting, "look_at", lambda job, now: made.engine.parts.vetting.answer(job)
+    )
     yield made
     made.engine.close()
 
@@ -84,10 +86,10 @@ def test_an_id_is_reserved_for_one_submission_for_a_while(peer: Talking) -> None
 
 def test_a_worker_does_not_run_the_spec_that_lost_the_id(peer: Talking) -> None:
     vet(peer, "loser", "aa")
-    assert peer.engine.table.plan(ID) is not None
-    peer.engine._queue.perform([FetchPlan(job=ID, spec_digest="ab" * 32, sources=())])
+    assert peer.engine.parts.table.plan(ID) is not None
+    peer.engine.parts.queue.perform([FetchPlan(job=ID, spec_digest="ab" * 32, sources=())])
     peer.advance(1.0)
-    assert peer.engine.table.plan(ID) is None
+    assert peer.engine.parts.table.plan(ID) is None
 
 
 @pytest.mark.parametrize("may_exist", [False, True])

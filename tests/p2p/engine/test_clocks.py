@@ -55,14 +55,14 @@ def test_a_result_outlives_a_power_cut_after_which_one_clock_is_wrong(ended: End
     ended.run(10.0)
     assert ended.is_whole()
     ended.run(LEFT_S)
-    assert [JOB in node.engine.store.jobs for node in ended.nodes.values()] == [False] * len(names)
+    assert [JOB in node.engine.parts.store.jobs for node in ended.nodes.values()] == [False] * len(names)
 
 
 def test_a_look_for_copies_goes_on_without_a_peer_that_does_not_answer(
     ended: Ended, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     silent = ended.nodes["d"].engine
-    monkeypatch.setattr(silent.results, "hear", lambda *_: None)
+    monkeypatch.setattr(silent.parts.results, "hear", lambda *_: None)
     ended.crash("e", wipe=True)
     ended.run(60)
     held = [ended.holders(part) for part in range(len(PLACES))]
@@ -78,7 +78,7 @@ def put(swarm: MemorySwarm, through: str, name: str, ttl_s: float) -> None:
 
 def known(swarm: MemorySwarm, name: str) -> set[str]:
     """Who serves a name."""
-    return {peer for peer, node in swarm.nodes.items() if node.engine.ring_files.catalogue.get(name)}
+    return {peer for peer, node in swarm.nodes.items() if node.engine.parts.ring_files.catalogue.get(name)}
 
 
 @pytest.mark.parametrize(("wrong", "error_s"), [("a", -2 * HOUR_S), ("a", 3 * DAY_S), ("b", 2 * HOUR_S)])

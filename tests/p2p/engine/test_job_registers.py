@@ -47,6 +47,7 @@ class House:
             say_of_ourselves=lambda meta, _now: self.told.append(dict(meta)),
             fresh_number=itertools.count(1).__next__,
             warn=self.told.append,
+            flush=lambda _now: self.told.append("sends"),
         )
         store: Any = SimpleNamespace(find=lambda *_: None)
         self.table = JobTable(store)
@@ -60,7 +61,6 @@ class House:
             self.votes,
             LOCAL_REGISTER,
             0.0,
-            send_early=lambda _now: self.told.append("sends"),
             saved=lambda key, _now: self.told.append(("saved", key)),
             told=lambda event, _now: self.told.append(type(event).__name__),
         )

@@ -146,6 +146,6 @@ def test_blocks_stay_while_a_name_is_not_understood(tmp_path: Path, monkeypatch:
     make_later(path)
     again = swarm.add("a")
     swarm.run(60)
-    assert again.engine.ring_files.catalogue.get("x") is None
+    assert again.engine.parts.ring_files.catalogue.get("x") is None
     assert copies(swarm, 1) == [1]
     swarm.close()

@@ -35,7 +35,7 @@ def naming(file: str, *, replaces: bool = False) -> f.NameFile:
 
 
 def standing(node: Node) -> Entry | None:
-    return node.engine.ring_files.catalogue.get("x")
+    return node.engine.parts.ring_files.catalogue.get("x")
 
 
 def test_of_two_puts_of_one_name_one_is_refused_although_peers_restart_in_between(swarm: MemorySwarm) -> None:
@@ -48,8 +48,8 @@ def test_of_two_puts_of_one_name_one_is_refused_although_peers_restart_in_betwee
     for _ in range(3):
         b.peer.turn(swarm.now)  # and b grants it
         swarm.now += 0.001
-    assert b.engine.ring_files.catalogue.is_claimed_by("x", "f" * 40)
-    assert not c.engine.ring_files.catalogue.is_claimed_by("x", "f" * 40)
+    assert b.engine.parts.ring_files.catalogue.is_claimed_by("x", "f" * 40)
+    assert not c.engine.parts.ring_files.catalogue.is_claimed_by("x", "f" * 40)
     for name in "bc":
         swarm.crash(name)
         swarm.add(name, [a.peer.swim.me.address])
@@ -102,7 +102,7 @@ def test_a_put_that_was_cut_off_replaces_no_later_one(swarm: MemorySwarm) -> Non
     for node in (a, b, c):
         swarm.now += 0.001
         node.peer.turn(swarm.now)
-        assert node.engine.ring_files.catalogue.is_claimed_by("x", "f" * 40)
+        assert node.engine.parts.ring_files.catalogue.is_claimed_by("x", "f" * 40)
     for other in (b, c):
         swarm.network.cut(a.end.address, other.end.address)
     while not standing(a):  # the others have granted the name, and do not hear what it stands for
@@ -120,7 +120,7 @@ def test_a_put_that_was_cut_off_replaces_no_later_one(swarm: MemorySwarm) -> Non
 def test_a_claim_that_is_given_back_before_it_is_answered_is_never_granted(swarm: MemorySwarm) -> None:
     node = swarm.add("a")
     origin = Origin(NodeId("b"), 1, Role.PEER, None)
-    files = node.engine.ring_files
+    files = node.engine.parts.ring_files
     for put in ("1" * 40, "2" * 40):
         files.receive(f.ClaimName(number=1, name=put[0], put=put, replaces=False), origin, swarm.now)
     files.receive(f.UnclaimName(name="1", put="1" * 40), origin, swarm.now)
@@ -133,7 +133,7 @@ def test_an_entry_is_written_for_a_coordinator_only_while_its_put_has_the_name(s
     node = swarm.add("a")
     swarm.run(2 * ALONE_S)
     origin = Origin(NodeId("b"), 1, Role.PEER, None)
-    files = node.engine.ring_files
+    files = node.engine.parts.ring_files
     entry = replace(entry_of("x", b"", "1" * 40, 1), version=1)
     files.receive(f.KeepName(number=1, entry=entry), origin, swarm.now)
     files.tick(swarm.now)
@@ -149,7 +149,7 @@ def test_claims_that_come_together_are_synced_together(
 ) -> None:
     node = swarm.add("a")
     swarm.run(2 * ALONE_S)
-    origin, files = Origin(NodeId("b"), 1, Role.PEER, None), node.engine.ring_files
+    origin, files = Origin(NodeId("b"), 1, Role.PEER, None), node.engine.parts.ring_files
     power = Power(monkeypatch)
     for number in range(1, 9):
         claim = f.ClaimName(number=number, name=f"n{number}", put=str(number) * 40, replaces=False)
@@ -164,7 +164,7 @@ def test_a_peer_that_has_said_goodbye_writes_no_name_as_it_hands_on_no_blocks_an
 ) -> None:
     a, b = swarm.start("a", "b")
     swarm.run(2 * ALONE_S)
-    origin, files = Origin(a.id, 1, Role.PEER, None), b.engine.ring_files
+    origin, files = Origin(a.id, 1, Role.PEER, None), b.engine.parts.ring_files
     files.receive(f.ClaimName(number=1, name="x", put="1" * 40, replaces=False), origin, swarm.now)
     b.peer.leave(swarm.now)
     while b.peer.swim.me.status.in_ring:
@@ -254,7 +254,7 @@ def test_a_repeated_put_succeeds_although_one_peer_has_an_interrupted_puts_entry
     nodes = swarm.start("a", "b", "c")
     swarm.run(3)
     for node, file, version in zip(nodes, "00f", (2, 2, 1), strict=True):
-        node.engine.ring_files.catalogue.learn(replace(naming(file).entry, version=version))
+        node.engine.parts.ring_files.catalogue.learn(replace(naming(file).entry, version=version))
     asker = Asker(swarm)
     asker.say(swarm.nodes[asked], naming("0"))
     swarm.run(4)

@@ -39,11 +39,11 @@ def swarm(tmp_path: Path) -> Iterator[MemorySwarm]:
 
 
 def read(node: Node, name: str, block: int) -> bytes:
-    entry = node.engine.ring_files.catalogue.get(name)
+    entry = node.engine.parts.ring_files.catalogue.get(name)
     assert entry is not None
-    located = node.engine.store.find(entry.file, FILE_STAGE, attempt_of(block))
+    located = node.engine.parts.store.find(entry.file, FILE_STAGE, attempt_of(block))
     assert located is not None
-    return node.engine.store.read(located)
+    return node.engine.parts.store.read(located)
 
 
 def test_a_file_lies_on_as_many_peers_as_were_asked_for_and_all_know_its_name(swarm: MemorySwarm) -> None:
@@ -51,7 +51,7 @@ def test_a_file_lies_on_as_many_peers_as_were_asked_for_and_all_know_its_name(sw
     data = content(35_000)
     assert put(swarm, "books/one", data).reason == ""
     assert copies(swarm, 4) == [2, 2, 2, 2]
-    assert swarm.run(5, lambda: all(one.engine.ring_files.catalogue.get("books/one") for one in nodes))
+    assert swarm.run(5, lambda: all(one.engine.parts.ring_files.catalogue.get("books/one") for one in nodes))
     for block in range(4):
         for name in holders(swarm, block):
             assert read(swarm.nodes[name], "books/one", block) == data[block * BLOCK : (block + 1) * BLOCK]
@@ -65,7 +65,7 @@ def test_a_name_that_exists_is_refused_unless_it_is_to_be_replaced(swarm: Memory
     assert "--force" in refused.text
     assert put(swarm, "x", content(200), file="b" * 40, replaces=True).reason == ""
     swarm.run(1)
-    assert {one.engine.ring_files.catalogue.get("x").file for one in nodes} == {"b" * 40}  # type: ignore[union-attr]
+    assert {one.engine.parts.ring_files.catalogue.get("x").file for one in nodes} == {"b" * 40}  # type: ignore[union-attr]
 
 
 def test_of_two_puts_of_one_name_at_the_same_time_one_is_refused(swarm: MemorySwarm) -> None:
@@ -91,7 +91,7 @@ def test_without_a_majority_no_name_is_given(swarm: MemorySwarm) -> None:
     answer = asker.ask(swarm.nodes["a"], f.NameFile(number=1, entry=entry, replaces=False))
     assert answer.reason == "quorum"
     assert "b, c" in answer.text
-    assert swarm.nodes["a"].engine.ring_files.catalogue.get("x") is None
+    assert swarm.nodes["a"].engine.parts.ring_files.catalogue.get("x") is None
 
 
 def test_copies_are_made_again_when_a_peer_dies_and_when_one_joins_the_ring_is_as_it_should_be(
@@ -112,7 +112,7 @@ def test_after_all_peers_have_been_killed_the_files_are_there_again(swarm: Memor
     for name in ("a", "b", "c"):
         swarm.crash(name)
     nodes = swarm.start("a", "b", "c")
-    assert all(one.engine.ring_files.catalogue.get("x") for one in nodes)
+    assert all(one.engine.parts.ring_files.catalogue.get("x") for one in nodes)
     assert copies(swarm, 3) == [2, 2, 2]
 
 
@@ -126,7 +126,7 @@ def test_a_peer_that_was_away_learns_of_new_names_and_of_removals(swarm: MemoryS
     removal = Entry(name="old", version=0, file="c" * 40, is_removal=True, expires_at_s=1e9 + REMOVAL_KEPT_S)
     assert asker.ask(first, f.NameFile(number=1, entry=removal, replaces=True)).reason == ""
     third = swarm.add("c", join=[first.peer.swim.me.address])
-    names = third.engine.ring_files.catalogue
+    names = third.engine.parts.ring_files.catalogue
     assert swarm.run(15, lambda: names.get("new") is not None and names.get("old") is None)
 
 
@@ -147,13 +147,13 @@ def test_a_damaged_copy_is_found_by_scrubbing_and_made_again_from_another(swarm:
     data = content(5_000)
     put(swarm, "x", data)
     victim = swarm.nodes[sorted(holders(swarm, 0))[0]]
-    located = victim.engine.store.find("a" * 40, FILE_STAGE, 1)
+    located = victim.engine.parts.store.find("a" * 40, FILE_STAGE, 1)
     assert located is not None
     with open(located.path, "r+b") as file:
         file.seek(located.offset + 2_000)
         file.write(b"rotten")
     swarm.now += SCRUB_PERIOD_S  # nobody looks before
-    assert swarm.run(60, lambda: victim.engine.store.damaged == 1)
+    assert swarm.run(60, lambda: victim.engine.parts.store.damaged == 1)
     assert swarm.run(60, lambda: copies(swarm, 1) == [2])
     assert {read(swarm.nodes[name], "x", 0) for name in holders(swarm, 0)} == {data}
 
@@ -162,7 +162,7 @@ def test_a_peer_reads_through_all_that_it_holds_when_it_is_asked_to(swarm: Memor
     swarm.start("a", "b", "c")
     put(swarm, "x", content(35_000))
     victim = swarm.nodes[sorted(holders(swarm, 0))[0]]
-    store, asker = victim.engine.store, Asker(swarm)
+    store, asker = victim.engine.parts.store, Asker(swarm)
     held = store.segments()
     located = store.find("a" * 40, FILE_STAGE, 1)
     assert located is not None
@@ -185,7 +185,7 @@ def test_a_damaged_copy_is_never_sent_on(swarm: MemorySwarm) -> None:
     put(swarm, "x", data)
     holding = sorted(holders(swarm, 0))
     victim = swarm.nodes[holding[0]]
-    located = victim.engine.store.find("a" * 40, FILE_STAGE, 1)
+    located = victim.engine.parts.store.find("a" * 40, FILE_STAGE, 1)
     assert located is not None
     with open(located.path, "r+b") as file:
         file.seek(located.offset)
@@ -194,7 +194,7 @@ def test_a_damaged_copy_is_never_sent_on(swarm: MemorySwarm) -> None:
     swarm.crash(outsider, wipe=True)
     swarm.crash(holding[1])  # the sound copy is away, and nothing may be made of the other one
     swarm.add("d", join=[victim.peer.swim.me.address])
-    assert swarm.run(30, lambda: victim.engine.store.damaged == 1)
+    assert swarm.run(30, lambda: victim.engine.parts.store.damaged == 1)
     assert copies(swarm, 1) == [0]
     swarm.add(holding[1], join=[victim.peer.swim.me.address])
     assert swarm.run(60, lambda: copies(swarm, 1) == [2])
@@ -242,7 +242,7 @@ def test_a_full_peer_says_so_takes_nothing_and_is_passed_over(
     monkeypatch.setattr(
         Store,
         "is_full",
-        lambda store, more_bytes=0: store is full.engine.store or usual(store, more_bytes),
+        lambda store, more_bytes=0: store is full.engine.parts.store or usual(store, more_bytes),
     )
 
     def all_know() -> bool:
@@ -275,19 +275,19 @@ def test_a_peer_whose_disk_takes_nothing_says_so_until_a_probe_goes_well(
         broken.setattr("p2p.storage.disk.write_all", refuse)
         for number in range(REFUSALS):
             with pytest.raises(OSError, match="Input/output error"):
-                failing.engine.store.put("a" * 32, 0, number, 1, b"data")
+                failing.engine.parts.store.put("a" * 32, 0, number, 1, b"data")
         assert swarm.run(10, lambda: all_say("Input/output error"))
         assert not swarm.run(40, lambda: all_say(None))  # a probe fails as well
     assert swarm.run(40, lambda: all_say(None))
-    assert failing.engine.store.segments() == []
+    assert failing.engine.parts.store.segments() == []
 
 
 def test_a_temporary_file_is_forgotten_by_all_when_its_time_is_over(swarm: MemorySwarm) -> None:
     nodes = swarm.start("a", "b", "c")
     entry = replace(entry_of("x", b"", "1" * 40, 1), made_at_s=5.0, expires_at_s=25.0)  # the client's clock
     assert Asker(swarm).ask(nodes[0], f.NameFile(number=1, entry=entry, replaces=False)).reason == ""
-    assert all(one.engine.ring_files.catalogue.get("x") for one in nodes)
-    assert swarm.run(40, lambda: not any(one.engine.ring_files.catalogue.get("x") for one in nodes))
+    assert all(one.engine.parts.ring_files.catalogue.get("x") for one in nodes)
+    assert swarm.run(40, lambda: not any(one.engine.parts.ring_files.catalogue.get("x") for one in nodes))
 
 
 def test_a_block_that_is_said_again_is_not_written_twice(swarm: MemorySwarm) -> None:
@@ -298,7 +298,7 @@ def test_a_block_that_is_said_again_is_not_written_twice(swarm: MemorySwarm) -> 
         chunk = f.PutBlock(number=1, upload=upload, header=header, offset=0, data=body, blocks=1, copies=2)
         answer = asker.ask(node, chunk)
         assert (answer.received, answer.copies, answer.reason) == (4, 1, "")
-    assert len(node.engine.store.segments()) == 1
+    assert len(node.engine.parts.store.segments()) == 1
 
 
 def test_only_blocks_of_files_are_taken_from_clients(swarm: MemorySwarm) -> None:
@@ -306,7 +306,7 @@ def test_only_blocks_of_files_are_taken_from_clients(swarm: MemorySwarm) -> None
     header, body = block_segment("a" * 32, 0, b"data", b"", b"")  # the id of a job
     chunk = f.PutBlock(number=1, upload="1" * 40, header=header, offset=0, data=body, blocks=1, copies=1)
     assert "not a block" in Asker(swarm).ask(node, chunk).reason
-    assert node.engine.store.segments() == []
+    assert node.engine.parts.store.segments() == []
 
 
 def chunk_of(file: str, number: int, block: bytes, blocks: int, copies: int) -> f.PutBlock:
@@ -403,7 +403,7 @@ def test_a_block_that_was_dropped_after_its_upload_is_asked_for_again(swarm: Mem
     node, asker = swarm.start("a")[0], Asker(swarm)
     chunk = chunk_of("a" * 40, 0, b"x", 1, 1)
     assert asker.ask(node, chunk).copies == 1
-    node.engine.store.drop_job("a" * 40)
+    node.engine.parts.store.drop_job("a" * 40)
     again = asker.ask(node, replace(chunk, header=b"", offset=len(chunk.data), data=b""))
     assert (again.received, again.copies) == (0, 0)
     assert asker.ask(node, chunk).copies == 1
@@ -418,14 +418,14 @@ def test_a_file_that_has_lost_its_name_stays_as_long_as_a_job_reads_it(swarm: Me
     plan = JobPlan(name="long", steps=(step,), split_bytes=100, python="3.11")
     job = "1" * 32
     for node in nodes:
-        node.engine.table.take_plan(job, plan)
-        node.engine.table.heard[job] = Heard(nodes[0].id, (), "")
+        node.engine.parts.table.take_plan(job, plan)
+        node.engine.parts.table.heard[job] = Heard(nodes[0].id, (), "")
     removal = Entry(name="x", version=0, file="c" * 40, is_removal=True, expires_at_s=1e9 + REMOVAL_KEPT_S)
     assert Asker(swarm).ask(nodes[0], f.NameFile(number=1, entry=removal, replaces=True)).reason == ""
     swarm.run(120)
     assert copies(swarm, 1) == [2]
     for node in nodes:
-        node.engine.table.forget(job)
+        node.engine.parts.table.forget(job)
     assert swarm.run(30, lambda: copies(swarm, 1) == [0])
 
 
@@ -435,16 +435,16 @@ def test_an_entry_that_cannot_be_removed_ends_no_peer(
     node = swarm.start("a")[0]
     entry = replace(entry_of("x", b"", "1" * 40, 1), expires_at_s=2.0)
     assert Asker(swarm).ask(node, f.NameFile(number=1, entry=entry, replaces=False)).reason == ""
-    assert swarm.run(10.0, lambda: node.engine.clock.is_sure)
+    assert swarm.run(10.0, lambda: node.engine.parts.clock.is_sure)
 
     def refuse(*_: object) -> None:
         raise OSError(errno.EROFS, "Read-only file system")
 
     with monkeypatch.context() as broken:
         broken.setattr("p2p.files.name_files.os.unlink", refuse)
-        node.engine.ring_files.tick(swarm.now + 2 * REMOVAL_KEPT_S)
+        node.engine.parts.ring_files.tick(swarm.now + 2 * REMOVAL_KEPT_S)
     assert any("Read-only file system" in line for line in node.log)
-    assert node.engine.ring_files.catalogue.known("x") is None
+    assert node.engine.parts.ring_files.catalogue.known("x") is None
 
 
 @pytest.mark.parametrize("attempt", [0, 3, MAX_BLOCKS + 1, 1 << 62])
@@ -460,7 +460,7 @@ def test_what_is_no_block_of_the_file_is_refused_whatever_its_number_and_the_pee
     answer = Asker(swarm).ask(node, chunk)
     assert answer.copies == 0
     assert "block" in answer.reason
-    assert node.engine.store.segments() == []
+    assert node.engine.parts.store.segments() == []
     swarm.crash("a")
     swarm.start("a")
 
@@ -470,7 +470,7 @@ def test_a_segment_with_an_impossible_block_number_that_lies_on_the_disk_is_drop
 ) -> None:
     (node,) = swarm.start("a")
     assert put(swarm, "books", content(BLOCK), replicas=1).reason == ""
-    (path,) = node.engine.store.segments()
+    (path,) = node.engine.parts.store.segments()
     header = pack_header(
         "a" * 40,
         FILE_STAGE,
@@ -483,7 +483,7 @@ def test_a_segment_with_an_impossible_block_number_that_lies_on_the_disk_is_drop
     swarm.crash("a")
     (node,) = swarm.start("a")
     assert holders(swarm, 0) == {"a"}
-    assert node.engine.store.segments() == [path]
+    assert node.engine.parts.store.segments() == [path]
 
 
 def test_a_copy_too_many_stays_for_a_while(swarm: MemorySwarm) -> None:

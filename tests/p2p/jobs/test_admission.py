@@ -47,11 +47,11 @@ def submit(swarm: MemorySwarm, count: int, plan: JobPlan = SMALL, first: int = 0
     founder = next(iter(swarm.nodes.values())).engine
     for job in jobs:
         for node in swarm.nodes.values():
-            node.engine.table.take_plan(job, plan)
-        members = tuple(acceptors(job, founder.swim.view)[:3])
+            node.engine.parts.table.take_plan(job, plan)
+        members = tuple(acceptors(job, founder.parts.swim.view)[:3])
         record = born(job, "00" * 32, WALL_S + swarm.now)
         first_record = Record(generation=0, epoch=0, members=members, payload=pack_record(record))
-        founder.registers.found(JOB_KEY + job, first_record, swarm.now)
+        founder.parts.registers.found(JOB_KEY + job, first_record, swarm.now)
     return jobs
 
 
@@ -59,9 +59,9 @@ def led(swarm: MemorySwarm) -> dict[str, str]:
     """Who leads which job."""
     found: dict[str, str] = {}
     for name, node in swarm.nodes.items():
-        for key in node.engine.registers.acceptor:
+        for key in node.engine.parts.registers.acceptor:
             job = key.removeprefix(JOB_KEY)
-            if node.engine.leading.get(job) is not None:
+            if node.engine.parts.leading.get(job) is not None:
                 assert job not in found, "two lead it"
                 found[job] = name
     return found
@@ -75,7 +75,7 @@ def test_a_peer_leads_no_more_jobs_than_it_has_places(swarm: MemorySwarm) -> Non
     waiting = set(jobs).difference(leaders)
     assert len(waiting) == 2 * PLACES
     for node in swarm.nodes.values():
-        assert {job for job in jobs if node.engine.admission.is_queued(job)} == waiting
+        assert {job for job in jobs if node.engine.parts.admission.is_queued(job)} == waiting
 
 
 def test_small_jobs_do_not_wait_behind_large_ones(swarm: MemorySwarm) -> None:
@@ -93,8 +93,8 @@ def test_a_queued_job_can_be_cancelled_and_its_end_is_told(swarm: MemorySwarm) -
     assert seen.view.condition is Condition.QUEUED
     ended = Asker(swarm).ask(swarm.nodes["b"], q.CancelJob(number=2, job=waiting))
     assert (ended.number, ended.view.state) == (2, "CANCELLED")
-    final = swarm.nodes["a"].engine.registers.acceptor.get(JOB_KEY + waiting).record
-    assert not swarm.nodes["a"].engine.table.record_in(final).stages, "no task was offered"
+    final = swarm.nodes["a"].engine.parts.registers.acceptor.get(JOB_KEY + waiting).record
+    assert not swarm.nodes["a"].engine.parts.table.record_in(final).stages, "no task was offered"
 
 
 def test_a_queued_job_survives_losses_one_after_another(swarm: MemorySwarm) -> None:
@@ -109,7 +109,7 @@ def test_a_queued_job_survives_losses_one_after_another(swarm: MemorySwarm) -> N
         assert swarm.run(60.0, swarm.agreed)
         swarm.run(10.0)
     for job in jobs:
-        groups = [node.engine.registers.job_group(job) for node in swarm.nodes.values()]
+        groups = [node.engine.parts.registers.job_group(job) for node in swarm.nodes.values()]
         latest = max((group for group in groups if group is not None), key=lambda group: group.place)
         assert {member.node for member in latest.members} == set("cde")
 
@@ -117,7 +117,7 @@ def test_a_queued_job_survives_losses_one_after_another(swarm: MemorySwarm) -> N
 def test_a_peer_that_starts_again_knows_what_waits(swarm: MemorySwarm) -> None:
     jobs = submit(swarm, 4 * PLACES)
     swarm.run(8.0)
-    count = len(swarm.nodes["b"].engine.admission)
+    count = len(swarm.nodes["b"].engine.parts.admission)
     assert count == PLACES
     for name in "abc":
         swarm.crash(name)
@@ -125,6 +125,6 @@ def test_a_peer_that_starts_again_knows_what_waits(swarm: MemorySwarm) -> None:
         swarm.add(name, join=[node.peer.swim.me.address for node in swarm.nodes.values()])
     for node in swarm.nodes.values():
         for job in jobs:
-            node.engine.table.take_plan(job, SMALL)
+            node.engine.parts.table.take_plan(job, SMALL)
     assert swarm.run(30.0, lambda: len(led(swarm)) >= 3 * PLACES)
     assert set(led(swarm)) <= set(jobs)

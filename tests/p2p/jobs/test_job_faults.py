@@ -43,7 +43,7 @@ def peer(tmp_path: Path) -> Iterator[Leading]:
 
 
 def record_of(peer: Leading) -> JobRecord:
-    vote = peer.engine.registers.acceptor.get(JOB_KEY + JOB)
+    vote = peer.engine.parts.registers.acceptor.get(JOB_KEY + JOB)
     assert vote is not None
     return unpack_record(vote.record.payload)
 
@@ -121,7 +121,7 @@ def test_a_worker_asks_the_leader_to_end_a_job_that_it_cannot_work_for(
     try:
         peer.hear(Beat(job=JOB, ballot=1, spec_digest="00" * 32, stage=0, version=0), "b")
         asked = t.LockAsked(job=JOB, attempt=1, ticket=1, name="x", is_wanted=True)
-        monkeypatch.setattr(peer.engine.runner, "pump", lambda: [asked])
+        monkeypatch.setattr(peer.engine.parts.runner, "pump", lambda: [asked])
         for _ in range(3):
             peer._take(peer.engine.pump([], peer.now))
         peer.advance(2.5)
@@ -194,8 +194,8 @@ def test_whatever_may_break_a_promise_ends_the_peer(
 
 
 def test_what_is_the_fault_of_no_job_ends_the_peer(peer: Leading, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(peer.engine.results, "tick", broken)
-    peer.engine._parts[:] = [peer.engine.results]
+    monkeypatch.setattr(peer.engine.parts.results, "tick", broken)
+    peer.engine.parts.hooked[:] = [peer.engine.parts.results]
     with pytest.raises(AttributeError):
         peer.advance(3.0)
 

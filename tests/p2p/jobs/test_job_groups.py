@@ -37,26 +37,26 @@ def begin_job(swarm: MemorySwarm, *, with_locks: bool = False, digest: str = "00
     """Have a job run that comes to no end, as nobody has its code; return its group, the leader first."""
     engines = [node.engine for node in swarm.nodes.values()]
     for engine in engines:
-        engine.table.take_plan(JOB, PLAN)
-    view = engines[0].swim.view
+        engine.parts.table.take_plan(JOB, PLAN)
+    view = engines[0].parts.swim.view
     members = first_group(JOB, PLAN.replicas, view, {member.id for member in view.ring_members})
     payload = pack_record(born(JOB, digest, 1e9))
     first = Record(generation=0, epoch=0, members=members, payload=payload)
-    engines[0].registers.found(JOB_KEY + JOB, first, swarm.now)
+    engines[0].parts.registers.found(JOB_KEY + JOB, first, swarm.now)
     assert swarm.run(20.0, lambda: leader(swarm) is not None)
     leads = leader(swarm)
     assert leads is not None
     if with_locks:
-        record = leads.engine.leading.get(JOB).record  # type: ignore[union-attr]
-        leads.engine.locks.lead(JOB, record, swarm.now, is_wanted=True)
+        record = leads.engine.parts.leading.get(JOB).record  # type: ignore[union-attr]
+        leads.engine.parts.locks.lead(JOB, record, swarm.now, is_wanted=True)
         swarm.run(1.0)
-        assert leads.engine.registers.group(LOCK_KEY + JOB) is not None
+        assert leads.engine.parts.registers.group(LOCK_KEY + JOB) is not None
     return [leads.id, *[member.node for member in members if member.node != leads.id]]
 
 
 def leader(swarm: MemorySwarm) -> Node | None:
     """Who leads the job, and has led it long enough to say so."""
-    found = [node for node in swarm.nodes.values() if node.engine.leading.get(JOB) is not None]
+    found = [node for node in swarm.nodes.values() if node.engine.parts.leading.get(JOB) is not None]
     return found[0] if found else None
 
 
@@ -111,7 +111,7 @@ def test_the_keepers_of_a_jobs_locks_may_leave_at_once(swarm: MemorySwarm) -> No
     swarm.run(5.0)
     leads = leader(swarm)
     assert leads is not None
-    locks = leads.engine.registers.group(LOCK_KEY + JOB)
+    locks = leads.engine.parts.registers.group(LOCK_KEY + JOB)
     assert locks is not None
     assert {member.node for member in locks.members} <= swarm.nodes.keys()
 

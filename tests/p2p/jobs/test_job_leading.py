@@ -17,11 +17,11 @@ def test_a_leader_whose_change_its_register_does_not_take_leads_no_more(tmp_path
     try:
         peer.come_to_lead()
         peer.silent = True
-        while peer.engine.registers.propose(JOB, lambda record: record.payload, peer.now) is not None:
+        while peer.engine.parts.registers.propose(JOB, lambda record: record.payload, peer.now) is not None:
             pass
         peer.hear(iq.EndJob(number=1, job=JOB, by="a client"), "b")
         assert not peer.leads()
-        assert not peer.engine.registers.machine.proposers[JOB_KEY + JOB].leads
+        assert not peer.engine.parts.registers.machine.proposers[JOB_KEY + JOB].leads
     finally:
         peer.engine.close()
 
@@ -35,7 +35,7 @@ def test_who_led_a_job_to_its_end_tells_of_it_when_the_others_who_keep_its_recor
         peer.hear(iq.EndJob(number=1, job=JOB, by="a client"), "b")
         peer.advance(1.0)
         peer.silent = True
-        peer.engine.leading.step_down(JOB, peer.now)
+        peer.engine.parts.leading.step_down(JOB, peer.now)
         assert not peer.leads()
         peer.hear(q.Follow(number=8, job=JOB), "client")
         assert [(one.view.state, one.view.is_fresh) for one in peer.answers] == [(JobStatus.CANCELLED, True)]

@@ -40,7 +40,7 @@ OVER = Dissolve(job=JOB, ballot=5, status=JobStatus.COMMITTED, keep_stage=PART, 
 def with_a_part(directory: Path, job: str = JOB) -> Talking:
     """A peer that has heard a job's end since it started, and holds a part of its result."""
     peer = Talking(directory)
-    peer.engine.store.put(job, PART, 0, ATTEMPT, b"part")
+    peer.engine.parts.store.put(job, PART, 0, ATTEMPT, b"part")
     peer.hear(replace(OVER, job=job), "b")
     return peer
 
@@ -56,9 +56,9 @@ def test_who_submits_again_a_job_that_is_over_does_not_shorten_the_life_of_its_r
     try:
         peer.hear(iq.Vet(number=1, job=job, spec_digest=spec_digest(packed), spec=packed), "b")
         peer.leave_alone(UNBORN_S)
-        assert peer.engine.store.holds(job, PART, ATTEMPT)
+        assert peer.engine.parts.store.holds(job, PART, ATTEMPT)
         peer.leave_alone(KEEP_S - UNBORN_S)
-        assert not peer.engine.store.holds(job, PART, ATTEMPT)
+        assert not peer.engine.parts.store.holds(job, PART, ATTEMPT)
     finally:
         peer.engine.close()
 
@@ -68,7 +68,7 @@ def test_a_leader_that_slept_while_its_job_ended_does_not_make_its_result_immort
     try:
         peer.hear(Beat(job=JOB, ballot=1, spec_digest="00" * 32, stage=0, version=0), "c")
         peer.leave_alone(KEEP_S)
-        assert not peer.engine.store.holds(JOB, PART, ATTEMPT)
+        assert not peer.engine.parts.store.holds(JOB, PART, ATTEMPT)
     finally:
         peer.engine.close()
 
@@ -93,12 +93,12 @@ def test_outputs_of_a_job_of_which_nothing_is_heard_are_asked_about_and_do_not_s
         peer.engine.drain(peer.now)
         for arrival in outputs_from(tmp_path / "b", 0):
             peer._take(peer.engine.pump([arrival], peer.now))
-        assert peer.engine.store.holds(JOB, 0, 1)
+        assert peer.engine.parts.store.holds(JOB, 0, 1)
         peer.advance(2 * JobsConfig().orphan_s)
         assert any(isinstance(one.message, AskFate) for one in peer.said)
-        assert peer.engine.worker.may_leave  # for all that, it does not wait
+        assert peer.engine.parts.worker.may_leave  # for all that, it does not wait
         peer.leave_alone(JobsConfig().forget_s)
-        assert JOB not in peer.engine.store.jobs
+        assert JOB not in peer.engine.parts.store.jobs
     finally:
         peer.engine.close()
 
@@ -123,7 +123,7 @@ def test_who_read_of_the_end_in_the_record_tells_others_to_keep_the_result_for_w
             name="main", map_only=True, splits=(InputSplit(path="/0", name="0", size_bytes=1, key="/0:0"),)
         )
         plan = JobPlan(name="job", steps=(step,), split_bytes=100, python="3.11", ttl_s=ORPHAN_S)
-        peer.engine.table.take_plan(JOB, plan)
+        peer.engine.parts.table.take_plan(JOB, plan)
         peer.hear(AskFate(job=JOB), "b")
         peer.advance(0.2)  # it reads the register
         assert told(peer) == [pytest.approx(LEFT_S)]
@@ -134,11 +134,11 @@ def test_who_read_of_the_end_in_the_record_tells_others_to_keep_the_result_for_w
 def test_a_vote_for_the_end_of_a_job_that_may_go_on_costs_it_no_locks(tmp_path: Path) -> None:
     peer = Alone(tmp_path)  # it has voted for the end, and heard of no majority
     try:
-        peer.engine.lifetimes.drop(DropJob(job=JOB, keep_stage=-1, keep_s=60.0), peer.now)
+        peer.engine.parts.lifetimes.drop(DropJob(job=JOB, keep_stage=-1, keep_s=60.0), peer.now)
         peer.advance(1.0)
-        assert LOCK_KEY + JOB in peer.engine.registers.acceptor
+        assert LOCK_KEY + JOB in peer.engine.parts.registers.acceptor
         peer.hear(OVER, "b")
-        assert LOCK_KEY + JOB not in peer.engine.registers.acceptor
+        assert LOCK_KEY + JOB not in peer.engine.parts.registers.acceptor
     finally:
         peer.engine.close()
 
@@ -153,7 +153,7 @@ def test_locks_that_were_forgotten_take_no_room_among_the_jobs_that_were(
         votes.save(key, None)
     peer = Alone(tmp_path)
     try:
-        assert [peer.engine.table.is_gone(job) for job in ("1", "2", "3")] == [False, True, True]
+        assert [peer.engine.parts.table.is_gone(job) for job in ("1", "2", "3")] == [False, True, True]
     finally:
         peer.engine.close()
 
@@ -175,7 +175,7 @@ def test_a_peer_that_voted_for_an_end_that_was_never_chosen_hears_the_leader_bef
         peer.hear(Beat(job=JOB, ballot=1, spec_digest="00" * 32, stage=0, version=0), "b")
         peer.advance(2 * LISTENS_S)
         assert peer.knows_the_job()
-        assert not peer.engine.table.is_gone(JOB)
+        assert not peer.engine.parts.table.is_gone(JOB)
     finally:
         peer.engine.close()
 
@@ -184,6 +184,6 @@ def test_where_nobody_leads_the_job_that_vote_is_believed(tmp_path: Path) -> Non
     peer = Voter(tmp_path)
     try:
         peer.advance(2 * LISTENS_S)
-        assert peer.engine.table.is_gone(JOB)
+        assert peer.engine.parts.table.is_gone(JOB)
     finally:
         peer.engine.close()

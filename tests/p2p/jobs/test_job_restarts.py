@@ -33,7 +33,7 @@ def begin(swarm: MemorySwarm, *, with_locks: bool = False) -> list[str]:
     swarm.start(*"abcdef")
     packed = pack_spec(JobSpec(plan=PLAN, code=JobCode(job=b"", files={}, file=None, digest="")))
     for node in swarm.nodes.values():
-        node.engine.store.put(JOB, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
+        node.engine.parts.store.put(JOB, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
     return begin_job(swarm, with_locks=with_locks, digest=spec_digest(packed))
 
 
@@ -56,7 +56,7 @@ def others(swarm: MemorySwarm, group: list[str]) -> list[Node]:
 
 def generations(swarm: MemorySwarm) -> set[int]:
     """In which generations peers believe the job's register to be."""
-    groups = [node.engine.registers.job_group(JOB) for node in swarm.nodes.values()]
+    groups = [node.engine.parts.registers.job_group(JOB) for node in swarm.nodes.values()]
     return {group.place.generation for group in groups if group is not None}
 
 
@@ -97,7 +97,7 @@ def test_the_end_of_a_job_is_read_again_from_the_one_keeper_that_is_left(swarm: 
     lose(swarm, group[1:])
     asked = others(swarm, group)[0]
     assert restart(swarm, asked).reason == ""
-    found = swarm.run(5.0, lambda: asked.engine.finals.seek(JOB, swarm.now) is not None)
+    found = swarm.run(5.0, lambda: asked.engine.parts.finals.seek(JOB, swarm.now) is not None)
     assert found
 
 
@@ -110,7 +110,7 @@ def test_who_does_not_answer_may_have_the_record(swarm: MemorySwarm, monkeypatch
     group = begin(swarm)
     lose(swarm, group[1:])
     asked, silent, *_ = others(swarm, group)
-    monkeypatch.setattr(silent.engine.restarts, "receive", lambda *_: None)  # as an earlier release
+    monkeypatch.setattr(silent.engine.parts.restarts, "receive", lambda *_: None)  # as an earlier release
     answer = restart(swarm, asked)
     assert (answer.reason, silent.id in answer.text) == ("silent", True)
 
@@ -150,11 +150,11 @@ def test_an_old_majority_that_was_only_cut_off_gives_way_when_it_is_back(swarm: 
     here = [node for node in swarm.nodes.values() if node not in away]
 
     def led_by(side: list[Node]) -> bool:
-        return any(node.engine.leading.get(JOB) is not None for node in side)
+        return any(node.engine.parts.leading.get(JOB) is not None for node in side)
 
     def see_no_others(side: list[Node]) -> bool:
         names = {node.id for node in side}
-        return all(node.engine.context.here() == names for node in side)
+        return all(node.engine.parts.context.here() == names for node in side)
 
     for one, other in product(away, here):
         for source, target in permutations((one.end.address, other.end.address)):
@@ -165,7 +165,7 @@ def test_an_old_majority_that_was_only_cut_off_gives_way_when_it_is_back(swarm: 
     swarm.network.mend()
     assert swarm.run(LONG_S, lambda: swarm.agreed() and len(generations(swarm)) == 1)
     assert swarm.run(20.0, lambda: led_by(here + away))
-    assert sum(node.engine.leading.get(JOB) is not None for node in swarm.nodes.values()) == 1
+    assert sum(node.engine.parts.leading.get(JOB) is not None for node in swarm.nodes.values()) == 1
     swarm.run(2.0)  # in which everybody hears who leads
     assert_goes_on(swarm)
 
@@ -178,12 +178,12 @@ def test_the_tokens_of_a_restarted_jobs_locks_are_higher(swarm: MemorySwarm) -> 
     swarm.run(1.0)
     leads = leader(swarm)
     assert leads is not None
-    found = leads.engine.leading.get(JOB)
+    found = leads.engine.parts.leading.get(JOB)
     assert found is not None
-    leads.engine.locks.lead(JOB, found.record, swarm.now, is_wanted=True)
+    leads.engine.parts.locks.lead(JOB, found.record, swarm.now, is_wanted=True)
     swarm.run(2.0)
     generation = max(generations(swarm))
-    votes = [node.engine.registers.acceptor.get(LOCK_KEY + JOB) for node in swarm.nodes.values()]
+    votes = [node.engine.parts.registers.acceptor.get(LOCK_KEY + JOB) for node in swarm.nodes.values()]
     newest = max((vote for vote in votes if vote is not None), key=lambda vote: vote.place)
     assert newest.place.generation == generation
     assert locks_in(newest.record).last_token == generation * TOKENS_PER_BALLOT

@@ -27,8 +27,8 @@ def peer(tmp_path: Path) -> Iterator[Talking]:
 
 def answer_to(peer: Talking, error: TaskError) -> Vetted:
     """Let the peer tell another one what a child has found; return it as it arrives there."""
-    peer.engine.vetting._vets[JOB] = [(NodeId("b"), 1)]
-    peer.engine.vetting.checked(JOB, error)
+    peer.engine.parts.vetting._vets[JOB] = [(NodeId("b"), 1)]
+    peer.engine.parts.vetting.checked(JOB, error)
     peer.advance(1.0)
     (said,) = [say.message for say in peer.said if isinstance(say.message, Vetted)]
     envelope = Envelope(cluster="home", ring_digest=b"", sender=NodeId("a"), incarnation=0, message=said)

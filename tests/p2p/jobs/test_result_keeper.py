@@ -30,7 +30,7 @@ from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT
 from p2p.messages.leader_worker import pack_record
 from p2p.messages.results import AskKept, KeptSent, SendKept, TimeIsOver
 from p2p.messages.specs import pack_spec
-from p2p.peer.routing import MessageRouter
+from p2p.peer.engine import JobService
 from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
 from p2p.storage.votes import VoteStore
@@ -124,7 +124,9 @@ class Ended(MemorySwarm):
 
     def holders(self, part: int) -> set[str]:
         return {
-            name for name, node in self.nodes.items() if node.engine.store.holds(JOB, STAGE, attempt_of(part))
+            name
+            for name, node in self.nodes.items()
+            if node.engine.parts.store.holds(JOB, STAGE, attempt_of(part))
         }
 
     def is_whole(self) -> bool:
@@ -132,7 +134,7 @@ class Ended(MemorySwarm):
 
     @property
     def copies_made(self) -> int:
-        return sum(node.engine.results.copies_made for node in self.nodes.values())
+        return sum(node.engine.parts.results.copies_made for node in self.nodes.values())
 
     def result_through(self, node: Node) -> list[bytes]:
         """What a client does: ask who has the parts, and read each from the first who gives it."""
@@ -196,7 +198,7 @@ def test_an_order_or_its_answer_that_is_lost_delays_copies_by_seconds(
     swarm.crash("d", wipe=True)
     swarm.run(10.0)
     assert swarm.run(2 * ORDER_AGAIN_S, swarm.is_whole)
-    keepers = [node.engine.results for node in swarm.nodes.values()]
+    keepers = [node.engine.parts.results for node in swarm.nodes.values()]
     assert swarm.run(20.0, lambda: not any(keeper.is_looking for keeper in keepers))
 
 
@@ -211,7 +213,7 @@ def test_who_leaves_when_another_holder_has_just_died_hands_on_what_only_it_has(
 
 def test_who_leaves_does_not_rest_while_another_looks(swarm: Ended) -> None:
     swarm.run(SETTLED_S)
-    keeper = swarm.nodes["e"].engine.results
+    keeper = swarm.nodes["e"].engine.parts.results
     keeper.drain(swarm.now)
     keeper.hear(AskKept(number=1, job=JOB, stage=STAGE, left_s=TTL_S), NodeId("a"), swarm.now)
     assert keeper.next_deadline() <= swarm.now
@@ -234,13 +236,13 @@ def test_the_last_of_those_who_keep_a_record_hands_it_on_when_it_leaves(tmp_path
     for node in swarm.nodes.values():
         assert swarm.result_through(node) == PARTS
     swarm.run(50.0)
-    assert not any(JOB_KEY + JOB in node.engine.registers.acceptor for node in swarm.nodes.values())
+    assert not any(JOB_KEY + JOB in node.engine.parts.registers.acceptor for node in swarm.nodes.values())
     swarm.close()
 
 
 def keepers(swarm: Ended) -> list[Node]:
     """Who has the job's record."""
-    return [node for node in swarm.nodes.values() if JOB_KEY + JOB in node.engine.registers.acceptor]
+    return [node for node in swarm.nodes.values() if JOB_KEY + JOB in node.engine.parts.registers.acceptor]
 
 
 def test_who_leaves_waits_until_those_who_shall_keep_its_record_are_born(
@@ -248,13 +250,13 @@ def test_who_leaves_waits_until_those_who_shall_keep_its_record_are_born(
 ) -> None:
     swarm = Ended(tmp_path, group=("a",))
     swarm.run(SETTLED_S)
-    hear, cut_until = MessageRouter.hear, swarm.now + 8.0
+    hear, cut_until = JobService.on_peer, swarm.now + 8.0
 
-    def losing(hearing: MessageRouter, message: object, sender: NodeId, now: float) -> None:
-        if not isinstance(message, Birth | Accept) or sender == hearing.context.me or now >= cut_until:
+    def losing(hearing: JobService, message: object, sender: NodeId, now: float) -> None:
+        if not isinstance(message, Birth | Accept) or sender == hearing.parts.context.me or now >= cut_until:
             hear(hearing, message, sender, now)
 
-    monkeypatch.setattr(MessageRouter, "hear", losing)
+    monkeypatch.setattr(JobService, "on_peer", losing)
     swarm.leave("a")
     assert len(keepers(swarm)) >= 2
     swarm.close()
@@ -265,18 +267,18 @@ def test_who_is_born_by_an_accept_learns_of_the_end_and_looks_after_the_result(
 ) -> None:
     swarm = Ended(tmp_path, ignorant=("d", "e"))
     swarm.run(SETTLED_S)
-    hear = MessageRouter.hear
+    hear = JobService.on_peer
 
-    def losing(hearing: MessageRouter, message: object, sender: NodeId, now: float) -> None:
-        if not isinstance(message, Birth) or hearing.context.me not in ("d", "e"):
+    def losing(hearing: JobService, message: object, sender: NodeId, now: float) -> None:
+        if not isinstance(message, Birth) or hearing.parts.context.me not in ("d", "e"):
             hear(hearing, message, sender, now)
 
-    monkeypatch.setattr(MessageRouter, "hear", losing)
+    monkeypatch.setattr(JobService, "on_peer", losing)
     swarm.leave("a")
     born = [node.engine for node in keepers(swarm) if node.id in ("d", "e")]
     assert born
-    assert swarm.run(60.0, lambda: all(engine.lifetimes.until(JOB) < inf for engine in born))
-    assert swarm.run(60.0, lambda: all(JOB in engine.results._results for engine in born))
+    assert swarm.run(60.0, lambda: all(engine.parts.lifetimes.until(JOB) < inf for engine in born))
+    assert swarm.run(60.0, lambda: all(JOB in engine.parts.results._results for engine in born))
     swarm.close()
 
 
@@ -289,7 +291,7 @@ def test_who_leaves_hands_on_the_record_of_a_job_that_ends_meanwhile(
     with monkeypatch.context() as patched:
         patched.setattr(RecordHandover, "begin", lambda *_: None)  # the job runs then
         engine.drain(swarm.now)
-    engine.lifetimes.drop(DropJob(job=JOB, keep_stage=STAGE, keep_s=TTL_S), swarm.now)
+    engine.parts.lifetimes.drop(DropJob(job=JOB, keep_stage=STAGE, keep_s=TTL_S), swarm.now)
     swarm.run(20.0)
     assert len(keepers(swarm)) >= 3
     swarm.close()
@@ -316,8 +318,8 @@ def keeping(swarm: Ended) -> set[str]:
     return {
         name
         for name, node in swarm.nodes.items()
-        if JOB_KEY + JOB in node.engine.registers.acceptor
-        and node.engine.lifetimes.until(JOB) == pytest.approx(end, abs=1.0)
+        if JOB_KEY + JOB in node.engine.parts.registers.acceptor
+        and node.engine.parts.lifetimes.until(JOB) == pytest.approx(end, abs=1.0)
     }
 
 
@@ -341,11 +343,13 @@ def test_who_keeps_a_record_and_its_spec_believes_nobody_who_says_that_its_time_
     swarm = Ended(tmp_path, left_s=LONG_LEFT_S, ttl_s=LONG_TTL_S)
     swarm.run(5.0)
     node = swarm.nodes["a"]
-    node.engine.results.hear(TimeIsOver(job=JOB), NodeId("d"), swarm.now)
-    node.engine.results.hear(AskKept(number=1, job=JOB, stage=STAGE, left_s=1.0), NodeId("d"), swarm.now)
+    node.engine.parts.results.hear(TimeIsOver(job=JOB), NodeId("d"), swarm.now)
+    node.engine.parts.results.hear(
+        AskKept(number=1, job=JOB, stage=STAGE, left_s=1.0), NodeId("d"), swarm.now
+    )
     swarm.run(5.0)
     assert "a" in keeping(swarm)
-    assert node.engine.store.holds(JOB, STAGE, attempt_of(0))
+    assert node.engine.parts.store.holds(JOB, STAGE, attempt_of(0))
     swarm.close()
 
 
@@ -358,11 +362,11 @@ def test_who_keeps_a_record_without_its_spec_asks_until_it_comes_and_forgets_not
     swarm.leave("a")
     swarm.run(SETTLED_S)
     born = swarm.nodes["d"].engine
-    assert JOB_KEY + JOB in born.registers.acceptor
-    assert not born.table.is_gone(JOB)
-    assert born.table.plan(JOB) is None
+    assert JOB_KEY + JOB in born.parts.registers.acceptor
+    assert not born.parts.table.is_gone(JOB)
+    assert born.parts.table.plan(JOB) is None
     monkeypatch.setattr(JobArrivals, "serve", serve)
-    assert swarm.run(200.0, lambda: born.table.plan(JOB) is not None)
+    assert swarm.run(200.0, lambda: born.parts.table.plan(JOB) is not None)
     assert "d" in keeping(swarm)
     swarm.close()
 
@@ -381,12 +385,15 @@ def test_who_was_away_at_a_jobs_end_lets_go_of_it_when_he_comes_back_after_its_t
     late = swarm.add("c", join=[there.peer.swim.me.address])
 
     def has_let_go() -> bool:
-        return JOB not in late.engine.store.jobs and JOB_KEY + JOB not in late.engine.registers.acceptor
+        return (
+            JOB not in late.engine.parts.store.jobs
+            and JOB_KEY + JOB not in late.engine.parts.registers.acceptor
+        )
 
     assert not has_let_go()
     assert swarm.run(60, has_let_go)
     assert not any("leads job" in line for node in swarm.nodes.values() for line in node.log)
-    assert not any(JOB_KEY + JOB in node.engine.registers.acceptor for node in swarm.nodes.values())
+    assert not any(JOB_KEY + JOB in node.engine.parts.registers.acceptor for node in swarm.nodes.values())
     swarm.close()
 
 
@@ -404,8 +411,8 @@ def test_nothing_is_copied_where_nothing_is_missing_and_then_nothing_is_said(
 @pytest.mark.parametrize("how", ["truncate", "swap", "delete"])
 def test_a_part_that_is_not_what_it_was_is_found_when_a_client_reads_it(swarm: Ended, how: str) -> None:
     node = swarm.nodes["a"]
-    located = node.engine.store.find(JOB, STAGE, attempt_of(0))
-    other = node.engine.store.find(JOB, STAGE, attempt_of(2))
+    located = node.engine.parts.store.find(JOB, STAGE, attempt_of(0))
+    other = node.engine.parts.store.find(JOB, STAGE, attempt_of(2))
     assert located is not None
     assert other is not None
     match how:
@@ -417,7 +424,7 @@ def test_a_part_that_is_not_what_it_was_is_found_when_a_client_reads_it(swarm: E
             os.unlink(located.path)
     read = q.ReadPart(number=2, job=JOB, stage=STAGE, attempt=attempt_of(0), offset=0)
     assert not Asker(swarm).ask(node, read).is_here
-    assert node.engine.store.damaged == 1
+    assert node.engine.parts.store.damaged == 1
     swarm.run(SETTLED_S)
     assert swarm.result_through(node)[0] == PARTS[0]
     assert len(swarm.holders(0)) == 2
@@ -428,8 +435,8 @@ def test_of_a_job_that_ends_well_nothing_is_said_until_a_holder_goes(
 ) -> None:
     swarm.run(SETTLED_S)
     for node in swarm.nodes.values():  # they hear of its end, as if they had not started since
-        node.engine.results.forget_job(JOB)
-        node.engine.lifetimes.drop(DropJob(job=JOB, keep_stage=STAGE, keep_s=TTL_S), swarm.now)
+        node.engine.parts.results.forget_job(JOB)
+        node.engine.parts.lifetimes.drop(DropJob(job=JOB, keep_stage=STAGE, keep_s=TTL_S), swarm.now)
     asked.clear()
     swarm.run(20)
     assert asked == []
@@ -471,7 +478,7 @@ def test_copies_for_which_there_were_too_few_peers_are_made_when_some_come(tmp_p
 
 def test_a_damaged_part_is_made_again(swarm: Ended) -> None:
     swarm.run(SETTLED_S)
-    store = swarm.nodes["e"].engine.store
+    store = swarm.nodes["e"].engine.parts.store
     located = store.find(JOB, STAGE, attempt_of(3))
     assert located is not None
     path = Path(located.path)
@@ -493,7 +500,7 @@ def test_nothing_is_left_when_the_time_to_live_is_over(swarm: Ended) -> None:
     )  # keeps no record, and so cannot know by itself
     swarm.run(TTL_S)
     for node in swarm.nodes.values():
-        assert JOB not in node.engine.store.jobs
+        assert JOB not in node.engine.parts.store.jobs
 
 
 def test_who_holds_parts_is_told_without_a_new_ring_for_each(
@@ -503,5 +510,7 @@ def test_who_holds_parts_is_told_without_a_new_ring_for_each(
     made: list[int] = []
     monkeypatch.setattr(Ring, "of", classmethod(lambda *_: made.append(1)))
     for part in range(len(PLACES)):
-        assert swarm.nodes["a"].engine.results.holders(JOB, part, [NodeId("e")])[0] in swarm.holders(part)
+        assert swarm.nodes["a"].engine.parts.results.holders(JOB, part, [NodeId("e")])[0] in swarm.holders(
+            part
+        )
     assert made == []

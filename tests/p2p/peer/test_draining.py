@@ -41,12 +41,12 @@ def ask(node: str, *, begins: bool = True, is_forced: bool = False) -> AskDrain:
 def test_it_leaves_when_others_hold_what_it_held_whoever_was_asked(swarm: MemorySwarm) -> None:
     n1, n2, n3 = swarm.start("n1", "n2", "n3")
     put(swarm, "a", content(100))
-    leaving, asked = (n2, n3) if n2.engine.ring_files.blocks.mine else (n3, n2)
+    leaving, asked = (n2, n3) if n2.engine.parts.ring_files.blocks.mine else (n3, n2)
     state = Operator(swarm).ask(asked, ask(leaving.id))
     assert isinstance(state, DrainIs)
     assert (state.number, state.refusal, state.is_draining) == (7, "", True)
     assert swarm.run(30.0, lambda: leaving.peer.has_left)
-    assert [len(node.engine.ring_files.blocks.mine) for node in (n1, asked)] == [1, 1]
+    assert [len(node.engine.parts.ring_files.blocks.mine) for node in (n1, asked)] == [1, 1]
 
 
 def test_it_stays_where_too_few_could_take_its_copies_unless_it_is_forced(swarm: MemorySwarm) -> None:
@@ -61,7 +61,7 @@ def test_it_stays_where_too_few_could_take_its_copies_unless_it_is_forced(swarm:
 def test_it_waits_while_others_are_lost_that_it_needs(swarm: MemorySwarm) -> None:
     n1, n2, n3 = swarm.start("n1", "n2", "n3")
     put(swarm, "a", content(5 * BLOCK))
-    mine, its = (node.engine.ring_files.blocks.mine["a" * 40] for node in (n2, n1))
+    mine, its = (node.engine.parts.ring_files.blocks.mine["a" * 40] for node in (n2, n1))
     assert mine & ~its, "there is something to be copied to n1"
     operator = Operator(swarm)
     swarm.crash("n1")

@@ -58,12 +58,12 @@ def test_what_comes_over_a_bridge_counts_as_its_senders_word_and_not_as_the_brid
     nodes = swarm.start("a", "b", "c", "d", "e")
     bridge(swarm, "ab", "cd")
     assert put(swarm, "books/one", content(4 * BLOCK), replicas=2).reason == ""
-    said = {one.id: one.engine.ring_files.blocks.holdings.bits(one.id, "a" * 40) for one in nodes}
+    said = {one.id: one.engine.parts.ring_files.blocks.holdings.bits(one.id, "a" * 40) for one in nodes}
     assert len(set(said.values())) > 1  # they hold different blocks, so a mistaken name would show
 
     def all_know() -> bool:
         return all(
-            one.engine.ring_files.blocks.holdings.bits(node, "a" * 40) == bits
+            one.engine.parts.ring_files.blocks.holdings.bits(node, "a" * 40) == bits
             for one in nodes
             for node, bits in said.items()
         )

@@ -26,8 +26,9 @@ from p2p.messages.results import RESULT_KINDS
 from p2p.messages.roles import Role
 from p2p.messages.wire import Envelope
 from p2p.peer import message_table as table
-from p2p.peer.engine import JobService, OwnLimits
+from p2p.peer.engine import JobService
 from p2p.peer.message_table import wire_format
+from p2p.peer.parts import EngineParts, OwnLimits
 from p2p.storage.job_files import JobFiles
 from p2p.storage.store import Store
 from p2p.storage.votes import VoteStore
@@ -65,17 +66,19 @@ def test_whatever_is_said_about_jobs_the_engine_goes_on(
     swim = Swim(me=Member(NodeId("a"), "memory:1"), config=LOCAL, rng=random.Random(1), seeds=[])
     swim.start(now)
     engine = JobService(
-        swim=swim,
-        store=Store(str(directory / "segments"), low_free_bytes=0, high_free_bytes=0),
-        votes=VoteStore(str(directory / "votes")),
-        files=JobFiles(str(directory / "jobs")),
-        limits=OwnLimits(slots=1, memory_bytes=256 << 20),
-        jobs=JobsConfig(),
-        registers=LOCAL_REGISTER,
-        send_chunk=lambda _to, _parts: True,
-        log=lambda _text: None,
-        now=now,
-        clock=RingClock(1e9, 0.0, is_sure=True),
+        EngineParts(
+            swim=swim,
+            store=Store(str(directory / "segments"), low_free_bytes=0, high_free_bytes=0),
+            votes=VoteStore(str(directory / "votes")),
+            files=JobFiles(str(directory / "jobs")),
+            limits=OwnLimits(slots=1, memory_bytes=256 << 20),
+            jobs=JobsConfig(),
+            registers=LOCAL_REGISTER,
+            send_chunk=lambda _to, _parts: True,
+            log=lambda _text: None,
+            now=now,
+            clock=RingClock(1e9, 0.0, is_sure=True),
+        )
     )
     engine.warmth_is_wanted = False
     try:

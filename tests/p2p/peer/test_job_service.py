@@ -37,7 +37,8 @@ from p2p.messages.leader_worker import pack_record
 from p2p.messages.results import AskKept
 from p2p.messages.roles import Role
 from p2p.messages.specs import pack_spec, spec_digest
-from p2p.peer.engine import JobService, OwnLimits
+from p2p.peer.engine import JobService
+from p2p.peer.parts import EngineParts, OwnLimits
 from p2p.reasons import Condition, SubmitReason
 from p2p.storage.job_files import JobFiles
 from p2p.storage.segments import SPEC_STAGE
@@ -99,23 +100,25 @@ class Alone:
         swim = Swim(me=me, config=LOCAL, rng=random.Random(1), seeds=[], known=self._known())
         swim.start(self.now)
         self.engine = JobService(
-            swim=swim,
-            store=Store(str(directory / "segments"), low_free_bytes=0, high_free_bytes=0),
-            votes=votes,
-            files=JobFiles(str(directory / "jobs")),
-            limits=OwnLimits(slots=1, memory_bytes=256 << 20),
-            jobs=JobsConfig(),
-            registers=LOCAL_REGISTER,
-            send_chunk=lambda _to, _parts: True,
-            log=lambda _text: None,
-            now=self.now,
-            clock=RingClock(WALL_S, self.now, is_sure=True),
+            EngineParts(
+                swim=swim,
+                store=Store(str(directory / "segments"), low_free_bytes=0, high_free_bytes=0),
+                votes=votes,
+                files=JobFiles(str(directory / "jobs")),
+                limits=OwnLimits(slots=1, memory_bytes=256 << 20),
+                jobs=JobsConfig(),
+                registers=LOCAL_REGISTER,
+                send_chunk=lambda _to, _parts: True,
+                log=lambda _text: None,
+                now=self.now,
+                clock=RingClock(WALL_S, self.now, is_sure=True),
+            )
         )
         self.engine.warmth_is_wanted = False
         self.answers: list[Any] = []
         self.ticks = 0
         if status is not None and status.is_final:
-            self.engine.table.take_plan(JOB, PLAN)
+            self.engine.parts.table.take_plan(JOB, PLAN)
         self._take(self.engine.start(self.now))
 
     def _known(self) -> list[Member]:
@@ -139,10 +142,10 @@ class Alone:
         self.advance(2.0)
 
     def has_lock_vote(self) -> bool:
-        return self.engine.registers.acceptor.get(LOCK_KEY + JOB) is not None
+        return self.engine.parts.registers.acceptor.get(LOCK_KEY + JOB) is not None
 
     def knows_the_job(self) -> bool:
-        return self.engine.registers.group(JOB_KEY + JOB) is not None
+        return self.engine.parts.registers.group(JOB_KEY + JOB) is not None
 
     def _take(self, effects: Sequence[Effect]) -> None:
         self.answers += [effect.message for effect in effects if isinstance(effect, Reply)]
@@ -204,7 +207,9 @@ def test_a_job_whose_keepers_are_all_away_is_not_unknown_to_who_has_its_spec(pee
     other = JOB[::-1]
     split = InputSplit(path="/0", name="0", size_bytes=1, key="/0:0")
     step = StepPlan(name="main", map_only=True, splits=(split,))
-    peer.engine.table.take_plan(other, JobPlan(name="job", steps=(step,), split_bytes=100, python="3.11"))
+    peer.engine.parts.table.take_plan(
+        other, JobPlan(name="job", steps=(step,), split_bytes=100, python="3.11")
+    )
     peer.hear(q.Follow(number=8, job=other), "client")
     peer.advance(5.0)
     (answer,) = peer.answers
@@ -271,7 +276,9 @@ class Leading(Alone):
         """Bring the job's plan, and wait until this peer leads it."""
         split = InputSplit(path="/0", name="0", size_bytes=1, key="/0:0")
         step = StepPlan(name="main", map_only=True, splits=(split,))
-        self.engine.table.take_plan(JOB, JobPlan(name="job", steps=(step,), split_bytes=100, python="3.11"))
+        self.engine.parts.table.take_plan(
+            JOB, JobPlan(name="job", steps=(step,), split_bytes=100, python="3.11")
+        )
         self.advance(10.0)
         assert self.leads()
 
@@ -301,14 +308,14 @@ class Leading(Alone):
         return [Member(member.node, f"memory:{member.node}") for member in self.members[1:]]
 
     def leads(self) -> bool:
-        return self.engine.leading.get(JOB) is not None
+        return self.engine.parts.leading.get(JOB) is not None
 
     def suspect(self, *nodes: str) -> None:
         """Let gossip accuse peers."""
         for node in nodes:
-            accused = replace(self.engine.swim.get(NodeId(node)), status=Status.SUSPECT)
+            accused = replace(self.engine.parts.swim.get(NodeId(node)), status=Status.SUSPECT)
             news = Gossip(rumours=(Rumour(member=accused, accusers=(NodeId("d"),)),))
-            self.engine.swim.receive(news, NodeId("d"), self.now)
+            self.engine.parts.swim.receive(news, NodeId("d"), self.now)
 
 
 def test_a_leader_with_nothing_to_write_says_that_it_lacks_a_quorum_once_the_others_are_suspected(
@@ -360,12 +367,12 @@ def test_a_peer_that_finds_outputs_on_its_disk_asks_the_others_whether_their_job
         peer.advance(6.0)
         asked = {say.address for say in peer.said if isinstance(say.message, AskFate)}
         assert asked == {"memory:b", "memory:c"}
-        assert peer.engine.store.holds(JOB, 0, 1)
+        assert peer.engine.parts.store.holds(JOB, 0, 1)
         peer.hear(the_end(keep_s=60.0), "b")
-        assert not peer.engine.store.holds(JOB, 0, 1)
-        assert peer.engine.store.holds(JOB, 1, 2)
+        assert not peer.engine.parts.store.holds(JOB, 0, 1)
+        assert peer.engine.parts.store.holds(JOB, 1, 2)
         peer.leave_alone(60.0)
-        assert not peer.engine.store.holds(JOB, 1, 2)
+        assert not peer.engine.parts.store.holds(JOB, 1, 2)
         peer.said.clear()
         peer.advance(60.0)
         assert not any(isinstance(say.message, AskFate) for say in peer.said)
@@ -390,8 +397,8 @@ def test_who_was_told_of_a_jobs_end_tells_it_to_others_and_how_long_the_result_s
 def test_a_job_that_runs_keeps_its_spec_and_its_outputs_however_long_nobody_leads_it(member: Alone) -> None:
     for _ in range(2):
         member.leave_alone(ORPHAN_S)
-        assert member.engine.store.holds(JOB, SPEC_STAGE, SPEC_ATTEMPT)
-        assert member.engine.store.holds(JOB, 0, 1)
+        assert member.engine.parts.store.holds(JOB, SPEC_STAGE, SPEC_ATTEMPT)
+        assert member.engine.parts.store.holds(JOB, 0, 1)
 
 
 def test_a_lock_vote_outlives_every_silence_while_the_job_runs(member: Alone) -> None:
@@ -433,12 +440,12 @@ def spec_of_another_python() -> bytes:
 def test_a_spec_that_was_fetched_for_a_job_that_is_never_born_does_not_stay(peer: Alone) -> None:
     job, packed = "1" * 32, spec_of_another_python()
     peer.hear(iq.Vet(number=1, job=job, spec_digest=spec_digest(packed), spec=b""), "b")
-    peer.engine.store.put(job, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
-    peer.engine.arrivals.something_arrived(peer.now)
+    peer.engine.parts.store.put(job, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
+    peer.engine.parts.arrivals.something_arrived(peer.now)
     peer.leave_alone(UNBORN_S - 3.0)
-    assert peer.engine.store.holds(job, SPEC_STAGE, SPEC_ATTEMPT)
+    assert peer.engine.parts.store.holds(job, SPEC_STAGE, SPEC_ATTEMPT)
     peer.advance(3.0)
-    assert not peer.engine.store.holds(job, SPEC_STAGE, SPEC_ATTEMPT)
+    assert not peer.engine.parts.store.holds(job, SPEC_STAGE, SPEC_ATTEMPT)
 
 
 def spec_with_a_side_file(content: bytes) -> bytes:
@@ -456,22 +463,22 @@ def test_a_spec_that_rots_on_disk_is_not_opened_but_fetched_from_another_peer(
 ) -> None:
     job, said = "1" * 32, b"the text of a side file"
     packed = spec_with_a_side_file(said)
-    peer.engine.store.put(job, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
+    peer.engine.parts.store.put(job, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
     if has_plan:
-        assert peer.engine.table.plan(job) is not None
-    (path,) = [path for path in peer.engine.store.segments() if f"/{job}/" in path]
+        assert peer.engine.parts.table.plan(job) is not None
+    (path,) = [path for path in peer.engine.parts.store.segments() if f"/{job}/" in path]
     content = Path(path).read_bytes()
     assert said in content
     Path(path).write_bytes(content.replace(said, said[:-1] + b"!"))
 
-    assert peer.engine.arrivals.open_files(job) is not None
-    assert peer.engine.files.get(job) is None
-    assert peer.engine.table.plan(job) is None
-    assert not peer.engine.store.holds(job, SPEC_STAGE, SPEC_ATTEMPT)
+    assert peer.engine.parts.arrivals.open_files(job) is not None
+    assert peer.engine.parts.files.get(job) is None
+    assert peer.engine.parts.table.plan(job) is None
+    assert not peer.engine.parts.store.holds(job, SPEC_STAGE, SPEC_ATTEMPT)
 
-    peer.engine.store.put(job, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
-    assert peer.engine.arrivals.open_files(job) is None
-    opened = peer.engine.files.get(job)
+    peer.engine.parts.store.put(job, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
+    assert peer.engine.parts.arrivals.open_files(job) is None
+    opened = peer.engine.parts.files.get(job)
     assert opened is not None
     assert Path(opened.side_files["words"]).read_bytes() == said
 
@@ -524,7 +531,7 @@ def test_who_brings_outputs_of_a_job_that_is_over_is_told_so_and_nothing_of_them
             peer.said.clear()
             for arrival in outputs_from(tmp_path / f"of {stage}", stage):
                 peer._take(peer.engine.pump([arrival], peer.now))
-            assert peer.engine.store.holds(JOB, stage, 1) == is_kept
+            assert peer.engine.parts.store.holds(JOB, stage, 1) == is_kept
             answers = [effect.message for effect in peer.said]
             assert [one.reason for one in answers if isinstance(one, Stored)] == [
                 "" if is_kept else "the job is over"
@@ -557,6 +564,6 @@ def test_no_question_has_the_number_of_one_of_an_earlier_life(tmp_path: Path) ->
     lives: list[set[int]] = []
     for _ in range(2):
         engine = swarm.add("a").engine
-        lives.append({engine.context.fresh_number() for _ in range(1_000)})
+        lives.append({engine.parts.context.fresh_number() for _ in range(1_000)})
         swarm.crash("a")
     assert not lives[0] & lives[1]

@@ -36,5 +36,5 @@ def test_outputs_are_taken_from_peers_alone_and_others_are_counted(swarm: Memory
     assert end.send_bulk(node.end.bulk_address, (head, header, OUTPUT))
     swarm.run(0.2)
     is_peer = role is Role.PEER
-    assert node.engine.store.holds(JOB, 1, 1) is is_peer
+    assert node.engine.parts.store.holds(JOB, 1, 1) is is_peer
     assert any("not_allowed" in line for line in node.log) is not is_peer

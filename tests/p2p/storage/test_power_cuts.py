@@ -39,7 +39,7 @@ def test_a_file_that_was_put_survives_a_power_cut_of_all_peers(tmp_path: Path, p
     for name in "bc":
         swarm.add(name, [first.peer.swim.me.address])
     assert swarm.run(10, swarm.agreed)
-    assert first.engine.ring_files.catalogue.get("x") is not None
+    assert first.engine.parts.ring_files.catalogue.get("x") is not None
     assert copies(swarm, 3) == [2, 2, 2]
     swarm.close()
 
@@ -184,7 +184,7 @@ def test_a_segment_gets_its_name_when_its_bytes_are_on_disk(
 def test_a_put_goes_on_when_its_blocks_are_durable(tmp_path: Path) -> None:
     swarm = MemorySwarm(tmp_path)
     for node in swarm.start("a", "b"):
-        node.engine.store._syncs = Slow()
+        node.engine.parts.store._syncs = Slow()
     assert put(swarm, "x", content(25_000)).reason == ""
     assert copies(swarm, 3) == [2, 2, 2]
     swarm.close()

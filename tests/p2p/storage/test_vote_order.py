@@ -21,16 +21,16 @@ def test_a_change_and_a_seal_in_one_turn_reach_the_disk_in_their_order(tmp_path:
     swarm = MemorySwarm(tmp_path)
     node, other = swarm.start("a", "b")
     service = node.engine
-    me = service.registers.me
+    me = service.parts.registers.me
     ended = replace(born(JOB, "00" * 32, 1.0), status=JobStatus.CANCELLED, ended_at_s=1e9 + swarm.now)
     first = Record(generation=0, epoch=0, members=(me,), terminal=True, payload=pack_record(ended))
-    service.registers.found(JOB_KEY + JOB, first, swarm.now)
+    service.parts.registers.found(JOB_KEY + JOB, first, swarm.now)
     service._performed(swarm.now)
     # A group of one finishes both rounds within this turn.
-    service.registers.propose(JOB, lambda record: record.payload, swarm.now)
-    successor = AcceptorId(NodeId("b"), other.engine.registers.me.disk)
-    service.registers.seal(JOB_KEY + JOB, (successor,), swarm.now)
+    service.parts.registers.propose(JOB, lambda record: record.payload, swarm.now)
+    successor = AcceptorId(NodeId("b"), other.engine.parts.registers.me.disk)
+    service.parts.registers.seal(JOB_KEY + JOB, (successor,), swarm.now)
     service._performed(swarm.now)
-    on_disk = service.registers._votes.load()[JOB_KEY + JOB]
-    assert decode_vote(on_disk) == service.registers.acceptor.get(JOB_KEY + JOB)
+    on_disk = service.parts.registers._votes.load()[JOB_KEY + JOB]
+    assert decode_vote(on_disk) == service.parts.registers.acceptor.get(JOB_KEY + JOB)
     swarm.close()

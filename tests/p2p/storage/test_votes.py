@@ -106,7 +106,7 @@ def test_a_peer_whose_votes_are_damaged_is_known_to_all_as_the_acceptor_that_it_
     swarm.run(1)
     known = first.peer.swim.get(NodeId("b"))
     assert known is not None
-    assert acceptor_of(known) == again.engine.registers.me
+    assert acceptor_of(known) == again.engine.parts.registers.me
     swarm.close()
 
 

@@ -66,13 +66,13 @@ def chunks_of(directory: Path, size_bytes: int) -> list[BulkArrival]:
 def test_as_long_as_chunks_of_it_come_a_peer_asks_nobody_else_for_an_output(tmp_path: Path) -> None:
     peer = Talking(tmp_path / "a")
     try:
-        peer.engine.arrivals.want(JOB, STAGE, ATTEMPT, [B, C], lambda *_: None, peer.now)
+        peer.engine.parts.arrivals.want(JOB, STAGE, ATTEMPT, [B, C], lambda *_: None, peer.now)
         chunks = chunks_of(tmp_path / "b", 4 * CHUNK_BYTES)
         assert len(chunks) == 4
         for chunk in chunks:
             peer.advance(0.8 * PATIENCE_S)
             peer._take(peer.engine.pump([chunk], peer.now))
-        assert peer.engine.store.holds(JOB, STAGE, ATTEMPT)
+        assert peer.engine.parts.store.holds(JOB, STAGE, ATTEMPT)
         asked = [one.address for one in peer.said if isinstance(one.message, FetchSegment)]
         assert asked == ["memory:b"]
     finally:
@@ -83,11 +83,11 @@ def test_what_is_asked_for_again_while_it_is_sent_is_not_sent_twice(tmp_path: Pa
     peer = Talking(tmp_path)
     try:
         for attempt, size_bytes in ((ATTEMPT, 1_000), (ATTEMPT + 1, 500)):
-            peer.engine.store.put(JOB, STAGE, 0, attempt, bytes(size_bytes))
+            peer.engine.parts.store.put(JOB, STAGE, 0, attempt, bytes(size_bytes))
         for attempt, sent_bytes in ((ATTEMPT, 1_000), (ATTEMPT, 1_000), (ATTEMPT + 1, 1_500)):
             # A life of b that begins anew counts its questions from one again.
             peer.hear(FetchSegment(number=1, job=JOB, stage=STAGE, attempt=attempt), "b")
             peer.advance(0.1)
-            assert peer.engine.bulk.bytes_sent == sent_bytes
+            assert peer.engine.parts.bulk.bytes_sent == sent_bytes
     finally:
         peer.engine.close()

@@ -254,12 +254,18 @@ class Misfortunes:
         keepers: list[Machine] = []
         if jobs:
             group = next(
-                (found for one in here if (found := one.engine.registers.job_group(jobs[-1])) is not None),
+                (
+                    found
+                    for one in here
+                    if (found := one.engine.parts.registers.job_group(jobs[-1])) is not None
+                ),
                 None,
             )
             nodes = {member.node for member in group.members} if group is not None else set()
             # The leader would see to the group before it goes.
-            keepers = [one for one in here if one.node in nodes and one.engine.leading.get(jobs[-1]) is None]
+            keepers = [
+                one for one in here if one.node in nodes and one.engine.parts.leading.get(jobs[-1]) is None
+            ]
         chosen = random.sample(keepers if len(keepers) >= count and random.random() < 0.7 else here, count)
         fault = Fault.SHUTDOWN if count == 1 else Fault.TWO_SHUTDOWNS
         for_good = random.random() < 0.6
@@ -277,15 +283,17 @@ class Misfortunes:
         if self.is_over or not jobs:
             return
         job = jobs[-1]
-        leader = next((machine for machine in here if machine.engine.leading.get(job) is not None), None)
-        group = leader.engine.registers.job_group(job) if leader is not None else None
+        leader = next(
+            (machine for machine in here if machine.engine.parts.leading.get(job) is not None), None
+        )
+        group = leader.engine.parts.registers.job_group(job) if leader is not None else None
         if leader is None or group is None or len(here) < len(world.present()):
             world.kernel.after(0.5, self._keepers_leave)
             return
         nodes = {member.node for member in group.members}
         keepers = [machine for machine in here if machine.node in nodes and machine is not leader]
         since_s = world.kernel.now - leader.engine._next_housekeeping + HOUSEKEEPING_S
-        if since_s > 0.01 or any(machine.engine.worker.held_count(job) for machine in keepers):
+        if since_s > 0.01 or any(machine.engine.parts.worker.held_count(job) for machine in keepers):
             due_at = leader.engine._next_housekeeping + 0.001  # in the past if the leader is paused
             world.kernel.at(
                 due_at if due_at > world.kernel.now else world.kernel.now + 0.1, self._keepers_leave

@@ -113,7 +113,7 @@ class Copies:
     def fault(self, machine: str, now: float) -> None:
         """What lies on a machine may be gone by a fault."""
         if (engine := self._machines[machine].engine) is not None:
-            self._hit[machine] = now, engine.store.jobs
+            self._hit[machine] = now, engine.parts.store.jobs
         for item in self.items.values():
             if machine in item.holders:
                 item.taken_at[machine] = now
@@ -154,7 +154,7 @@ def _holds(machine: Machine, item: Item) -> bool:
     """Whether a copy lies there; of a peer that is down, as it was when it was up."""
     if not machine.is_up or machine.engine is None:
         return machine.name in item.holders
-    holds: bool = machine.engine.store.holds(item.job, item.stage, item.attempt)
+    holds: bool = machine.engine.parts.store.holds(item.job, item.stage, item.attempt)
     return holds
 
 
@@ -215,5 +215,5 @@ def possible_contents(calls: Sequence[FileCall], name: str, *, is_excused: bool 
 
 def record_in(engine: Any, record: Any) -> JobRecord:
     """Return the job's record that a register's record holds."""
-    found: JobRecord = engine.table.record_in(record)
+    found: JobRecord = engine.parts.table.record_in(record)
     return found

@@ -190,9 +190,9 @@ class Story:
         for machine in self._world.present():
             engine = machine.engine
             for job in ids:
-                if job in engine.store.jobs:
+                if job in engine.parts.store.jobs:
                     return f"{machine.name} still holds segments of job {job[:12]}, whose time is over"
-                if engine.registers.acceptor.get(JOB_KEY + job) is not None:
+                if engine.parts.registers.acceptor.get(JOB_KEY + job) is not None:
                     return f"{machine.name} still keeps the record of job {job[:12]}, whose time is over"
                 if os.path.exists(os.path.join(machine.disk.directory, "jobs", job)):
                     return f"{machine.name} still has files of job {job[:12]}, whose time is over"

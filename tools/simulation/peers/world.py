@@ -161,9 +161,11 @@ class PeersWorld:
         is_settled = self.kernel.now - self._lost_data_at > 15.0
         if not is_settled or not all(machine.address and not machine.is_leaving for machine in present):
             return False
-        staying = {machine.engine.registers.me for machine in present if machine is not disk_of}
+        staying = {machine.engine.parts.registers.me for machine in present if machine is not disk_of}
         for job in self.jobs_known():
-            groups = [group for one in present if (group := one.engine.registers.job_group(job)) is not None]
+            groups = [
+                group for one in present if (group := one.engine.parts.registers.job_group(job)) is not None
+            ]
             # Of a job that is over nobody mends the group; one that began with too few peers has no more.
             members = max(groups, key=lambda group: group.place).members if groups else ()
             if members and len(staying.intersection(members)) <= self.replicas - 1:
@@ -197,7 +199,7 @@ class PeersWorld:
         self.kernel.run(self.kernel.now + seconds)
         for machine in self.present():
             if machine.is_up:
-                if machine.engine is not None and machine.engine.faults.count:
+                if machine.engine is not None and machine.engine.parts.faults.count:
                     self.fail(f"{machine.name}: an exception that nobody expected, see its log")
                 if machine.is_leaving and machine.leaving_s > DRAIN_LIMIT_S + PAUSED_S:
                     self.fail(f"{machine.name} was asked to leave {machine.leaving_s:.0f} s ago")
@@ -234,7 +236,7 @@ class PeersWorld:
             here = {member.id for member in machine.swim.view.ring_members}
             if here != everybody:
                 return f"{machine.name} sees {len(here)} of {len(everybody)} peers"
-        catalogues = {machine.engine.ring_files.catalogue.state for machine in self.present()}
+        catalogues = {machine.engine.parts.ring_files.catalogue.state for machine in self.present()}
         return "" if len(catalogues) == 1 else "not all peers know the same names"
 
     @property

@@ -23,9 +23,9 @@ def test_a_peer_votes_on_locks_only_until_it_knows_of_the_end(tmp_path, has_ende
         if has_ended:
             end = Dissolve(job=JOB, ballot=1, status=JobStatus.CANCELLED, keep_stage=-1, keep_s=60.0)
             engine.receive(end, Origin("b", 1, Role.PEER, None), swarm.now)
-        me = engine.registers.me
+        me = engine.parts.registers.me
         birth = Birth(
             key=LOCK_KEY + JOB, record=Record(generation=0, epoch=0, members=(me,), payload=b""), to=me
         )
         engine.receive(birth, Origin("b", 1, Role.PEER, None), swarm.now)
-        assert (engine.registers.acceptor.get(birth.key) is None) == has_ended
+        assert (engine.parts.registers.acceptor.get(birth.key) is None) == has_ended

@@ -1,0 +1,330 @@
+"""Builds the parts of a peer's engine and connects them.
+
+Each part names in its constructor what it uses; none of them gets `EngineParts`. They are defined in
+`p2p.engine`, `p2p.jobs`, `p2p.answers`, `p2p.files` and `p2p.traces`, and `p2p.peer.engine` drives them.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+# ruff: noqa: PLW0108 - a lambda looks up a part that does not exist yet when it is made
+from typing import Any, Protocol
+
+from mapreduce.protocol.config import JobsConfig
+from mapreduce.protocol.record import Failure
+from mapreduce.traces.archive import Archive
+from mapreduce.worker.worker import Worker
+from membership.consensus.config import RegisterConfig
+from membership.consensus.effects import RegisterEvent
+from membership.swim.swim import Swim
+from membership.view import NodeId
+from p2p.answers.queries import Gatherings, JobList, ResultParts
+from p2p.answers.watches import JobWatches
+from p2p.engine.arrivals import JobArrivals
+from p2p.engine.context import Context
+from p2p.engine.part import JobPart
+from p2p.engine.queue import EffectQueue
+from p2p.engine.registers import JobRegisters
+from p2p.engine.ring_clock import RingClock
+from p2p.engine.table import JobTable
+from p2p.files.name_files import NameFiles
+from p2p.files.service import RingFiles
+from p2p.files.task_inputs import RingInputs
+from p2p.jobs.admission import JobAdmission
+from p2p.jobs.faults import JobFaults
+from p2p.jobs.knowledge import FinalRecords, JobKnowledge
+from p2p.jobs.leading import JobLeading
+from p2p.jobs.lifetimes import JobLifetimes
+from p2p.jobs.locks import JobLocks
+from p2p.jobs.outcomes import JobOutcomes
+from p2p.jobs.restarts import JobRestarts
+from p2p.jobs.results import ResultKeeper
+from p2p.jobs.submissions import JobIntake, Submissions
+from p2p.jobs.vetting import JobVetting
+from p2p.peer.effects import EffectPerformer
+from p2p.storage.job_files import JobFiles
+from p2p.storage.segments import SPEC_STAGE
+from p2p.storage.store import Store
+from p2p.storage.votes import VoteStore
+from p2p.tasks.runner import TaskRunner
+from p2p.traces.keeper import TraceKeeper
+from p2p.transfers.bulk import Bulk
+from p2p.transfers.outgoing import Transfers
+from p2p.transport.addresses import host_of
+
+__all__ = ["EngineParts", "OwnLimits"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OwnLimits:
+    """What this peer gives to jobs.
+
+    Attributes:
+        slots: attempts at a time.
+        memory_bytes: for each of them.
+        short_circuits: peers on one machine read each other's outputs from disk.
+    """
+
+    slots: int
+    memory_bytes: int
+    short_circuits: bool = True
+
+
+class Listener(Protocol):
+    """Routes the events that arise within a peer."""
+
+    def on_peer(self, message: Any, sender: NodeId, now: float) -> None:
+        """This peer has sent itself a message."""
+
+    def on_register(self, event: RegisterEvent, now: float) -> None:
+        """A register has news."""
+
+    def on_vote_saved(self, key: str, now: float) -> None:
+        """A vote is on disk."""
+
+    def on_job_moved(self, job: str, now: float) -> None:
+        """The record of a job that is led here has changed."""
+
+
+class EngineParts:
+    """The parts of one peer's engine.
+
+    Args:
+        swim: our membership, which is only read.
+        store: outputs on disk.
+        votes: the acceptor's, on disk.
+        files: the jobs' own files.
+        limits: what we give to jobs.
+        jobs: settings of leaders and workers.
+        registers: settings of registers and elections.
+        send_chunk: sends parts to a peer's bulk inbox; False if the link takes no more now.
+        log: takes one line of text; must not block.
+        warn: the same, for what somebody should look at; None: `log`.
+        now: monotonic seconds.
+        clock: the ring's time, as this peer knows it.
+        names: of the ring's files, on disk; None: they are kept in memory only.
+        stopwatch: seconds, to cut long work into turns; without it a turn does all there is.
+        history: where traces of finished jobs are stored; None: only the last few are kept, in memory.
+
+    Attributes:
+        listener: the engine, which sets this itself.
+        hooked: the parts that have the hooks of `JobPart`.
+        ticked_at: the time of the engine's last tick.
+
+    Raises:
+        OSError: the votes cannot be read.
+    """
+
+    listener: Listener
+
+    def __init__(
+        self,
+        *,
+        swim: Swim,
+        store: Store,
+        votes: VoteStore,
+        files: JobFiles,
+        limits: OwnLimits,
+        jobs: JobsConfig,
+        registers: RegisterConfig,
+        send_chunk: Callable[[NodeId, Sequence[bytes]], bool],
+        log: Callable[[str], None],
+        now: float,
+        clock: RingClock,
+        names: NameFiles | None = None,
+        warn: Callable[[str], None] | None = None,
+        stopwatch: Callable[[], float] = float,
+        history: Archive | None = None,
+    ) -> None:
+        self.me = swim.me.id
+        self.swim = swim
+        self.store = store
+        self.files = files
+        self.clock = clock
+        self.ticked_at = now
+        self.hooked: list[JobPart] = []
+        self.queue = EffectQueue(
+            perform=lambda effect, now: self.performer.perform(effect, now),
+            caught=lambda error, subject, now: self.faults.caught(error, subject, now),
+            stopwatch=stopwatch,
+        )
+        self.context = Context(swim, clock, log, self._hear_ourselves, warn)
+        self.table = JobTable(store)
+        self.runner = TaskRunner(
+            me=self.me, slots=limits.slots, memory_bytes=limits.memory_bytes, files=files, store=store
+        )
+        self.bulk = Bulk(
+            me=self.me,
+            session=swim.me.session,
+            store=store,
+            send_chunk=send_chunk,
+            refuse=self._refuse,
+            is_beside=self._is_beside if limits.short_circuits else None,
+        )
+        self.transfers = Transfers(self.bulk)
+        self.registers = JobRegisters(
+            self.context,
+            self.table,
+            self.queue,
+            votes,
+            registers,
+            now,
+            saved=lambda key, now: self.listener.on_vote_saved(key, now),
+            told=lambda event, now: self.listener.on_register(event, now),
+        )
+        self.worker = Worker(
+            me=self.me, session=swim.me.session, slots=limits.slots, view=swim.view, config=jobs
+        )
+        self._compose(limits, jobs, names, history, now)
+
+    def _compose(
+        self,
+        limits: OwnLimits,
+        jobs: JobsConfig,
+        names: NameFiles | None,
+        history: Archive | None,
+        now: float,
+    ) -> None:
+        """Make the parts, each from earlier ones; what one has to tell a later one it tells by a function."""
+        context, table, queue, store = self.context, self.table, self.queue, self.store
+        registers, worker, runner, transfers = self.registers, self.worker, self.runner, self.transfers
+        session = self.swim.me.session
+        self.arrivals = JobArrivals(context, table, store, self.files, self.bulk, transfers)
+        self.leading = JobLeading(
+            context,
+            table,
+            queue,
+            registers,
+            self.arrivals,
+            jobs,
+            keep_only=lambda job, digest: self.vetting.keep_only(job, digest),
+            begun=lambda job, record, now: self.locks.lead(job, record, now),
+            moved=lambda job, now: self.listener.on_job_moved(job, now),
+            proposing=lambda job, now: self.traces.share(job, now),
+        )
+        self.admission = JobAdmission(context, table, registers, self.leading)
+        self.finals = FinalRecords(table, registers, worker, self.leading)
+        self.lifetimes = JobLifetimes(
+            context, table, queue, registers, store, runner, worker, self.arrivals, self.hooked
+        )
+        self.ring_files = RingFiles(
+            context,
+            table,
+            worker,
+            store,
+            transfers,
+            self.bulk.repairs,
+            names,
+            random.Random(session),
+            now=now,
+        )
+        blocks = self.ring_files.blocks
+        self.results = ResultKeeper(
+            context, table, store, transfers, registers, self.lifetimes, self.finals, blocks
+        )
+        self.lifetimes.remains = self.results
+        self.ring_inputs = RingInputs(context, store, runner, self.arrivals, blocks, self._task_failed)
+        self.locks = JobLocks(context, table, registers, runner, self.leading, jobs)
+        self.knowledge = JobKnowledge(context, table, registers, self.leading, self.finals, self.admission)
+        self.watches = JobWatches(context, table, queue, registers, self.leading, self.knowledge)
+        self.gatherings = Gatherings(context)
+        submissions = Submissions()
+        self.vetting = JobVetting(
+            context,
+            table,
+            registers,
+            store,
+            self.files,
+            runner,
+            self.arrivals,
+            self.lifetimes,
+            submissions.digest_of,
+        )
+        self.intake = JobIntake(
+            context, table, registers, self.lifetimes, self.vetting, submissions, born=self.watches.learn
+        )
+        self.restarts = JobRestarts(
+            context, table, registers, store, worker, random.Random(f"{self.me} {session}")
+        )
+        self.traces = TraceKeeper(context, table, registers, self.leading, self.finals, runner.logs, history)
+        self.outcomes = JobOutcomes(context, table, registers, worker, self.lifetimes, self.finals)
+        self.faults = JobFaults(
+            context, table, registers, self.leading, self.lifetimes, tell_fate=self.outcomes.tell
+        )
+        self.hooked += [
+            *(self.leading, self.admission, self.arrivals, self.intake, self.vetting, self.finals),
+            *(self.watches, self.gatherings),
+            *(self.results, self.ring_files, self.ring_inputs, self.locks, self.faults, self.restarts),
+            self.traces,
+        ]
+        self.job_list = JobList(context, self.knowledge, self.gatherings)
+        self.result_parts = ResultParts(
+            context=context,
+            table=table,
+            knowledge=self.knowledge,
+            finals=self.finals,
+            results=self.results,
+            store=store,
+            gatherings=self.gatherings,
+            keepers=self.watches.keepers,
+            short_circuits=limits.short_circuits,
+        )
+        self.performer = EffectPerformer(
+            context=context,
+            table=table,
+            queue=queue,
+            store=store,
+            runner=runner,
+            transfers=transfers,
+            worker=worker,
+            leading=self.leading,
+            locks=self.locks,
+            lifetimes=self.lifetimes,
+            arrivals=self.arrivals,
+            ring_inputs=self.ring_inputs,
+            results=self.results,
+            vetting=self.vetting,
+            watches=self.watches,
+        )
+
+    def close(self) -> None:
+        """End all children, remove all that can be made again."""
+        self.runner.close()
+        self.ring_files.blocks.close()
+        self.bulk.close()
+        self.files.close()
+
+    # ---- what parts ask of the others ----------------------------------------------------------------------
+
+    def _hear_ourselves(self, message: Any) -> None:
+        self.queue.add(message, lambda now: self.listener.on_peer(message, self.me, now))
+
+    def _task_failed(self, job: str, attempt: int, failure: Failure, now: float) -> None:
+        """An attempt has failed before it was begun."""
+        self.queue.perform(self.worker.on_task_failed(job, attempt, failure, now))
+
+    def _is_beside(self, node: NodeId) -> bool:
+        """Whether a peer is on our machine: then it has our host."""
+        member = self.swim.get(node)
+        return member is not None and host_of(member.address) == host_of(self.swim.me.address)
+
+    def _refuse(self, job: str, stage: int, sender: NodeId) -> str:
+        """Say why an output is not taken from a peer, or "".
+
+        A peer that was paused while its job ended keeps pushing outputs that nobody needs.
+        """
+        if self.table.is_gone(job):
+            return "the job's time to live is over"
+        over = self.worker.fate_of(job)
+        if over is None:
+            if stage >= 0 and not self.lifetimes.is_over(job):
+                # Should nobody ever tell us of the job, somebody has to be asked what became of it.
+                self.worker.on_stored(job, self.ticked_at, source=sender)
+            return ""
+        if stage in (SPEC_STAGE, over.keep_stage):
+            return ""
+        self.outcomes.tell(job, sender, self.ticked_at)
+        return "the job is over"
