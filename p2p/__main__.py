@@ -1,5 +1,5 @@
 """`python -m p2p` is `ringreduce`."""
 
-from p2p.start import main
+from p2p.cli import main
 
 main()

@@ -183,7 +183,7 @@ def command_of(side: str, row: Row, inputs: Sequence[Path], out: Path) -> list[s
     """Return the command line of one side; it is run in the directory of the inputs."""
     names = [path.name for path in inputs]
     if side == "ours":
-        command = [sys.executable, "-m", "p2p.start", "run", f"{JOBS}:{row.job}", *names]
+        command = [sys.executable, "-m", "p2p.cli", "run", f"{JOBS}:{row.job}", *names]
         return [*command, "-o", str(out), "--quiet", *row.options]
     return [sys.executable, "-m", "tools.bench_scripts", side, row.script, str(out), *names]
 
@@ -198,7 +198,7 @@ def measure_startup(cache: Path, rounds: int) -> list[Line]:
     out = folder / "out"
     commands = {
         "single": [sys.executable, "-c", bare],
-        "ours": [sys.executable, "-m", "p2p.start", "run", "job.py", "input.txt", "-o", str(out), "--quiet"],
+        "ours": [sys.executable, "-m", "p2p.cli", "run", "job.py", "input.txt", "-o", str(out), "--quiet"],
     }
     usages: dict[str, list[Usage]] = {side: [] for side in commands}
     for _ in range(rounds):

@@ -1,5 +1,5 @@
 """`python -m p2p.cli` is `ringreduce`, too."""
 
-from p2p.start import main
+from p2p.cli import main
 
 main()

@@ -18,6 +18,7 @@ from mapreduce.errors import UsageError
 from mapreduce.plain_text import plain
 
 if TYPE_CHECKING:
+    from p2p.client.connection import Client
     from p2p.client.jobs import JobClient
     from p2p.transport.key_source import KeySource
 
@@ -42,6 +43,7 @@ __all__ = [
 
 DEFAULT_ADDRESS = "127.0.0.1:7700"
 
+ClientT = TypeVar("ClientT", bound="Client")
 F = TypeVar("F", bound=Callable[..., Any])
 
 
@@ -155,8 +157,12 @@ class Where:
         """
         from p2p.client.jobs import JobClient
 
+        return self.connect(JobClient)
+
+    def connect(self, kind: type[ClientT]) -> ClientT:
+        """Like `client`, for any kind of client."""
         keys = key_source(self.keys, self.cluster, self.token).load().keys
-        return JobClient(keys, split_addresses(self.peer), timeout_s=self.timeout)
+        return kind(keys, split_addresses(self.peer), timeout_s=self.timeout)
 
 
 def print_json(rows: Sequence[Mapping[str, Any]]) -> None:

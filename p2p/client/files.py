@@ -37,8 +37,8 @@ from p2p.blocks import (
 )
 from p2p.bounds import MAX_NAME_CHARS
 from p2p.client.connection import DEFAULT_TIMEOUT_S
-from p2p.client.jobs import JobClient, ResultGone
-from p2p.client.results import FETCH_ROUNDS
+from p2p.client.jobs import JobClient
+from p2p.client.results import FETCH_ROUNDS, ResultGone
 from p2p.errors import NoPeerReached, PeerError
 from p2p.files.catalogue import REMOVAL_KEPT_S, why_no_name
 from p2p.messages import files as f

@@ -37,7 +37,7 @@ from mapreduce.work_directory import WorkDirectory
 from p2p.blocks import RING, RingPath, block_key
 from p2p.client import many_files
 from p2p.client.files import FileClient, FileUnknown
-from p2p.client.jobs import InputsNotThere, JobClient
+from p2p.client.jobs import JobClient
 from p2p.client.many_files import ToPut, put_all
 from p2p.messages.entries import Entry
 
@@ -168,9 +168,9 @@ class RingSources:
 
     # ---- bringing ------------------------------------------------------------------------------------------
 
-    def bring_lacking(self, sources: Sequence[Source], error: InputsNotThere) -> bool:
+    def bring_lacking(self, sources: Sequence[Source], unreadable: Sequence[str], why: str) -> bool:
         """Upload the inputs that some peer cannot read; return False if none of them is local."""
-        paths = frozenset(error.paths)
+        paths = frozenset(unreadable)
         places = {_place(path) for path in paths}
         lacking = [
             source
@@ -178,7 +178,7 @@ class RingSources:
             if source.path not in self._paths and (source.path in paths or _place(source.path) in places)
         ]
         if lacking:
-            self._tell(str(error))
+            self._tell(why)
             self.bring(lacking)
         return bool(lacking)
 

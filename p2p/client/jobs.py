@@ -1,265 +1,318 @@
-"""A client's requests about jobs: submit, follow, locate the result, list and cancel.
+"""Follows and manages submitted jobs: `JobHandle` for one job, and the requests behind it in `JobClient`.
 
 Theory
 ------
+A handle has a connection of its own, so that several can be followed at once; it ends with the handle and its
+result, or earlier by `close` or at the end of a `with` block.  Nothing of the job depends on it: a handle
+that is closed, or dies, leaves the job running.
+
 A client talks to one peer at a time and keeps others as fallbacks: those it was given and those it has
-learnt. It repeats its requests, which is safe: one nonce means one job, and a `Follow` renews its lease.
-Every reply thus shows that the peer is alive, and after `SILENCE_S` without one the client switches to the
-next peer. It reports the switch in one line. Nothing else changes, because any peer can answer for any job.
-
-*A job is submitted at most once.* The client chooses its id first, so it can repeat the request to any peer:
-
-============  ==========================================  ===============================================
-state         what has been said                          if the client, or the peer it talks to, dies now
-============  ==========================================  ===============================================
-offered       `Submit` without a group: peers look        nothing has begun; what lies on peers is
-              whether they can run the job                forgotten after a minute
-chosen        `Submit` with the group that was named:     perhaps the job exists: whoever says the same to
-              its first record is being written           another peer finds it, or begins it
-queued        the answer says that a majority of the      the job goes on by itself (`p2p.jobs.admission`)
-              group, R peers, has it on disk
-============  ==========================================  ===============================================
-
-So an error says either that the job was not submitted, or its id and the commands to come back with.
-
-*The same id again.*  A second submission with the same id finds the job, as far as it is the same one but for
-where its inputs lie; another job with that id is refused (`p2p.jobs.vetting`).
-
-*A busy peer* is asked again, after pauses that grow.  One that says nothing for `SILENCE_S` is left for the
-next, and tried again until nobody has answered for `PATIENCE_S`: silence may be load.  A refused
-connection means that it is gone.  At most `AT_ONCE` threads of a process submit at a time; more would only
-compete for the processor.
+learnt. It repeats its `Follow`, which renews a lease. Every reply thus shows that the peer is alive, and
+after `SILENCE_S` without one the client switches to the next peer. It reports the switch in one line. Nothing
+else changes, because any peer can answer for any job.
 """
 
 from __future__ import annotations
 
-import os
-import random
-import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
-from msgspec.structs import replace
+from msgspec.structs import asdict
 
-from mapreduce.errors import JobDefinitionError, UsageError
-from mapreduce.protocol.outcome import JobStatus
-from mapreduce.specs.spec import job_id_of, unique_prefix
+from mapreduce.errors import JobError, error_named
+from mapreduce.protocol.outcome import NOBODY, EventRecord, JobStatus
+from mapreduce.report.job_report import job_report
+from mapreduce.report.progress import Progress
+from mapreduce.specs.spec import unique_prefix
+from membership.view import NodeId
 from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
-from p2p.client.results import PartClient, ResultGone
+from p2p.client.results import PartClient, ResultGone, SwarmResult
 from p2p.errors import NoPeerReached, PeerError
 from p2p.messages import jobs as q
 from p2p.messages.questions import AskMembers, MembersAre
-from p2p.messages.specs import spec_digest
-from p2p.reasons import SubmitReason
+from p2p.reasons import Condition
+
+if TYPE_CHECKING:
+    from mapreduce.traces.trace import JobTrace
+    from p2p.messages.restarts import JobRestarted
 
 __all__ = [
-    "InputsNotThere",
+    "QUORUM_LOST",
     "JobClient",
+    "JobEvent",
+    "JobHandle",
+    "JobTimeout",
     "JobUnknown",
-    "Moved",
-    "PerhapsSubmitted",
-    "ResultGone",
-    "SubmissionRefused",
+    "QuorumMissing",
+    "progress_line",
 ]
 
+QUORUM_LOST = Condition.QUORUM_LOST.value
+MAX_TOLD = 4_096
 CANCEL_WAIT_S = 10.0
 FULL_ID_CHARS = 32
 ASKED_IN_DOUBT = 3
 PARTS_LIMIT_S = 60.0
 DOUBT_LIMIT_S = 10.0
-LONGEST_PAUSE_S = 2.0
-SUBMIT_LIMIT_S = 3600.0
-AT_ONCE = 8
-_OF_ONE_PEER = (SubmitReason.QUORUM, SubmitReason.DISK)
-
-_turns = threading.BoundedSemaphore(AT_ONCE)
-
-
-class SubmissionRefused(PeerError):
-    """The swarm will not run the job; the text says why and on which peer."""
-
-
-class PerhapsSubmitted(NoPeerReached):
-    """Nobody answers, and the job may have begun; `job` is its id."""
-
-    def __init__(self, job: str, address: str, reason: str) -> None:
-        super().__init__(
-            f"job {job[:12]} may have been submitted: {reason}; "
-            f"'ringreduce attach {job} --peer {address}' follows it, "
-            f"and 'ringreduce submit --job-id {job} …' begins it if it does not exist"
-        )
-        self.job = job
-
-
-class InputsNotThere(UsageError):
-    """Some peer cannot read inputs that this machine can; `paths` are they."""
-
-    def __init__(self, text: str, paths: tuple[str, ...]) -> None:
-        super().__init__(text)
-        self.paths = tuple(paths)
+ID_CHARS = 12
+"""How much of a job's id is shown to people."""
 
 
 class JobUnknown(PeerError):
     """No peer knows a job of that id."""
 
 
-class JobClient(PartClient):
-    """A client for jobs; see `Client` for its arguments.
+class JobTimeout(PeerError):
+    """The job has not ended in time; it goes on."""
+
+    exit_code = 4
+
+
+class QuorumMissing(PeerError):
+    """The job has not ended in time, because its group lacks a majority; it goes on when that is back."""
+
+    exit_code = 3
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobEvent:
+    """Something that happened to a job.
 
     Attributes:
-        submitting: the id of a job that may have begun while this client still waits for the answer; else "".
-        submitted: the id of the last job that has begun; else "".
+        kind: "progress", "moved" (to another peer to follow from), "waiting", "ended", or that of an entry of
+            the job's log: "leader", "stage", "lost", "again", "healed", …
+        text: one line.
+        node: the peer it is about, "" for none.
+        at_s: wall clock.
+        view: the job as it was then; None with "moved".
     """
 
-    topics = frozenset({"jobs"})
-    submitting = ""
-    submitted = ""
+    kind: str
+    text: str
+    node: NodeId = NOBODY
+    at_s: float = 0.0
+    view: q.JobView | None = None
 
-    # ---- submitting ----------------------------------------------------------------------------------------
+    @property
+    def progress(self) -> Progress | None:
+        """How far the running stage was, as `Job.run` tells `on_progress`; None if no stage was running."""
+        if self.view is None or (number := _running_stage(self.view)) is None:
+            return None
+        stage = self.view.stages[number]
+        kind, _, step = stage.name.partition(" ")
+        return Progress(stage=kind, step=step, done=stage.done, total=max(stage.total, 0))
 
-    def submit(
+    def __str__(self) -> str:
+        return f"{self.kind}: {self.text}" if self.kind != "progress" else self.text
+
+
+class JobHandle:
+    """A job on a swarm.
+
+    Args:
+        client: for this handle alone; it is closed with it.
+        job: the job's id.
+        warnings: what the swarm said of the submission.
+        began_at: when it was handed in, monotonic seconds; None for a job of earlier.
+        brought: names of inputs that were put on the ring for it; removed when it is seen to have ended.
+        left_out: {kind: how many names} of inputs that are not read, or read twice.
+    """
+
+    def __init__(
         self,
-        packed: bytes,
-        nonce: str | None = None,
-        on_move: Callable[[Moved], None] | None = None,
-        job: str = "",
-    ) -> q.Submitted:
-        """Hand in a job; returns when it exists and will outlive the peer that took it.
+        client: JobClient,
+        job: str,
+        *,
+        warnings: Sequence[str] = (),
+        began_at: float | None = None,
+        brought: Sequence[str] = (),
+        left_out: Mapping[str, int] | None = None,
+    ) -> None:
+        self.id = job
+        self.warnings = tuple(warnings)
+        self.client = client
+        self._began_at = began_at
+        self._view: q.JobView | None = None
+        self._took_s: float | None = None
+        self._brought = list(brought)
+        self._left_out = dict(left_out or {})
+
+    def __enter__(self) -> JobHandle:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        """Return what is known of the job without asking."""
+        if self._view is None:
+            return f"<JobHandle {self.id[:ID_CHARS]}>"
+        state = self._view.state.value
+        doing = "" if self._view.state.is_final else f", {progress_line(self._view)}"
+        return f"<JobHandle {self.id[:ID_CHARS]} of {self._view.name}: {state}{doing}>"
+
+    def close(self) -> None:
+        """Hang up; the job goes on."""
+        self.client.close()
+
+    def status(self) -> q.JobView:
+        """Return how the job is now.
+
+        Raises:
+            JobUnknown: no peer knows it any more.
+        """
+        if self._view is None or not self._view.state.is_final:
+            self._take(self.client.view(self.id))
+        assert self._view is not None
+        return self._view
+
+    def events(self, timeout_s: float | None = None) -> Iterator[JobEvent]:
+        """Yield what happens, until the job has ended.
 
         Args:
-            packed: its spec, see `p2p.messages.specs.pack_spec`.
-            nonce: what makes it another job than one with the same spec; default: a fresh one.
-            on_move: told when another peer has to be asked.
-            job: its id, 32 hexadecimal digits; default: made of the spec and the nonce.
+            timeout_s: how long to follow it; None: to the end.
 
         Raises:
-            NoPeerReached: nobody answered, or no majority of the job's group did.
-            PerhapsSubmitted: the same, and the job may exist.
-            InputsNotThere: a peer cannot read an input.
-            JobDefinitionError, SubmissionRefused: a peer cannot run it, or may not.
+            JobTimeout, QuorumMissing: it has not ended in that time.
+            NoPeerReached: no peer answers any more.
         """
-        nonce = nonce or os.urandom(16).hex()
-        question = q.Submit(number=0, nonce=nonce, spec=packed, upload="", job=job)
-        with _turns:
-            return self._submitted(packed, question, job or job_id_of(spec_digest(packed), nonce), on_move)
+        deadline = None if timeout_s is None else time.monotonic() + timeout_s
+        told: set[EventRecord] = set()
+        line = waiting = ""
+        lacks_quorum = False
+        if self._view is not None and self._view.state.is_final:
+            return
+        for news in self.client.follow(self.id):
+            if isinstance(news, Moved):
+                yield JobEvent(kind="moved", text=str(news), at_s=time.time())
+            elif news is not None:
+                self._take(news)
+                lacks_quorum = news.condition is Condition.QUORUM_LOST
+                # A view may be older than the one before, and the log drops what is old.
+                fresh = [event for event in news.events if event not in told]
+                told = told.union(fresh) if len(told) < MAX_TOLD else set(news.events)
+                for event in fresh:
+                    yield JobEvent(
+                        kind=event.kind, text=event.text, node=event.node, at_s=event.at_s, view=news
+                    )
+                if news.waiting_for != waiting:
+                    waiting = news.waiting_for
+                    yield JobEvent(kind="waiting", text=waiting or "it makes progress again", view=news)
+                now_line = progress_line(news)
+                if now_line != line:
+                    line = now_line
+                    yield JobEvent(kind="progress", text=line, at_s=time.time(), view=news)
+                if news.state.is_final:
+                    text = f"job {self.id[:12]} has ended: {news.state}"
+                    yield JobEvent(kind="ended", text=text, at_s=news.ended_at_s, view=news)
+                    return
+            if deadline is not None and time.monotonic() >= deadline:
+                if lacks_quorum:
+                    text = f"{QUORUM_LOST}: job {self.id[:12]}: {waiting}; it continues when they are back"
+                    raise QuorumMissing(text)
+                raise JobTimeout(f"job {self.id[:12]} has not ended in {timeout_s:g} s; it continues")
 
-    def _submitted(
-        self, packed: bytes, question: q.Submit, job: str, on_move: Callable[[Moved], None] | None
-    ) -> q.Submitted:
-        deadline = time.monotonic() + SUBMIT_LIMIT_S
-        heard_at = began_at = time.monotonic()
-        pause_s = RETRY_S
-        warnings: list[str] = []
-        uploaded_to = ""
-        unable: list[str] = []
-        self._failed = {}
-        while True:
-            address = self._addresses[0]
-            try:
-                if len(packed) > q.INLINE_SPEC_BYTES and uploaded_to != address:
-                    question = self._uploaded(packed, question)
-                    uploaded_to = address = self._addresses[0]  # who took it, if the first did not
-                answer = self._until_submitted(question, deadline)
-                if answer is None:
-                    self._next(address, on_move, heard_at, has_answered=heard_at > began_at)
-                    continue
-            except NoPeerReached as error:
-                if question.group:
-                    raise PerhapsSubmitted(job, self._addresses[0], str(error)) from None
-                raise NoPeerReached(f"not submitted: {error}") from None
-            heard_at = time.monotonic()
-            self._failed = {}
-            if answer.reason == SubmitReason.UPLOAD and heard_at < deadline:
-                uploaded_to = ""  # others' uploads have displaced ours
-                continue
-            if answer.reason == SubmitReason.BUSY and heard_at < deadline:
-                self._go_round()
-                self._let_pass(pause_s * random.uniform(0.5, 1.0))
-                pause_s = min(LONGEST_PAUSE_S, 1.5 * pause_s)
-                continue
-            if answer.reason in _OF_ONE_PEER and address not in unable:
-                # It may be cut off, alone or with a few; its disk is its own as well.
-                unable.append(address)
-                if len(unable) < len(self._addresses):
-                    self._go_round()
-                    continue
-            warnings += [line for line in answer.warnings if line not in warnings]
-            if answer.reason != SubmitReason.GROUP or question.group:
-                break
-            if question.job and answer.job != question.job:
-                raise SubmissionRefused(
-                    f"not submitted: peer {address} runs an earlier release, which chooses jobs' ids itself"
-                )
-            # Fixed from now on: with another group, another peer would begin the job a second time.
-            question = replace(question, group=answer.group)
-            self.submitting = job
-        if question.job and not question.group and not answer.reason:
-            warnings.append(f"job {job} already exists: it is not run again, even if its inputs have changed")
-        answer = replace(answer, warnings=tuple(warnings))
-        for peer in answer.peers:
-            self._learn(peer)
-        if answer.reason == SubmitReason.QUORUM and question.group:
-            raise PerhapsSubmitted(job, self._addresses[0], answer.text)
-        self.submitting = ""
-        _check(answer)
-        self.submitted = answer.job
-        return answer
+    def wait(self, timeout_s: float | None = None) -> q.JobView:
+        """Return how the job has ended, as soon as it has.
 
-    def _until_submitted(self, question: q.Submit, deadline: float) -> q.Submitted | None:
-        """Repeat a submission until it is decided; None if the peer falls silent."""
-        question = self._numbered(question)
-        address = self._addresses[0]
-        heard_at = time.monotonic()
-        said_at = 0.0
-        while (now := time.monotonic()) - heard_at < SILENCE_S:
-            if now > deadline:
-                raise NoPeerReached("it was not decided in time; the peers are too busy")
-            if now - said_at >= RENEW_S:
-                self._send(address, question)
-                said_at = now
-            for message in self._arrived(RENEW_S):
-                if getattr(message, "number", None) != question.number:
-                    continue
-                heard_at = time.monotonic()
-                if isinstance(message, q.Submitted) and message.reason != SubmitReason.PENDING:
-                    return message
-            if address in self._failed:
-                break
-        return None
+        Raises: as `events`.
+        """
+        for _ in self.events(timeout_s):
+            pass
+        return self.status()
 
-    def _uploaded(self, packed: bytes, question: q.Submit) -> q.Submit:
-        name = os.urandom(16).hex()
-        offset = 0
-        while offset < len(packed):
-            chunk = packed[offset : offset + q.CHUNK_BYTES]
-            upload = q.Upload(number=0, upload=name, offset=offset, size_bytes=len(packed), data=chunk)
-            answer = self.ask(upload, q.Uploaded)
-            # Another peer than before has nothing of it: it is sent from the beginning.
-            offset = answer.received
-        return replace(question, spec=b"", upload=name)
-
-    def _next(
-        self, address: str, on_move: Callable[[Moved], None] | None, heard_at: float, *, has_answered: bool
-    ) -> None:
-        """Leave a peer for the next, or for itself if there is no other and it may only be slow.
+    def result(self, timeout_s: float | None = None) -> SwarmResult:
+        """Wait for the job and give its result.
 
         Raises:
-            NoPeerReached: nobody is there, or has answered for too long.
+            JobError: it failed, or was cancelled.
+            ResultGone: it was there and is no more.
+            JobTimeout, QuorumMissing, NoPeerReached: as `events`.
         """
-        is_silent = address not in self._failed or isinstance(self._failed[address], Timeout)
-        try:
-            moved = self._moved(address)
-        except NoPeerReached:
-            patience_s = PATIENCE_S if is_silent else SILENCE_S if has_answered else 0.0
-            if time.monotonic() - heard_at >= patience_s:
-                raise
-            self._failed = {}
-            self._let_pass(RETRY_S)
-        else:
-            if on_move is not None:
-                on_move(moved)
+        view = self.wait(timeout_s)
+        if view.state is not JobStatus.COMMITTED:
+            raise _failure_of(view)
+        if view.out_format:
+            return SwarmResult(self, view)
+        from p2p.client.pair_results import PairResult
 
-    # ---- asking --------------------------------------------------------------------------------------------
+        return PairResult(self, view)
+
+    def cancel(self) -> q.JobView | None:
+        """End the job; returns how it is then, None if nobody who leads it was reached."""
+        view = self.client.cancel(self.id)
+        if view is not None:
+            self._take(view)
+        return view
+
+    def restart(self) -> JobRestarted:
+        """Go on without the peers that keep the job's record and are lost for good.
+
+        A job that waits for a quorum continues by itself when they come back with their data.
+
+        Raises:
+            NotRestarted: it needs no restart, or nothing is left to restart it from.
+            NoPeerReached: no peer answers, or one on the ring does not; try again later.
+        """
+        from p2p.client.restart import restart  # seldom wanted
+
+        return restart(self.client.keys, self.client.addresses, self.id)
+
+    def logs(self) -> list[q.LogsAre]:
+        """Return what user code has printed, peer by peer, the end of it."""
+        return self.client.logs(self.id)
+
+    def trace(self) -> JobTrace:
+        """Return a record of each attempt so far, quantiles of each stage, and the heaviest keys."""
+        from p2p.client.traces import TraceClient
+
+        with TraceClient(self.client) as client:
+            return client.trace(self.id)
+
+    def report(self) -> dict[str, Any]:
+        """Return what the job did and cost so far, as `--report` writes it."""
+        view = self.status()
+        totals = view.totals
+        report = job_report(
+            job_id=view.job,
+            name=view.name,
+            state=view.state.value,
+            wall_s=view.ended_at_s - view.born_at_s if self._took_s is None else self._took_s,
+            cpu_s=totals.cpu_ms / 1000,
+            input_bytes=view.input_bytes,
+            totals=asdict(totals),
+            counters=view.counters,
+        )
+        report |= {
+            "speculated": totals.speculated,
+            "parts_run_again": totals.parts_run_again,
+            "leader": view.leader,
+            "epoch": view.epoch,
+            "members": list(view.members),
+            "events": [
+                {"time": event.at_s, "kind": event.kind, "node": event.node, "text": event.text}
+                for event in view.events
+            ],
+        }
+        return {**report, "inputs_left_out": self._left_out} if self._left_out else report
+
+    def _take(self, view: q.JobView) -> None:
+        self._view = view
+        if view.state.is_final and self._began_at is not None and self._took_s is None:
+            self._took_s = time.monotonic() - self._began_at
+        if view.state.is_final and self._brought:
+            from p2p.client.inputs import remove_all
+
+            names, self._brought = self._brought, []
+            remove_all(self.client, names)
+
+
+class JobClient(PartClient):
+    """A client that asks about jobs; see `Client` for its arguments."""
+
+    topics = frozenset({"jobs"})
 
     def jobs(self, prefix: str = "") -> q.JobsAre:
         """Return the jobs that the swarm knows, youngest first."""
@@ -394,8 +447,6 @@ class JobClient(PartClient):
                     waiting.discard(message.node)
         return [found[node] for node in sorted(found)]
 
-    # ---- results -------------------------------------------------------------------------------------------
-
     def parts(self, job: str) -> list[q.PartRow]:
         """Return the parts of a job's result, in order.
 
@@ -428,8 +479,6 @@ class JobClient(PartClient):
             if not answer.rows:
                 raise ResultGone(f"job {job[:12]}: some of its parts are lost")
 
-    # ---- peers ---------------------------------------------------------------------------------------------
-
     def _asked_in_doubt(self) -> int:
         """How many peers to ask before a job counts as unknown; a newly started peer knows no jobs."""
         return max(1, min(len(self._addresses), ASKED_IN_DOUBT))
@@ -440,19 +489,25 @@ class JobClient(PartClient):
                 self._learn(member.address)
 
 
-def _check(answer: q.Submitted) -> None:
-    """Raise what a refused submission means for the one who made it."""
-    text = f"not submitted: {answer.text or answer.reason}"
-    match answer.reason:
-        case SubmitReason.NONE:
-            return
-        case SubmitReason.INPUTS:
-            raise InputsNotThere(answer.text, answer.paths)
-        case SubmitReason.CODE | SubmitReason.PYTHON | SubmitReason.SPEC:
-            raise JobDefinitionError(text)
-        case SubmitReason.QUORUM:
-            raise NoPeerReached(text)
-        case SubmitReason.REPLICAS:
-            raise SubmissionRefused(f"{text} (--strict-replicas)")
-        case _:
-            raise SubmissionRefused(text)
+def progress_line(view: q.JobView) -> str:
+    """Return a job's progress as one line: the stage that runs, and how many there are."""
+    if view.state.is_final:
+        return f"{view.state}"
+    if (number := _running_stage(view)) is None:
+        return "finishing"
+    stage = view.stages[number]
+    total = "?" if stage.total < 0 else f"{stage.total}"
+    return f"{stage.name}: {stage.done}/{total} tasks (stage {number + 1} of {len(view.stages)})"
+
+
+def _running_stage(view: q.JobView) -> int | None:
+    unfinished = (n for n, stage in enumerate(view.stages) if stage.total < 0 or stage.done < stage.total)
+    return next(unfinished, None)
+
+
+def _failure_of(view: q.JobView) -> JobError:
+    """Return the exception that the embedded engine would raise for a job that ended without a result."""
+    assert view.failure is not None, "a job that failed says why"
+    if view.state is JobStatus.CANCELLED:
+        return JobError(f"job {view.job[:12]} was {view.failure.message}")
+    return error_named(view.failure.kind, view.failure.message, view.failure.details)

@@ -27,7 +27,7 @@ from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES, is_this_machine
 if TYPE_CHECKING:
     from mapreduce.columns.table import Table
     from mapreduce.values.keys import Pair
-    from p2p.client.handles import JobHandle
+    from p2p.client.jobs import JobHandle
 
 __all__ = ["PartClient", "ResultGone", "SwarmResult"]
 

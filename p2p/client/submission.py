@@ -1,4 +1,4 @@
-"""From a job and its inputs to a submission: what lies on the ring, what is read in place, what is brought.
+"""Submits a job: makes its inputs readable for all peers, builds its spec, and sends it at most once.
 
 Theory
 ------
@@ -18,36 +18,102 @@ So the output is the same, byte for byte, wherever the inputs lie.
 
 Most submissions have inputs of the second kind only: what the others need is imported when they are met.
 
-Reads inputs, waits for peers.
+*A job is submitted at most once.* The client chooses its id first, so it can repeat the request to any peer:
+
+============  ==========================================  ===============================================
+state         what has been said                          if the client, or the peer it talks to, dies now
+============  ==========================================  ===============================================
+offered       `Submit` without a group: peers look        nothing has begun; what lies on peers is
+              whether they can run the job                forgotten after a minute
+chosen        `Submit` with the group that was named:     perhaps the job exists: whoever says the same to
+              its first record is being written           another peer finds it, or begins it
+queued        the answer says that a majority of the      the job goes on by itself (`p2p.jobs.admission`)
+              group, R peers, has it on disk
+============  ==========================================  ===============================================
+
+So an error says either that the job was not submitted, or its id and the commands to come back with.
+
+*The same id again.*  A second submission with the same id finds the job, as far as it is the same one but for
+where its inputs lie; another job with that id is refused (`p2p.jobs.vetting`).
+
+*A busy peer* is asked again, after pauses that grow.  One that says nothing for `SILENCE_S` is left for the
+next, and tried again until nobody has answered for `PATIENCE_S`: silence may be load.  A refused
+connection means that it is gone.  At most `AT_ONCE` threads of a process submit at a time; more would only
+compete for the processor.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
+import random
 import re
+import threading
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from mapreduce.errors import UsageError
+from msgspec.structs import replace
+
+from mapreduce.errors import JobDefinitionError, UsageError
 from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job
 from mapreduce.specs.building import DEFAULTS, SubmitOptions, spec_of
-from mapreduce.specs.spec import JobCode, JobSpec
-from p2p.client.jobs import InputsNotThere, JobClient, Moved
-from p2p.messages.specs import pack_spec
+from mapreduce.specs.spec import JobCode, JobSpec, job_id_of
+from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
+from p2p.client.jobs import JobClient, JobHandle
+from p2p.errors import NoPeerReached, PeerError
+from p2p.messages import jobs as q
+from p2p.messages.specs import pack_spec, spec_digest
+from p2p.reasons import SubmitReason
 
 if TYPE_CHECKING:
-    from p2p.client.handles import JobHandle
     from p2p.client.inputs import RingSources
 
-__all__ = ["SubmittedJob", "submit_job"]
+__all__ = [
+    "InputsNotThere",
+    "PerhapsSubmitted",
+    "SubmissionRefused",
+    "SubmitClient",
+    "SubmittedJob",
+    "submit_job",
+]
 
 RING = "ring:"
 _JOB_ID = re.compile(r"[0-9a-f]{32}")
+LONGEST_PAUSE_S = 2.0
+SUBMIT_LIMIT_S = 3600.0
+AT_ONCE = 8
+_OF_ONE_PEER = (SubmitReason.QUORUM, SubmitReason.DISK)
+
+_turns = threading.BoundedSemaphore(AT_ONCE)
+
+
+class SubmissionRefused(PeerError):
+    """The swarm will not run the job; the text says why and on which peer."""
+
+
+class PerhapsSubmitted(NoPeerReached):
+    """Nobody answers, and the job may have begun; `job` is its id."""
+
+    def __init__(self, job: str, address: str, reason: str) -> None:
+        super().__init__(
+            f"job {job[:12]} may have been submitted: {reason}; "
+            f"'ringreduce attach {job} --peer {address}' follows it, "
+            f"and 'ringreduce submit --job-id {job} …' begins it if it does not exist"
+        )
+        self.job = job
+
+
+class InputsNotThere(UsageError):
+    """Some peer cannot read inputs that this machine can; `paths` are they."""
+
+    def __init__(self, text: str, paths: tuple[str, ...]) -> None:
+        super().__init__(text)
+        self.paths = tuple(paths)
 
 
 @dataclass(slots=True)
@@ -66,7 +132,7 @@ class SubmittedJob:
 
 
 def submit_job(
-    client: JobClient,
+    client: SubmitClient,
     job: Job,
     code: JobCode,
     inputs: Sequence[str],
@@ -139,7 +205,7 @@ def submit_job(
                 answer = submit(pack_spec(_spec(job, code, sources, ring, options)))
             except InputsNotThere as error:
                 ring = ring or of_ring()
-                if not ring.bring_lacking(sources, error):
+                if not ring.bring_lacking(sources, error.paths, str(error)):
                     raise
                 answer = submit(pack_spec(_spec(job, code, sources, ring, options)))
         except BaseException:
@@ -151,8 +217,6 @@ def submit_job(
         where = _where(
             len({source.path for source in sources}) - on_ring - len(brought), on_ring, len(brought)
         )
-    from p2p.client.handles import JobHandle  # loaded while the peers begin with the job
-
     handle = JobHandle(
         client,
         answer.job,
@@ -183,3 +247,175 @@ def _where(in_place: int, on_ring: int, brought: int) -> str:
     if brought:
         parts.append(f"{brought} of its inputs were put on the ring for it")
     return ", ".join(parts)
+
+
+class SubmitClient(JobClient):
+    """A client that also submits jobs; see `Client` for its arguments.
+
+    Attributes:
+        submitting: the id of a job that may have begun while this client still waits for the answer; else "".
+        submitted: the id of the last job that has begun; else "".
+    """
+
+    submitting = ""
+    submitted = ""
+
+    def submit(
+        self,
+        packed: bytes,
+        nonce: str | None = None,
+        on_move: Callable[[Moved], None] | None = None,
+        job: str = "",
+    ) -> q.Submitted:
+        """Hand in a job; returns when it exists and will outlive the peer that took it.
+
+        Args:
+            packed: its spec, see `p2p.messages.specs.pack_spec`.
+            nonce: what makes it another job than one with the same spec; default: a fresh one.
+            on_move: told when another peer has to be asked.
+            job: its id, 32 hexadecimal digits; default: made of the spec and the nonce.
+
+        Raises:
+            NoPeerReached: nobody answered, or no majority of the job's group did.
+            PerhapsSubmitted: the same, and the job may exist.
+            InputsNotThere: a peer cannot read an input.
+            JobDefinitionError, SubmissionRefused: a peer cannot run it, or may not.
+        """
+        nonce = nonce or os.urandom(16).hex()
+        question = q.Submit(number=0, nonce=nonce, spec=packed, upload="", job=job)
+        with _turns:
+            return self._submitted(packed, question, job or job_id_of(spec_digest(packed), nonce), on_move)
+
+    def _submitted(
+        self, packed: bytes, question: q.Submit, job: str, on_move: Callable[[Moved], None] | None
+    ) -> q.Submitted:
+        deadline = time.monotonic() + SUBMIT_LIMIT_S
+        heard_at = began_at = time.monotonic()
+        pause_s = RETRY_S
+        warnings: list[str] = []
+        uploaded_to = ""
+        unable: list[str] = []
+        self._failed = {}
+        while True:
+            address = self._addresses[0]
+            try:
+                if len(packed) > q.INLINE_SPEC_BYTES and uploaded_to != address:
+                    question = self._uploaded(packed, question)
+                    uploaded_to = address = self._addresses[0]  # who took it, if the first did not
+                answer = self._until_submitted(question, deadline)
+                if answer is None:
+                    self._next(address, on_move, heard_at, has_answered=heard_at > began_at)
+                    continue
+            except NoPeerReached as error:
+                if question.group:
+                    raise PerhapsSubmitted(job, self._addresses[0], str(error)) from None
+                raise NoPeerReached(f"not submitted: {error}") from None
+            heard_at = time.monotonic()
+            self._failed = {}
+            if answer.reason == SubmitReason.UPLOAD and heard_at < deadline:
+                uploaded_to = ""  # others' uploads have displaced ours
+                continue
+            if answer.reason == SubmitReason.BUSY and heard_at < deadline:
+                self._go_round()
+                self._let_pass(pause_s * random.uniform(0.5, 1.0))
+                pause_s = min(LONGEST_PAUSE_S, 1.5 * pause_s)
+                continue
+            if answer.reason in _OF_ONE_PEER and address not in unable:
+                # It may be cut off, alone or with a few; its disk is its own as well.
+                unable.append(address)
+                if len(unable) < len(self._addresses):
+                    self._go_round()
+                    continue
+            warnings += [line for line in answer.warnings if line not in warnings]
+            if answer.reason != SubmitReason.GROUP or question.group:
+                break
+            if question.job and answer.job != question.job:
+                raise SubmissionRefused(
+                    f"not submitted: peer {address} runs an earlier release, which chooses jobs' ids itself"
+                )
+            # Fixed from now on: with another group, another peer would begin the job a second time.
+            question = replace(question, group=answer.group)
+            self.submitting = job
+        if question.job and not question.group and not answer.reason:
+            warnings.append(f"job {job} already exists: it is not run again, even if its inputs have changed")
+        answer = replace(answer, warnings=tuple(warnings))
+        for peer in answer.peers:
+            self._learn(peer)
+        if answer.reason == SubmitReason.QUORUM and question.group:
+            raise PerhapsSubmitted(job, self._addresses[0], answer.text)
+        self.submitting = ""
+        _check(answer)
+        self.submitted = answer.job
+        return answer
+
+    def _until_submitted(self, question: q.Submit, deadline: float) -> q.Submitted | None:
+        """Repeat a submission until it is decided; None if the peer falls silent."""
+        question = self._numbered(question)
+        address = self._addresses[0]
+        heard_at = time.monotonic()
+        said_at = 0.0
+        while (now := time.monotonic()) - heard_at < SILENCE_S:
+            if now > deadline:
+                raise NoPeerReached("it was not decided in time; the peers are too busy")
+            if now - said_at >= RENEW_S:
+                self._send(address, question)
+                said_at = now
+            for message in self._arrived(RENEW_S):
+                if getattr(message, "number", None) != question.number:
+                    continue
+                heard_at = time.monotonic()
+                if isinstance(message, q.Submitted) and message.reason != SubmitReason.PENDING:
+                    return message
+            if address in self._failed:
+                break
+        return None
+
+    def _uploaded(self, packed: bytes, question: q.Submit) -> q.Submit:
+        name = os.urandom(16).hex()
+        offset = 0
+        while offset < len(packed):
+            chunk = packed[offset : offset + q.CHUNK_BYTES]
+            upload = q.Upload(number=0, upload=name, offset=offset, size_bytes=len(packed), data=chunk)
+            answer = self.ask(upload, q.Uploaded)
+            # Another peer than before has nothing of it: it is sent from the beginning.
+            offset = answer.received
+        return replace(question, spec=b"", upload=name)
+
+    def _next(
+        self, address: str, on_move: Callable[[Moved], None] | None, heard_at: float, *, has_answered: bool
+    ) -> None:
+        """Leave a peer for the next, or for itself if there is no other and it may only be slow.
+
+        Raises:
+            NoPeerReached: nobody is there, or has answered for too long.
+        """
+        is_silent = address not in self._failed or isinstance(self._failed[address], Timeout)
+        try:
+            moved = self._moved(address)
+        except NoPeerReached:
+            patience_s = PATIENCE_S if is_silent else SILENCE_S if has_answered else 0.0
+            if time.monotonic() - heard_at >= patience_s:
+                raise
+            self._failed = {}
+            self._let_pass(RETRY_S)
+        else:
+            if on_move is not None:
+                on_move(moved)
+
+
+def _check(answer: q.Submitted) -> None:
+    """Raise what a refused submission means for the one who made it."""
+    text = f"not submitted: {answer.text or answer.reason}"
+    match answer.reason:
+        case SubmitReason.NONE:
+            return
+        case SubmitReason.INPUTS:
+            raise InputsNotThere(answer.text, answer.paths)
+        case SubmitReason.CODE | SubmitReason.PYTHON | SubmitReason.SPEC:
+            raise JobDefinitionError(text)
+        case SubmitReason.QUORUM:
+            raise NoPeerReached(text)
+        case SubmitReason.REPLICAS:
+            raise SubmissionRefused(f"{text} (--strict-replicas)")
+        case _:
+            raise SubmissionRefused(text)

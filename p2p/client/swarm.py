@@ -9,7 +9,7 @@
     swarm.put("books/", "books")
     swarm.submit(job, "ring:books/")
 
-What a job is when it has been handed in is a `p2p.client.handles.JobHandle`; files are put, listed and
+What a job is when it has been handed in is a `p2p.client.jobs.JobHandle`; files are put, listed and
 fetched by their names on the ring."""
 
 from __future__ import annotations
@@ -28,9 +28,8 @@ from mapreduce.job import Job
 from mapreduce.loading.code import Code, name_of, pack
 from mapreduce.specs.building import DEFAULTS, SubmitOptions
 from mapreduce.specs.bundling import bundle
-from p2p.client.handles import JobHandle
-from p2p.client.jobs import JobClient
-from p2p.client.submission import submit_job
+from p2p.client.jobs import JobHandle
+from p2p.client.submission import SubmitClient, submit_job
 from p2p.errors import BadAddress
 from p2p.messages import jobs as q
 from p2p.transport.addresses import parse_address
@@ -285,9 +284,9 @@ class Swarm:
         with self.client() as jobs, TraceClient(jobs) as client:
             return client.history()
 
-    def client(self) -> JobClient:
+    def client(self) -> SubmitClient:
         """Return a fresh connection to the swarm."""
-        return JobClient(self._keys, self.peers)
+        return SubmitClient(self._keys, self.peers)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {', '.join(self.peers)}>"

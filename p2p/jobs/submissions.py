@@ -62,7 +62,7 @@ __all__ = ["JobIntake", "Submissions"]
 MAX_PEERS_TOLD = 32
 BIRTH_LIMIT_S = 10.0
 MAX_SUBMISSIONS = 16
-"""So many a peer has in hand; further clients try again (`p2p.client.jobs`)."""
+"""So many a peer has in hand; further clients try again (`p2p.client.submission`)."""
 
 
 class JobIntake(JobPart):

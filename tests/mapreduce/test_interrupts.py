@@ -57,10 +57,10 @@ def test_a_second_interruption_does_not_disturb_the_cleaning_up() -> None:
 
 def test_where_there_is_nothing_to_clean_up_the_process_ends_in_one_line() -> None:
     program = (
-        "import signal, p2p.start, p2p.cli\n"
-        "p2p.cli.main = lambda: signal.raise_signal(signal.SIGINT)\n"
+        "import signal, p2p.cli.lazy_group\n"
+        "p2p.cli.lazy_group.LazyGroup = lambda _: signal.raise_signal(signal.SIGINT)\n"
         "signal.signal(signal.SIGINT, signal.default_int_handler)\n"
-        "p2p.start.main()\n"
+        "p2p.cli.main()\n"
     )
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert (ended.returncode, ended.stdout, ended.stderr) == (130, "", "interrupted\n")

@@ -175,7 +175,7 @@ class Embedded:
 def ringreduce(verb: str, question: Question, names: Sequence[str], out: Path) -> list[str]:
     """Return a command of ours that answers a question."""
     job = question.job if "/" not in question.job else str(REPOSITORY / question.job)
-    command = [sys.executable, "-m", "p2p.start", verb, job, *names, "-o", str(out), "--quiet"]
+    command = [sys.executable, "-m", "p2p.cli", verb, job, *names, "-o", str(out), "--quiet"]
     return [*command, *question.options]
 
 
@@ -404,7 +404,7 @@ def startup_command(verb: str, directory: Path) -> list[str]:
     """Write a job of ten lines and its input into a directory; return the command that runs it there."""
     (directory / "job.py").write_text(TEN_LINE_JOB)
     (directory / "input.txt").write_text(TEN_LINES)
-    return [sys.executable, "-m", "p2p.start", verb, "job.py", "input.txt", "-o", "out", "--quiet"]
+    return [sys.executable, "-m", "p2p.cli", verb, "job.py", "input.txt", "-o", "out", "--quiet"]
 
 
 def _await_agreement(local: LocalPeers, keys: Path) -> None:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from p2p.client.handles import JobHandle
+from p2p.client.jobs import JobHandle
 from p2p.client.local_swarm import LocalSwarm
 
 SKEWED_KEY = "/checkout"

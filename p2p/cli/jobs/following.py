@@ -19,7 +19,7 @@ from p2p.cli.options import Where, split_addresses
 
 if TYPE_CHECKING:
     from mapreduce.report.progress import Reporter
-    from p2p.client.handles import JobHandle
+    from p2p.client.jobs import JobHandle
 
 __all__ = ["ID_CHARS", "INTERRUPTED", "FollowOptions", "follow_job"]
 
@@ -123,7 +123,7 @@ def follow_job(
     from mapreduce.cli.console import told_if_full
     from mapreduce.errors import JobError
     from mapreduce.report.job_report import is_page, show_summary, write_bad_records, write_report
-    from p2p.client.handles import JobTimeout
+    from p2p.client.jobs import JobTimeout
     from p2p.errors import PeerError
 
     name = f"job {handle.id[:ID_CHARS]}"

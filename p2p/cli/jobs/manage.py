@@ -113,7 +113,7 @@ def attach(
     """Follow JOB, an id or id prefix, as 'submit' does, and fetch its result."""
     from mapreduce.cli.console import interruptible
     from mapreduce.report.progress import Reporter
-    from p2p.client.handles import JobHandle
+    from p2p.client.jobs import JobHandle
 
     options = FollowOptions(
         where=Where(timeout=peer_timeout, **where_to),
@@ -139,7 +139,7 @@ def result(job: str, output: str | None, overwrite: bool, format: str, **where_t
     """Fetch the result of JOB, an id or id prefix; without -o all parts go to stdout in order."""
     from mapreduce.cli.console import interruptible
     from mapreduce.report.progress import Reporter
-    from p2p.client.handles import JobHandle, JobTimeout
+    from p2p.client.jobs import JobHandle, JobTimeout
 
     options = FollowOptions(where=Where(**where_to), output=output, overwrite=overwrite, quiet=True)
     options.check()

@@ -169,11 +169,11 @@ def run_on_swarm(
     from mapreduce.report.progress import Reporter
     from mapreduce.specs.bundling import bundle
     from p2p.cli.file_progress import FileProgress
-    from p2p.client.submission import submit_job
+    from p2p.client.submission import SubmitClient, submit_job
 
     with interruptible(), contextlib.ExitStack() as stack:
         reporter = stack.enter_context(Reporter(quiet=following.quiet))
-        client = stack.enter_context(following.where.client())
+        client = stack.enter_context(following.where.connect(SubmitClient))
         began_at = time.monotonic()
         try:
             if "-" in inputs:

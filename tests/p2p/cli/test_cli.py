@@ -51,7 +51,7 @@ def test_every_row_of_the_table_is_a_command_that_says_the_same(name: str) -> No
     command = cli.get_command(context, name)
     assert isinstance(command, click.Command)
     assert command.name == name
-    assert command.short_help == COMMANDS[name].help
+    assert command.short_help == COMMANDS[name][1]
 
 
 @pytest.mark.parametrize("name", COMMANDS)
@@ -69,7 +69,7 @@ def test_help_shows_each_command_once_under_a_heading() -> None:
 
 
 def test_help_imports_no_command() -> None:
-    assert not loaded_by("--help") & {lazy.place.partition(":")[0] for lazy in COMMANDS.values()}
+    assert not loaded_by("--help") & {place.partition(":")[0] for place, _ in COMMANDS.values()}
 
 
 @pytest.mark.parametrize("arguments", [("--help",), ("run", "--help")])

@@ -14,7 +14,7 @@ from mapreduce.report.progress import Reporter
 from p2p.cli import cli
 from p2p.cli.jobs.following import FollowOptions, follow_job
 from p2p.cli.options import Where
-from p2p.client.handles import JobEvent, JobTimeout
+from p2p.client.jobs import JobEvent, JobTimeout
 from p2p.errors import NoPeerReached
 
 JOB = "ab" * 16
@@ -79,7 +79,7 @@ def test_only_a_change_of_leader_and_trouble_get_a_line(handle):
 
 def test_a_quiet_attach_says_so_if_the_job_has_only_counted(handle, monkeypatch):
     monkeypatch.setattr(Where, "client", MagicMock())
-    monkeypatch.setattr("p2p.client.handles.JobHandle", lambda *_: handle)
+    monkeypatch.setattr("p2p.client.jobs.JobHandle", lambda *_: handle)
     outcome = CliRunner().invoke(cli, ["attach", JOB, "-q"])
     assert outcome.stderr == f"job {JOB[:12]}: no output; skipped = 3\n"
 

@@ -12,7 +12,7 @@ import pytest
 from mapreduce.cli.console import told_if_full
 from mapreduce.job import Job
 from mapreduce.protocol.record import born
-from p2p.client.handles import JobHandle, JobTimeout, QuorumMissing
+from p2p.client.jobs import JobHandle, JobTimeout, QuorumMissing
 from p2p.client.local_swarm import LocalSwarm
 from p2p.client.results import SwarmResult
 from p2p.client.swarm import Swarm

@@ -15,8 +15,10 @@ import xxhash
 from mapreduce.protocol.outcome import JobStatus
 from membership.consensus.register import AcceptorId
 from membership.view import NodeId
-from p2p.client.jobs import JobClient, JobUnknown, Moved, ResultGone
-from p2p.client.results import FETCH_ROUNDS
+from p2p.client.connection import Moved
+from p2p.client.jobs import JobUnknown
+from p2p.client.results import FETCH_ROUNDS, ResultGone
+from p2p.client.submission import SubmitClient
 from p2p.errors import NoPeerReached
 from p2p.messages import jobs as q
 from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES
@@ -28,7 +30,7 @@ DATA = b"key\tvalue\n"
 Peer = Callable[[Any], Sequence[Any]] | None
 
 
-class ScriptedClient(JobClient):
+class ScriptedClient(SubmitClient):
     """A client whose peers are functions; `asked` are the addresses and messages in order."""
 
     def __init__(self, peers: dict[str, Peer]) -> None:

@@ -14,9 +14,8 @@ from mapreduce.loading import finding
 from mapreduce.protocol.effects import FetchPlan
 from mapreduce.specs.bundling import bundle
 from mapreduce.specs.spec import InputFile, InputSplit, JobCode, JobPlan, JobSpec, StepPlan
-from p2p.client.jobs import SubmissionRefused
 from p2p.client.local_swarm import LocalSwarm
-from p2p.client.submission import submit_job
+from p2p.client.submission import SubmissionRefused, submit_job
 from p2p.client.swarm import Swarm
 from p2p.jobs.vetting import RESERVED_S
 from p2p.messages.inquiries import Vet, Vetted

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from mapreduce import Job
-from p2p.client.handles import JobHandle
+from p2p.client.jobs import JobHandle
 from p2p.client.local_swarm import LocalSwarm
 
 LIMIT_S = 60.0

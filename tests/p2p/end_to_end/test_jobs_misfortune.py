@@ -23,8 +23,8 @@ from mapreduce.loading import finding
 from mapreduce.specs.building import SubmitOptions, spec_of
 from mapreduce.specs.bundling import bundle
 from mapreduce.specs.spec import job_id_of
-from p2p.client.jobs import JobClient
 from p2p.client.local_swarm import LocalSwarm
+from p2p.client.submission import SubmitClient
 from p2p.messages.specs import pack_spec, spec_digest
 from p2p.transport.key_source import KeySource
 from tests.p2p.jobs_inputs import words_in
@@ -83,8 +83,8 @@ def peers(tmp_path_factory: pytest.TempPathFactory, keys_directory: Path) -> Ite
         peers.close()
 
 
-def client_of(peers: Peers, number: int, keys: Path) -> JobClient:
-    return JobClient(KeySource(directory=keys).load().keys, [peers.addresses[number]])
+def client_of(peers: Peers, number: int, keys: Path) -> SubmitClient:
+    return SubmitClient(KeySource(directory=keys).load().keys, [peers.addresses[number]])
 
 
 def wordcount(path: str) -> bytes:

@@ -22,8 +22,8 @@ from mapreduce.loading import finding
 from mapreduce.loading.code import pack
 from mapreduce.specs.building import SubmitOptions, spec_of
 from mapreduce.specs.bundling import bundle
-from p2p.client.jobs import InputsNotThere, JobClient
 from p2p.client.local_peers import LocalPeers
+from p2p.client.submission import InputsNotThere, SubmitClient
 from p2p.client.swarm import Swarm
 from p2p.messages.specs import pack_spec
 from p2p.transport.key_source import KeySource
@@ -55,9 +55,9 @@ def swarm(address: str, keys_directory: Path) -> Iterator[Swarm]:
 
 
 @pytest.fixture(scope="module")
-def client(address: str, keys_directory: Path) -> Iterator[JobClient]:
+def client(address: str, keys_directory: Path) -> Iterator[SubmitClient]:
     """A client of the same."""
-    with JobClient(KeySource(directory=keys_directory).load().keys, [address]) as client:
+    with SubmitClient(KeySource(directory=keys_directory).load().keys, [address]) as client:
         yield client
 
 
@@ -304,7 +304,9 @@ def test_a_module_that_no_peer_has_is_named_at_submission(
     assert re.search("on peer [0-9a-f]{16}", done.stderr)
 
 
-def test_an_input_that_a_peer_cannot_read_is_named_at_submission(client: JobClient, tmp_path: Path) -> None:
+def test_an_input_that_a_peer_cannot_read_is_named_at_submission(
+    client: SubmitClient, tmp_path: Path
+) -> None:
     path = words_in(tmp_path / "words.txt")
     packed = wordcount(path)
     os.unlink(path)
@@ -314,7 +316,7 @@ def test_an_input_that_a_peer_cannot_read_is_named_at_submission(client: JobClie
     assert "on peer" in str(refused.value)
 
 
-def test_another_python_is_said_at_submission(client: JobClient, tmp_path: Path) -> None:
+def test_another_python_is_said_at_submission(client: SubmitClient, tmp_path: Path) -> None:
     from msgspec.structs import replace
 
     from mapreduce.errors import JobDefinitionError
@@ -339,7 +341,7 @@ def test_strict_replicas_refuses_what_plain_replicas_warn_of(
     assert "copies are missing until more join" in warned.stderr
 
 
-def test_one_nonce_is_one_job(client: JobClient, tmp_path: Path) -> None:
+def test_one_nonce_is_one_job(client: SubmitClient, tmp_path: Path) -> None:
     packed = wordcount(words_in(tmp_path / "words.txt"))
     first = client.submit(packed, "ab" * 16)
     again = client.submit(packed, "ab" * 16)

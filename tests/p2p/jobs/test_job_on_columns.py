@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from mapreduce import Csv, Job, JobError, Parquet, batch, steps
-from p2p.client.handles import JobHandle
+from p2p.client.jobs import JobHandle
 from p2p.client.local_swarm import LocalSwarm
 from tests.mapreduce.columns.tables import files_in, parts
 from tools.dashboard.scene import leader_after

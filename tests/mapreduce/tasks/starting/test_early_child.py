@@ -31,7 +31,7 @@ import resource
 from mapreduce import Job
 job = Job(lambda line: [(line, resource.getrlimit(resource.RLIMIT_DATA)[0] >> 20)])
 """
-COMMAND = "sys.argv[1:1] = 'run', 'some.py'; from p2p.start import main; main()"
+COMMAND = "sys.argv[1:1] = 'run', 'some.py'; from p2p.cli import main; main()"
 
 
 def printed(folder: Path, program: str, *, job: str = JOB, path: str = "in.txt") -> list[str]:
@@ -62,7 +62,7 @@ def test_it_is_ended_if_the_job_does_not_start(tmp_path: Path, program: str) -> 
 
 def test_starting_it_needs_no_slow_imports(tmp_path: Path) -> None:
     program = (
-        "before = set(sys.modules); import p2p.start, mapreduce.tasks.starting.process\n"
+        "before = set(sys.modules); import p2p.cli, mapreduce.tasks.starting.process\n"
         "print('slow:', *{'typing', 'dataclasses', 'click', 'socket'} & set(sys.modules) - before)"
     )
     assert printed(tmp_path, program) == ["slow:"]
