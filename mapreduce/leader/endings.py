@@ -45,20 +45,15 @@ class Ending:
     def __init__(self, plan: JobPlan, record: JobRecord, config: JobsConfig, now: float) -> None:
         self.fate = dissolve_of(plan, record)
         self._config = config
-        self._tell_at = now
         self._step_down_at = now + config.linger_s
-
-    @property
-    def next_deadline(self) -> float:
-        """When to be ticked again."""
-        return min(self._tell_at, self._step_down_at)
+        self.next_deadline = now  # when to be ticked again
 
     def tick(self, view: View, now: float) -> list[LeaderEffect]:
         """Tell everybody what became of the job, or step down."""
         if now >= self._step_down_at:
-            self._tell_at = self._step_down_at = inf
+            self.next_deadline = self._step_down_at = inf
             return [StepDown(job=self.fate.job)]
-        if now < self._tell_at:
+        if now < self.next_deadline:
             return []
-        self._tell_at = now + self._config.beat_s
+        self.next_deadline = min(now + self._config.beat_s, self._step_down_at)
         return [Send(to=member.id, message=self.fate) for member in view.ring_members]

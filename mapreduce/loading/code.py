@@ -269,6 +269,8 @@ def _import_before(directory: str) -> frozenset[str]:
         if stem in _KEPT_NAMES
         and (ending == ".py" or os.path.exists(os.path.join(directory, stem, "__init__.py")))
     }
+    if not names:
+        return frozenset()
     before = sys.path[:]
     here = os.path.realpath(directory)  # a script's directory is on the path already
     sys.path[:] = [entry for entry in before if os.path.realpath(entry or ".") != here]

@@ -9,6 +9,7 @@ Each form of output imports what it needs when it is used, which keeps a small `
 
 from __future__ import annotations
 
+import io
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -146,12 +147,10 @@ class SwarmResult:
 
     def _files(self) -> Iterator[BinaryIO]:
         """Yield each part that is not empty as a temporary file."""
-        import tempfile
-
         for row in self._rows():
             if row.attempt and row.size_bytes:
                 try:
-                    with tempfile.TemporaryFile() as file:
+                    with _temporary_file(row.size_bytes) as file:
                         self._fetch(row, file)
                         file.seek(0)
                         yield file
@@ -171,6 +170,14 @@ class SwarmResult:
 
     def _fetch(self, row: q.PartRow, file: BinaryIO) -> None:
         self._handle.client.write_part(self._view.job, row, file.write, lambda: file.truncate(file.seek(0)))
+
+
+def _temporary_file(size_bytes: int) -> BinaryIO:
+    if size_bytes <= COPIED_BYTES:
+        return io.BytesIO()
+    import tempfile
+
+    return tempfile.TemporaryFile()
 
 
 class PartClient(Client):

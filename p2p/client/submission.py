@@ -53,6 +53,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -87,6 +88,7 @@ _JOB_ID = re.compile(r"[0-9a-f]{32}")
 LONGEST_PAUSE_S = 2.0
 SUBMIT_LIMIT_S = 3600.0
 AT_ONCE = 8
+EARLY_LINK_S = 0.1
 _OF_ONE_PEER = (SubmitReason.QUORUM, SubmitReason.DISK)
 
 _turns = threading.BoundedSemaphore(AT_ONCE)
@@ -259,6 +261,14 @@ class SubmitClient(JobClient):
 
     submitting = ""
     submitted = ""
+    _early_until = inf
+
+    def connect(self) -> None:
+        """Begin the handshake, to run while the job is packed, unless all turns are taken."""
+        if self._addresses and _turns.acquire(blocking=False):
+            _turns.release()
+            self._transport.connect(self._addresses[0])
+            self._early_until = time.monotonic() + EARLY_LINK_S
 
     def submit(
         self,
@@ -284,6 +294,9 @@ class SubmitClient(JobClient):
         nonce = nonce or os.urandom(16).hex()
         question = q.Submit(number=0, nonce=nonce, spec=packed, upload="", job=job)
         with _turns:
+            if time.monotonic() > self._early_until:  # the peer may have started or died since `connect`
+                self._transport.forget(self._addresses[0])
+            self._early_until = inf
             return self._submitted(packed, question, job or job_id_of(spec_digest(packed), nonce), on_move)
 
     def _submitted(

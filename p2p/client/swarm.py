@@ -137,6 +137,7 @@ class Swarm:
 
                 directory = held.enter_context(WorkDirectory())
                 job, files = from_memory(job, directory, lines, records, split_bytes)
+            client.connect()
             packed = code if code is not None and records is None else pack(job)
             handed = submit_job(
                 client,

@@ -2,7 +2,7 @@
 
 Theory
 ------
-The state machines of `p2p.peer.engine` return effects, and any work that an effect causes is appended to the
+Leaders, the worker and registers return effects, and any work that an effect causes is appended to the
 queue. Each item's *subject*, an effect or a message, identifies its job. An exception aborts only that item,
 and `p2p.jobs.faults` decides whether the job fails or the peer stops.
 """

@@ -17,8 +17,9 @@ Writes votes.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
+from itertools import zip_longest
 from typing import assert_never
 
 from mapreduce.failpoints import failpoint
@@ -208,9 +209,10 @@ class JobRegisters:
 
     # ---- inside --------------------------------------------------------------------------------------------
 
-    def _do(self, effects: Iterable[reg.RegisterEffect]) -> None:
-        for effect in effects:
-            self._queue.add(effect, partial(self.perform, effect))
+    def _do(self, effects: Sequence[reg.RegisterEffect]) -> None:
+        for effect, following in zip_longest(effects, effects[1:]):
+            if not _is_overwritten(effect, following):
+                self._queue.add(effect, partial(self.perform, effect))
 
     def perform(self, effect: reg.RegisterEffect, now: float) -> None:
         """Perform a register's effect or pass on its event.
@@ -275,3 +277,10 @@ class JobRegisters:
                     locks_in(record)
             except (NewerFormat, MalformedFrame, ValueError, TypeError) as error:
                 raise unknown_vote(self._votes.path(key), error) from None
+
+
+def _is_overwritten(effect: reg.RegisterEffect, following: reg.RegisterEffect | None) -> bool:
+    """Whether a vote is replaced before anything can depend on it, as a sole keeper's promise is."""
+    if not isinstance(effect, reg.Save) or not isinstance(following, reg.Save):
+        return False
+    return effect.key == following.key and None not in (effect.state, following.state)

@@ -148,6 +148,15 @@ class JobIntake(JobPart):
         if not self._vetting.reserve(job, digest, submit.nonce, now):
             refuse(job, SubmitReason.BUSY, CONTESTED)
             return
+        # Others store a small spec while we do; if we fail, their copies and reservations expire.
+        # A large one they fetch from our store.
+        vet = iq.Vet(number=0, job=job, spec_digest=digest, spec=b"", nonce=submit.nonce)
+        here = [member.id for member in self._context.view.ring_members]
+        is_inline = len(packed) <= q.INLINE_SPEC_BYTES
+        early = [node for node in here if node != self._context.me] if is_inline and not chosen else []
+        for node in early:
+            self._context.say(node, replace(vet, spec=packed))
+        self._context.flush(now)
         try:
             self._vetting.take_spec(job, packed, digest, spec.plan, now)
         except OSError as error:
@@ -159,18 +168,10 @@ class JobIntake(JobPart):
             self._submissions.begin_birth(job, digest, spec.plan, client, now)
             self._give_birth(job, digest, chosen, now)
             return
-        here = [member.id for member in self._context.view.ring_members]
         self._submissions.begin(job, digest, spec.plan, client, here, now)
-        inline = packed if len(packed) <= q.INLINE_SPEC_BYTES else b""
         for node in here:
-            vet = iq.Vet(
-                number=0,
-                job=job,
-                spec_digest=digest,
-                spec=inline if node != self._context.me else b"",
-                nonce=submit.nonce,
-            )
-            self._context.say(node, vet)
+            if node not in early:
+                self._context.say(node, vet)
         failpoint("submit.asked")
 
     def _give_birth(self, job: str, digest: str, members: tuple[AcceptorId, ...], now: float) -> None:

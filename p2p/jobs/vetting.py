@@ -37,7 +37,7 @@ from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT, nodes_of
 from p2p.messages.specs import are_alike, spec_digest, unpack_spec
 from p2p.reasons import SubmitReason
 from p2p.storage.job_files import JobFiles
-from p2p.storage.segments import SPEC_STAGE, DamagedSegment
+from p2p.storage.segments import SPEC_STAGE, DamagedSegment, Located
 from p2p.storage.store import Store
 from p2p.tasks.runner import TaskRunner
 
@@ -96,19 +96,26 @@ class JobVetting(JobPart):
         self._submitted_here = submitted_here
         self._vets: dict[str, list[tuple[NodeId, int]]] = {}
         self._reserved: dict[str, _Reservation] = {}
+        self._digests: dict[str, tuple[Located | None, str]] = {}  # spares reading a spec for its digest
 
     def take_spec(self, job: str, packed: bytes, digest: str, plan: JobPlan, now: float) -> None:
         """Store the spec of a job that may yet begin; raises `OSError`."""
+        self._digests.pop(job, None)  # read it again: a damaged copy can be replaced now
         self.keep_only(job, digest)
         if not self._store.holds(job, SPEC_STAGE, SPEC_ATTEMPT):
             self._store.put(job, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
+            self._digests[job] = self._store.find(job, SPEC_STAGE, SPEC_ATTEMPT), digest
         self._table.take_plan(job, plan)
         self._expect_birth(job, now)
 
     def keep_only(self, job: str, digest: str) -> None:
         """Remove the stored spec of a job unless it has this digest, or is not understood."""
+        if self._digests.get(job) == (self._store.find(job, SPEC_STAGE, SPEC_ATTEMPT), digest):
+            return
         held = self._held(job)
-        if held is not None and spec_digest(held) != digest and self._table.plan(job) is not None:
+        if held is not None and spec_digest(held) == digest:
+            self._digests[job] = self._store.find(job, SPEC_STAGE, SPEC_ATTEMPT), digest
+        elif held is not None and self._table.plan(job) is not None:
             self._runner.drop_job(job)
             self._table.forget_plan(job)
             self._store.drop(job, (SPEC_STAGE,))
@@ -159,6 +166,7 @@ class JobVetting(JobPart):
     def forget_job(self, job: str) -> None:
         """Nobody waits to hear any more whether it can run."""
         self._vets.pop(job, None)
+        self._digests.pop(job, None)
         self._reserved.pop(job, None)
 
     def vet(self, message: iq.Vet, sender: NodeId, now: float) -> None:

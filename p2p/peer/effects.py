@@ -93,6 +93,7 @@ class EffectPerformer:
                 self.runner.drop(job, stages)
                 self.store.drop(job, stages)
             case e.DropJob():
+                self.context.flush(now)  # no client need wait while files are removed
                 self.lifetimes.drop(effect, now)
             case e.Announce(event=event):
                 self._announce(event, now)

@@ -55,6 +55,7 @@ __all__ = ["JobService"]
 
 HOUSEKEEPING_S = 1.0
 WARM_AFTER_S = 0.3
+SWEEP_AFTER_S = 0.02  # a job's client asks for its result first, and need not wait while files are removed
 
 Request = (
     q.Upload
@@ -110,6 +111,7 @@ class JobService:
         self.parts = parts
         parts.listener = self
         self._handover = Handover(parts)
+        self._sweep_at = inf
         self._view_version = -1
         self._refusing: frozenset[NodeId] = frozenset()
         self._next_housekeeping = parts.ticked_at
@@ -135,6 +137,8 @@ class JobService:
         if parts.store.rotted:
             parts.performer.tell_what_rotted(now)
         parts.queue.run(now)
+        if parts.files.needs_sweeping:
+            self._sweep_at = min(self._sweep_at, now + SWEEP_AFTER_S)
         return parts.context.taken()
 
     def _route(self, message: Any, origin: Origin, now: float) -> None:
@@ -362,6 +366,9 @@ class JobService:
         for part in parts.hooked:
             parts.queue.guard(None, part.tick, now)
         parts.store.sweep()
+        if now >= self._sweep_at:
+            self._sweep_at = inf
+            parts.files.sweep()
         if now >= self._next_housekeeping:
             self._next_housekeeping = now + HOUSEKEEPING_S
             self._keep_house(now)
@@ -381,6 +388,7 @@ class JobService:
         parts = self.parts
         due = min(
             self._next_housekeeping,
+            self._sweep_at,
             parts.ticked_at if parts.queue.is_waiting or parts.store.needs_sweeping else inf,
             self._warm_at if self.warmth_is_wanted else inf,
             parts.registers.next_deadline(),

@@ -72,6 +72,7 @@ class JobFiles:
     def __init__(self, directory: str) -> None:
         self._directory = directory
         self._opened: dict[str, OpenedJob] = {}
+        self._dropped: set[str] = set()
         shutil.rmtree(directory, ignore_errors=True)
         os.makedirs(directory, mode=0o700, exist_ok=True)
 
@@ -85,12 +86,15 @@ class JobFiles:
         opened = self._opened.get(job)
         if opened is not None:
             return opened
+        if job in self._dropped:
+            self.sweep()
         root = os.path.join(self._directory, job)
         code = spec.code
         side_files: dict[str, str] = {}
         try:
             unbundled = unbundle(spec.code, os.path.join(root, "code"))
-            os.makedirs(os.path.join(root, "side"), exist_ok=True)
+            if spec.side_files:
+                os.makedirs(os.path.join(root, "side"), exist_ok=True)
             for number, (name, content) in enumerate(spec.side_files.items()):
                 # The user's name may be any text, so it is not used in the path.
                 path = os.path.join(root, "side", f"{number}")
@@ -133,9 +137,21 @@ class JobFiles:
             shutil.rmtree(os.path.join(self._directory, job, "attempts", str(stage)), ignore_errors=True)
 
     def drop_job(self, job: str) -> None:
-        """Remove everything of a job."""
+        """Forget a job, and leave its files to `sweep`."""
         self._opened.pop(job, None)
-        shutil.rmtree(os.path.join(self._directory, job), ignore_errors=True)
+        if os.path.exists(os.path.join(self._directory, job)):
+            self._dropped.add(job)
+
+    @property
+    def needs_sweeping(self) -> bool:
+        """Whether files of dropped jobs are left."""
+        return bool(self._dropped)
+
+    def sweep(self) -> None:
+        """Remove the files of dropped jobs."""
+        for job in sorted(self._dropped):
+            shutil.rmtree(os.path.join(self._directory, job), ignore_errors=True)
+        self._dropped.clear()
 
     def close(self) -> None:
         """Remove everything."""

@@ -50,9 +50,10 @@ from p2p.storage.segments import (
 from p2p.storage.store_scan import scan
 from p2p.storage.syncing import SyncAtOnce, Syncing, Syncs
 
-__all__ = ["Store", "StoreFull"]
+__all__ = ["SYNCING", "Store", "StoreFull"]
 
 AT_MOST: Final = "it may store no more (--max-disk)"
+SYNCING: Final = -1
 AT_ONCE: Final = SyncAtOnce()
 # Removing a file may wait milliseconds for the disk, and a stage may have thousands.
 REMOVALS_PER_STEP: Final = 16
@@ -230,7 +231,7 @@ class Store:
         They are copied unless their file can become a segment (`p2p.storage.adoption`).
 
         Yields:
-            How many bytes were read, now and then.
+            How many bytes were read, now and then; `SYNCING` while it only waits for the disk.
 
         Raises:
             OSError: a source cannot be read, or the disk is full.
@@ -248,7 +249,7 @@ class Store:
                 yield len(chunk)
             incoming.finish()
             while not incoming.is_stored():
-                yield COPY_BYTES
+                yield SYNCING
         except BaseException:  # includes the caller closing the generator
             incoming.abort()
             self._leave_if_empty(job)
@@ -288,7 +289,7 @@ class Store:
             try:
                 syncs.begin(one)
                 while not one.is_over:
-                    yield COPY_BYTES
+                    yield SYNCING
             finally:
                 one.is_unwanted = not one.is_over
             if one.error is not None:

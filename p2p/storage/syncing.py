@@ -169,7 +169,9 @@ def give_name(temporary: str, path: str) -> None:
     os.rename(temporary, path)
 
 
-def side_by_side(act: Callable[[ItemT], None], items: Sequence[ItemT]) -> list[OSError | None]:
+def side_by_side(
+    act: Callable[[ItemT], None], items: Sequence[ItemT], threads: int = MAX_SIDE_BY_SIDE
+) -> list[OSError | None]:
     """Run a blocking disk operation on several items concurrently.
 
     Returns:
@@ -189,7 +191,7 @@ def side_by_side(act: Callable[[ItemT], None], items: Sequence[ItemT]) -> list[O
 
     helpers = [
         threading.Thread(target=work, name="sync beside", daemon=True)
-        for _ in range(min(len(items), MAX_SIDE_BY_SIDE) - 1)
+        for _ in range(min(len(items), threads) - 1)
     ]
     for helper in helpers:
         helper.start()
@@ -219,7 +221,9 @@ def _sync(files: Sequence[Syncing]) -> None:
         # The first segment of a job made its directory, too.
         for path in (directory, os.path.dirname(directory)):
             directories.setdefault(path, []).append(one)
-    for path, failure in zip(directories, side_by_side(sync_directory, list(directories)), strict=True):
+    # One file's two directories share a journal commit, so a second thread would only cost its start.
+    failures = side_by_side(sync_directory, list(directories), min(len(files), MAX_SIDE_BY_SIDE))
+    for path, failure in zip(directories, failures, strict=True):
         if failure is not None:
             for one in directories[path]:
                 one.error = failure

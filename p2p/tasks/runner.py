@@ -317,7 +317,7 @@ class TaskRunner:
         self._files.drop(job, stages)
 
     def drop_job(self, job: str) -> None:
-        """End what runs of a job and remove all its files but the log."""
+        """End what runs of a job and drop all its files but the log."""
         for waiting in (self._waiting, self._unchecked):
             for run in [one for one in waiting if one.job == job]:
                 waiting.remove(run)

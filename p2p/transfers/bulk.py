@@ -56,7 +56,7 @@ from mapreduce.failpoints import failpoint
 from membership.view import NodeId
 from p2p.storage.file_ranges import FileRange, read_ranges
 from p2p.storage.segments import ROW_COST_BYTES, Covers, DamagedSegment, Source, known_digest, ranges_of
-from p2p.storage.store import Store
+from p2p.storage.store import SYNCING, Store
 from p2p.transfers.inbound import Answer, Inbound, NotReadable, Received, Stored
 from p2p.transfers.repair_budget import RepairBudget
 from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES, MAX_OFFERED_RANGES, is_tellable
@@ -237,12 +237,18 @@ class Bulk:
         if now != self._step_at:
             self._step_at, self._step_left = now, STEP_BYTES
         events: list[BulkEvent] = []
-        while self._preparing and self._step_left > 0:
+        idle = 0  # in a row; a copy that waits for the disk must not use up the step of the others
+        while idle < len(self._preparing) and self._step_left > 0:
             one = self._preparing.popleft()
             try:
                 step_bytes = next(one.steps)
-                self._step_left -= step_bytes + one.row_cost(step_bytes)
                 self._preparing.append(one)
+                if step_bytes == SYNCING:
+                    idle += 1
+                    self._step_left -= ROW_COST_BYTES
+                else:
+                    idle = 0
+                    self._step_left -= step_bytes + one.row_cost(step_bytes)
             except StopIteration as end:
                 self._step_left -= len(one.sources) * ROW_COST_BYTES
                 if end.value is None:

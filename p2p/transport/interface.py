@@ -146,6 +146,9 @@ class Transport(Protocol):
     def bulk_address(self) -> str:
         """Where others send bulk frames to, ``host:port``; empty without an inbox."""
 
+    def connect(self, to: str) -> None:
+        """Begin to connect, so that the first `send` need not wait for it. A transport may ignore this."""
+
     def send(self, to: str, frame: bytes) -> bool:
         """Send a control frame to an address, connecting if need be.
 

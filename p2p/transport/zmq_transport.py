@@ -189,6 +189,10 @@ class ZmqTransport:
 
     # ---- the interface -------------------------------------------------------------------------------------
 
+    def connect(self, to: str) -> None:
+        """See `Transport.connect`."""
+        self._link(to, bulk=False)
+
     def send(self, to: str, frame: bytes) -> bool:
         """See `Transport.send`."""
         if len(frame) > MAX_CONTROL_BYTES:

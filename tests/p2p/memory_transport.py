@@ -113,6 +113,9 @@ class MemoryTransport:
         self._dropped = 0
         self._open = True
 
+    def connect(self, to: str) -> None:
+        """Do nothing: `send` connects."""
+
     def send(self, to: str, frame: bytes) -> bool:
         """See `Transport.send`."""
         _check_size(len(frame), MAX_CONTROL_BYTES)

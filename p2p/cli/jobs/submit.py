@@ -178,6 +178,7 @@ def run_on_swarm(
         try:
             if "-" in inputs:
                 stdin_copy = stack.enter_context(_standard_input())
+            client.connect()
             is_small = stdin_copy is not None and os.path.getsize(stdin_copy) <= SMALL_STDIN_BYTES
             with FileProgress("put", quiet=following.quiet) as progress:
                 submitted = submit_job(
@@ -195,8 +196,6 @@ def run_on_swarm(
                     job_id=given.get("job_id", ""),
                     began_at=began_at,
                 )
-            import tempfile  # noqa: F401  # for the result; loaded while the peers begin with the job
-
             handle, following = submitted.handle, following.through(client.addresses)
             for warning in handle.warnings:
                 reporter.message(f"warning: {warning}")

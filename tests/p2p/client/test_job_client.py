@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import xxhash
@@ -247,3 +248,16 @@ def test_a_holder_whose_process_is_gone_gets_time_to_come_back() -> None:
     client = ScriptedClient({A: None})
     client._let_pass = back_again  # type: ignore[method-assign]
     assert client.read_part(JOB, part(A)) == DATA
+
+
+@pytest.mark.parametrize(("packing_s", "calls"), [(0.01, ["connect"]), (5.0, ["connect", "forget"])])
+def test_an_early_connection_is_used_only_while_it_is_fresh(monkeypatch, packing_s, calls) -> None:
+    clock = Mock(monotonic=lambda: 100.0)
+    monkeypatch.setattr("p2p.client.submission.time", clock)
+    client = ScriptedClient({"a": lambda submit: [q.Submitted(number=submit.number, job=JOB)]})
+    client._transport = Mock()
+    client.connect()
+    clock.monotonic = lambda: 100.0 + packing_s
+    for _ in range(2):
+        client.submit(b"spec")
+    assert [name for name, *_ in client._transport.method_calls] == calls

@@ -18,9 +18,12 @@ from p2p.client.local_swarm import LocalSwarm
 from p2p.client.submission import SubmissionRefused, submit_job
 from p2p.client.swarm import Swarm
 from p2p.jobs.vetting import RESERVED_S
+from p2p.messages import jobs as q
 from p2p.messages.inquiries import Vet, Vetted
+from p2p.messages.keys import SPEC_ATTEMPT
 from p2p.messages.specs import are_alike, pack_spec, spec_digest
 from p2p.reasons import SubmitReason
+from p2p.storage.segments import SPEC_STAGE
 from tests.p2p.peer.test_job_service import Talking
 
 ID = "c0ffee" + 26 * "0"
@@ -113,3 +116,23 @@ def test_uploaded_inputs_stay_after_ctrl_c_only_if_the_job_may_exist(
             Interrupted(), job, bundle(code), ["-"], stdin_path=str(tmp_path / "stdin"), brings_stdin=True
         )
     assert bool(uploaded) == may_exist
+
+
+def test_a_spec_that_comes_again_replaces_a_damaged_copy(peer: Talking) -> None:
+    store = peer.engine.parts.store
+    vet(peer, "first", "aa")
+    Path(*store.segments()).write_bytes(b"damaged")
+    vet(peer, "first", "aa")
+    assert store.read(store.find(ID, SPEC_STAGE, SPEC_ATTEMPT)) == pack_spec(spec_of("/first", "first"))
+
+
+@pytest.mark.parametrize(("inline_bytes", "early"), [(1 << 20, ["b", "c"]), (0, [])])
+def test_others_get_a_small_spec_before_it_is_synced_here(
+    peer: Talking, monkeypatch, inline_bytes, early
+) -> None:
+    monkeypatch.setattr(q, "INLINE_SPEC_BYTES", inline_bytes)
+    sent = []
+    peer.engine.set_early(lambda says, _now: peer.engine.parts.store.jobs or sent.extend(says))
+    peer.hear(q.Submit(number=1, nonce="aa", spec=pack_spec(spec_of("/a", "a")), upload="", job=ID), "client")
+    assert [say.to for say in sent] == early
+    assert [say.to for say in sent + peer.said if isinstance(say.message, Vet)] == ["b", "c"]

@@ -248,3 +248,27 @@ def test_forgotten_locks_do_not_crowd_out_expired_jobs_after_a_restart(tmp_path:
     house = House(tmp_path)
     house.registers.start(0.0)
     assert house.table.is_gone(JOB)
+
+
+def test_a_sole_keeper_writes_its_promise_and_its_vote_in_one_go(tmp_path: Path) -> None:
+    house, key = House(tmp_path), JOB_KEY + JOB
+    house.found(key)
+    house.registers.begin(key, 0.0)
+    told = house.run()
+    assert told.count("saves") == 1
+    assert told.index("saves") < told.index("Leads")
+    assert House(tmp_path).registers.acceptor.get(key) == house.registers.acceptor.get(key)
+
+
+@pytest.mark.parametrize(
+    "following",
+    [
+        [reg.Save("other", b"2")],
+        [reg.Save("key", None)],
+        [reg.SendTo(NodeId("b"), None), reg.Save("key", b"2")],
+    ],
+)
+def test_no_vote_is_skipped_on_which_something_depends(tmp_path: Path, following) -> None:
+    house = House(tmp_path)
+    house.registers._do([reg.Save("key", b"1"), *following])
+    assert house.run().count("saves") == 2

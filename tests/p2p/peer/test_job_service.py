@@ -37,7 +37,7 @@ from p2p.messages.leader_worker import pack_record
 from p2p.messages.results import AskKept
 from p2p.messages.roles import Role
 from p2p.messages.specs import pack_spec, spec_digest
-from p2p.peer.engine import JobService
+from p2p.peer.engine import SWEEP_AFTER_S, JobService
 from p2p.peer.parts import EngineParts, OwnLimits
 from p2p.reasons import Condition, SubmitReason
 from p2p.storage.job_files import JobFiles
@@ -567,3 +567,12 @@ def test_no_question_has_the_number_of_one_of_an_earlier_life(tmp_path: Path) ->
         lives.append({engine.parts.context.fresh_number() for _ in range(1_000)})
         swarm.crash("a")
     assert not lives[0] & lives[1]
+
+
+def test_a_jobs_files_go_just_after_its_end(peer: Alone) -> None:
+    directory = Path(peer.engine.parts.files.work_directory(JOB, 0))
+    peer.hear(the_end(60.0), "b")
+    peer.advance(SWEEP_AFTER_S / 2)
+    assert directory.exists()
+    peer.advance(SWEEP_AFTER_S)
+    assert not directory.parents[1].exists()

@@ -44,3 +44,15 @@ def test_a_path_below_the_peers_own_directory_is_the_users_too(
     job = opened(tmp_path / "peer", file)
     near = os.path.join("peer", JOB, "code", "bad.py")
     assert job.as_users(f"{near}, line 1: no module") == f"{file}, line 1: no module"
+
+
+def test_a_job_that_is_opened_again_before_the_sweep_has_only_its_new_files(tmp_path: Path) -> None:
+    files = JobFiles(str(tmp_path / "peer"))
+    plan = JobPlan(name="one", steps=(StepPlan(name="one"),), split_bytes=100, python="3.11")
+    for name in ("old.py", "new.py"):
+        files.drop_job(JOB)
+        (tmp_path / name).touch()
+        code = bundle(Code(job=b"", file=str(tmp_path / name), sys_path=(str(tmp_path),)))
+        files.open(JOB, JobSpec(plan=plan, code=code))
+    files.sweep()
+    assert os.listdir(tmp_path / "peer" / JOB / "code") == ["new.py"]

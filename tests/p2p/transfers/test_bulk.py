@@ -6,6 +6,7 @@ import os
 import random
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgpack
 import pytest
@@ -15,6 +16,7 @@ from mapreduce.protocol.messages import MAX_TRANSFER_ROWS
 from membership.view import NodeId
 from p2p.storage.segments import Covers
 from p2p.storage.store import Store
+from p2p.storage.syncing import SyncAtOnce
 from p2p.transfers.bulk import (
     CHUNK_BYTES,
     GIVE_UP_AFTER_S,
@@ -379,3 +381,17 @@ def test_transfers_of_many_tiny_runs_are_copied_one_a_turn(tmp_path, linked):
     assert pair.events == []  # by their bytes alone, both would fit into this turn
     pair.run()
     assert [event.tag for event in pair.events if isinstance(event, Sent)] == [1, 2]
+
+
+def test_a_copy_that_waits_for_the_disk_holds_up_no_other(
+    tmp_path: Path, linked: Callable[..., Pair]
+) -> None:
+    pair, waiting = linked(), []
+    pair.stores[A] = Store(str(tmp_path / A), syncs=Mock(begin=waiting.append))
+    pair.restart(A)
+    sources = [source(tmp_path, "s", b"small", 1)]
+    for to in (A, B):
+        assert pair.ends[A].send(JOB, 0, sources, to, to, pair.now) == []
+    assert [to for to, _ in pair.chunks] == [B]
+    SyncAtOnce().begin(*waiting)
+    assert pair.ends[A].pump(pair.now) == [Sent(tag=A, size_bytes=0)]

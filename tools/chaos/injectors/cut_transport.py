@@ -35,6 +35,11 @@ class CutTransport:
         """See `Transport.bulk_address`."""
         return self._inner.bulk_address
 
+    def connect(self, to: str) -> None:
+        """See `Transport.connect`."""
+        if not is_cut():
+            self._inner.connect(to)
+
     def send(self, to: str, frame: bytes) -> bool:
         """See `Transport.send`."""
         return is_cut() or self._inner.send(to, frame)

@@ -52,7 +52,7 @@ VARIABLE: Final = "RINGREDUCE_FAILPOINT"
 ACTIONS: Final = ("kill", "stop", "cut", "eio", "slow")
 
 FAILPOINTS: Final = {
-    "submit.stored": "the spec of a submitted job is on disk, nobody was asked yet",
+    "submit.stored": "the spec of a submitted job is on disk, and no answer is counted yet",
     "submit.asked": "all peers are asked whether the job can run there",
     "vet.begin": "a child is about to look whether a job can run here",
     "vet.answer": "whether a job can run here is about to be said",

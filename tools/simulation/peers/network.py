@@ -237,6 +237,9 @@ class End:
 
     # ---- the interface -------------------------------------------------------------------------------------
 
+    def connect(self, to: str) -> None:
+        """Do nothing: `send` connects."""
+
     def send(self, to: str, frame: bytes) -> bool:
         """See `Transport.send`."""
         if len(frame) > MAX_CONTROL_BYTES:

@@ -11,7 +11,7 @@ from p2p.engine.ring_clock import RingClock
 from p2p.files import service as ring_files
 from p2p.files.catching_up import CatchingUp
 from p2p.files.claim_file import ClaimFile
-from p2p.peer import engine as job_service
+from p2p.peer import handover
 from p2p.process import runner
 from tools.simulation.peers.interception import Interception
 
@@ -43,7 +43,7 @@ PLANTS: dict[str, Plant] = {
         Plant(
             "leavers-do-not-wait",
             "a peer leaves although a running job needs its vote",
-            lambda interception: interception.replace(job_service, "is_needed", lambda *_: False),
+            lambda interception: interception.replace(handover, "is_needed", lambda *_: False),
         ),
         Plant(
             "names-from-the-start",
