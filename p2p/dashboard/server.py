@@ -7,7 +7,7 @@ import contextlib
 import json
 import os
 import socket
-from collections.abc import AsyncIterator, Callable, Generator
+from collections.abc import AsyncIterator, Callable, Generator, Iterator
 from pathlib import Path
 
 import uvicorn
@@ -155,11 +155,17 @@ async def _events(feeds: Feeds, topics: list[str]) -> AsyncIterator[bytes]:
     async for topic, reading in feeds.follow(topics):
         head = f'data: {{"topic":"{topic}","error":{json.dumps(reading.error or None)},"data":'.encode()
         body = reading.body or b"null"
-        if len(body) <= CHUNK_BYTES:
-            yield head + body + b"}\n\n"
-            continue
-        yield head
-        # In chunks, so that browsers share the reading and each buffers only a little of it.
-        for start in range(0, len(body), CHUNK_BYTES):
-            yield body[start : start + CHUNK_BYTES]
-        yield b"}\n\n"
+        for chunk in _chunks(head, body, b"}\n\n"):
+            yield chunk
+            await asyncio.sleep(0)  # the loop notices a closed connection; asyncio logs writes to one
+
+
+def _chunks(head: bytes, body: bytes, tail: bytes) -> Iterator[bytes]:
+    """Cut up a large event, so that browsers share the reading and each buffers only a little of it."""
+    if len(body) <= CHUNK_BYTES:
+        yield head + body + tail
+        return
+    yield head
+    for start in range(0, len(body), CHUNK_BYTES):
+        yield body[start : start + CHUNK_BYTES]
+    yield tail

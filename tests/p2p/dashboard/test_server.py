@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import signal
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -15,6 +17,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from p2p.cli import cli
 from p2p.client.local_swarm import LocalSwarm
+from p2p.dashboard.feeds import Reading
+from p2p.dashboard.server import CHUNK_BYTES, _events
 from p2p.metrics.families import HELP, PREFIX
 from tools.dashboard.scene import (
     SKEWED_KEY,
@@ -126,3 +130,21 @@ def test_attach_writes_a_page_or_json_by_the_name(swarm: LocalSwarm, job: str, t
         run_on(swarm, "attach", job, "--report", tmp_path / name)
     assert (tmp_path / "r.HTML").read_text().startswith("<!doctype html>")
     assert json.loads((tmp_path / "r.json").read_text())["job_id"] == job
+
+
+@pytest.mark.parametrize("size_bytes", [1, 10 * CHUNK_BYTES])
+def test_a_stream_lets_the_loop_notice_a_closed_connection(size_bytes: int) -> None:
+    async def follow(topics):
+        for topic in topics:
+            yield topic, Reading(bytes(size_bytes))
+
+    async def written_until_noticed():
+        closed = asyncio.Event()
+        asyncio.get_running_loop().call_soon(closed.set)
+        return [
+            chunk
+            async for chunk in _events(SimpleNamespace(follow=follow), ["ring"] * 8)
+            if not closed.is_set()
+        ]
+
+    assert len(asyncio.run(written_until_noticed())) <= 2
