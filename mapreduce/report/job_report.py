@@ -60,8 +60,10 @@ def job_report(
     }
 
 
-def check_report(path: str, option: str = "--report", *, reads: Iterable[str] = ()) -> None:
-    """Refuse, before any work, a report that could not be written after it.
+def check_report(
+    path: str, option: str = "--report", *, reads: Iterable[str] = (), in_place: bool = False
+) -> None:
+    """Refuse, before any work, a report that could not be written after it, by a rename or `in_place`.
 
     Raises:
         OutputError: it is a directory or a file that the job `reads`, or its directory is unusable.
@@ -71,7 +73,8 @@ def check_report(path: str, option: str = "--report", *, reads: Iterable[str] = 
         raise OutputError(f"{option} {path}: that is a directory")
     if not os.path.isdir(directory):
         raise OutputError(f"{option} {path}: there is no directory {directory}")
-    if not os.access(directory if _is_replaced(path) else path, os.W_OK):
+    needs_directory = not os.path.exists(path) if in_place else _is_replaced(path)
+    if not os.access(directory if needs_directory else path, os.W_OK):
         raise OutputError(f"{option} {path}: not writable")
     if os.path.isfile(path) and any(os.path.isfile(read) and os.path.samefile(read, path) for read in reads):
         raise OutputError(f"{option} {path}: the job reads that file; choose another name")
@@ -85,7 +88,10 @@ def check_reports(report: str | None, bad_records: str | None, reads: Sequence[s
     if bad_records is not None:
         is_dangling = os.path.islink(bad_records) and not os.path.exists(bad_records)
         check_report(
-            os.path.realpath(bad_records) if is_dangling else bad_records, "--bad-records", reads=reads
+            os.path.realpath(bad_records) if is_dangling else bad_records,
+            "--bad-records",
+            reads=reads,
+            in_place=True,
         )
 
 

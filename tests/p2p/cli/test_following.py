@@ -9,7 +9,7 @@ from unittest.mock import MagicMock
 import pytest
 from click.testing import CliRunner
 
-from mapreduce.errors import JobError
+from mapreduce.errors import JobError, OutputError
 from mapreduce.report.progress import Reporter
 from p2p.cli import cli
 from p2p.cli.jobs.following import FollowOptions, follow_job
@@ -130,3 +130,12 @@ def test_a_timeout_warns_if_the_jobs_input_ends_with_the_command(handle):
     warning, way_back = caught.value.__notes__
     assert "standard input" in warning
     assert pasted(way_back)[:2] == ["attach", JOB]
+
+
+def test_only_a_file_that_is_renamed_into_place_needs_a_writable_directory(tmp_path, monkeypatch):
+    (path := tmp_path / "file").touch()
+    monkeypatch.setattr("os.access", lambda asked, _mode: asked == str(path))
+    FollowOptions(where=WHERE, bad_records=str(path)).check()
+    for options in ({"report": str(path)}, {"bad_records": str(tmp_path / "new")}):
+        with pytest.raises(OutputError, match="not writable"):
+            FollowOptions(where=WHERE, **options).check()
