@@ -23,7 +23,7 @@ from p2p.engine.context import Context
 from p2p.engine.part import JobPart
 from p2p.engine.table import JobTable
 from p2p.jobs.knowledge import MAX_ROWS, FinalRecords, JobKnowledge
-from p2p.jobs.results import ResultKeeper
+from p2p.jobs.result_keeper import ResultKeeper
 from p2p.jobs.views import age_s, parts_of
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
@@ -31,7 +31,7 @@ from p2p.storage.store import Store
 from p2p.transfers.short_circuit import is_tellable
 from p2p.transport.interface import Connection
 
-__all__ = ["Gatherings", "JobList", "ResultParts"]
+__all__ = ["Gatherings", "JobList", "ResultQueries"]
 
 ASK_LIMIT_S = 1.0
 MAX_GATHERINGS = 256
@@ -146,7 +146,7 @@ def _rank(row: q.JobRow) -> tuple[bool, bool, float, int]:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ResultParts:
+class ResultQueries:
     """The peer's side of `p2p.client.results`.
 
     Attributes:

@@ -8,19 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from mapreduce.errors import JobError
-from mapreduce.protocol.outcome import FailureKind
-from mapreduce.protocol.record import Failure
 from membership.view import NodeId
 from p2p.engine.context import Context
 from p2p.engine.part import JobPart
 from p2p.engine.table import JobTable
-from p2p.errors import MalformedFrame
 from p2p.messages import inquiries as iq
 from p2p.messages.keys import SPEC_ATTEMPT
-from p2p.messages.specs import unpack_spec
-from p2p.storage.job_files import JobFiles
-from p2p.storage.segments import SPEC_STAGE, DamagedSegment
+from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
 from p2p.transfers.bulk import Bulk, BulkEvent
 from p2p.transfers.fetches import PATIENCE_S, FetchEnded, Fetches, Sought
@@ -36,7 +30,6 @@ class JobArrivals(JobPart):
         context: this peer.
         table: its jobs.
         store: receives the fetched outputs.
-        files: the jobs' own files.
         bulk: says what is coming.
         transfers: sends what others want.
     """
@@ -46,14 +39,12 @@ class JobArrivals(JobPart):
         context: Context,
         table: JobTable,
         store: Store,
-        files: JobFiles,
         bulk: Bulk,
         transfers: Transfers,
     ) -> None:
         self._context = context
         self._table = table
         self._store = store
-        self._files = files
         self._bulk = bulk
         self._transfers = transfers
         self._fetches = Fetches()
@@ -71,30 +62,6 @@ class JobArrivals(JobPart):
             sought(reason, now)
         else:
             self.want(job, SPEC_STAGE, SPEC_ATTEMPT, holders, sought, now)
-
-    def open_files(self, job: str) -> Failure | None:
-        """Unpack a job's code and side files; return the failure, if any."""
-        if self._files.get(job) is not None:
-            return None
-        located = self._store.find(job, SPEC_STAGE, SPEC_ATTEMPT)
-        if located is None:
-            return Failure(
-                kind=FailureKind.ENVIRONMENT_FAILED, message="the spec is not here", node=self._context.me
-            )
-        try:
-            self._files.open(job, unpack_spec(self._store.read(located)))
-        except JobError as error:
-            return Failure(kind=type(error).__name__, message=str(error), node=self._context.me)
-        except DamagedSegment:
-            self._table.forget_plan(job)  # so that it is fetched from another peer
-            return Failure(
-                kind=FailureKind.ENVIRONMENT_FAILED,
-                message="the spec was damaged here",
-                node=self._context.me,
-            )
-        except (OSError, MalformedFrame, ValueError) as error:
-            return Failure(kind=FailureKind.ENVIRONMENT_FAILED, message=str(error), node=self._context.me)
-        return None
 
     def serve(self, message: iq.FetchSegment, sender: NodeId, now: float) -> None:
         """Answer a peer's request for an output."""

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 from mapreduce.failpoints import before_sending
+from membership.consensus.effects import RegisterEvent
 from membership.swim.swim import Swim
 from membership.view import NodeId, View
 from p2p.engine.ring_clock import RingClock
@@ -20,6 +21,22 @@ __all__ = ["Context"]
 NUMBERS_A_LIFE, NUMBERS = 1 << 20, 1 << 62
 
 
+class Router(Protocol):
+    """Routes the events that arise within a peer; see `p2p.peer.engine`."""
+
+    def on_own_message(self, message: Any) -> None:
+        """This peer has sent itself a message."""
+
+    def on_register(self, event: RegisterEvent, now: float) -> None:
+        """A register has news."""
+
+    def on_vote_saved(self, key: str, now: float) -> None:
+        """A vote is on disk."""
+
+    def on_job_moved(self, job: str, now: float) -> None:
+        """The record of a job that is led here has changed."""
+
+
 class Context:
     """The surroundings of one engine.
 
@@ -28,15 +45,15 @@ class Context:
         clock: the ring's time, as this peer knows it.
         log: logs one line for the operator; must not block.
         warn: the same for warnings; None uses `log`.
-        say_to_ourselves: delivers a message to this peer.
     """
+
+    router: Router  # set by the engine
 
     def __init__(
         self,
         swim: Swim,
         clock: RingClock,
         log: Callable[[str], None],
-        say_to_ourselves: Callable[[Any], None],
         warn: Callable[[str], None] | None = None,
     ) -> None:
         self.me = swim.me.id
@@ -44,7 +61,6 @@ class Context:
         self.clock = clock
         self.log = log
         self.warn = warn or log
-        self._say_to_ourselves = say_to_ourselves
         self.perform_early: Callable[[Sequence[Effect], float], None] | None = None  # set by the loop
         self._out: list[Effect] = []
         self._number = swim.me.session * NUMBERS_A_LIFE % NUMBERS
@@ -62,7 +78,7 @@ class Context:
         """Send a message to a peer, which may be this one."""
         before_sending(message)
         if to == self.me:
-            self._say_to_ourselves(message)
+            self.router.on_own_message(message)
             return
         member = self.swim.get(to)
         if member is not None:

@@ -17,7 +17,7 @@ Writes votes.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from itertools import zip_longest
 from typing import assert_never
@@ -54,8 +54,6 @@ class JobRegisters:
         votes: the acceptor's, on disk.
         config: settings of registers and elections.
         now: in seconds.
-        saved: called with the job whose vote is now on disk.
-        told: called with the registers' events.
 
     Attributes:
         machine: the pure state machine.
@@ -72,16 +70,11 @@ class JobRegisters:
         votes: VoteStore,
         config: RegisterConfig,
         now: float,
-        *,
-        saved: Callable[[str, float], None],
-        told: Callable[[reg.RegisterEvent, float], None],
     ) -> None:
         self._context = context
         self._table = table
         self._queue = queue
         self._votes = votes
-        self._saved = saved
-        self._told = told
         self._forgotten = votes.forgotten()
         self._roll_calls: dict[str, RollCall] = {}
         self.machine = self._open(config, now)
@@ -235,9 +228,9 @@ class JobRegisters:
                         f"cannot write a vote to disk: {reason}; this peer stops, because "
                         "it must not forget its votes"
                     ) from error
-                self._saved(key, now)
+                self._context.router.on_vote_saved(key, now)
             case reg.Report(event=event):
-                self._told(event, now)
+                self._context.router.on_register(event, now)
             case _:
                 assert_never(effect)
 

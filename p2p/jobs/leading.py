@@ -62,7 +62,6 @@ class JobLeading(JobPart):
         config: settings of leaders.
         keep_only: removes a job's stored spec unless it has this digest.
         begun: hears that this peer leads a job now, whose record is this.
-        moved: hears that the record of a job has changed that is led here.
         proposing: hears that a leader here is about to change its job's record.
     """
 
@@ -77,7 +76,6 @@ class JobLeading(JobPart):
         *,
         keep_only: Callable[[str, str], None],
         begun: Callable[[str, JobRecord, float], None],
-        moved: Callable[[str, float], None],
         proposing: Callable[[str, float], None] = lambda _job, _now: None,
     ) -> None:
         self._context = context
@@ -88,7 +86,6 @@ class JobLeading(JobPart):
         self._config = config
         self._keep_only = keep_only
         self._begun = begun
-        self._moved = moved
         self._proposing = proposing
         self._leading: dict[str, _Leading] = {}
         self._healed_at: dict[str, float] = {}
@@ -150,7 +147,7 @@ class JobLeading(JobPart):
             return False
         failpoint("commit.chosen")
         self._queue.perform(leading.leader.on_committed(self._table.record_in(event.record), now))
-        self._moved(job, now)
+        self._context.router.on_job_moved(job, now)
         return True
 
     def _begin_leading(self, key: str, record: Record, fence: Fence, now: float) -> None:
@@ -212,7 +209,7 @@ class JobLeading(JobPart):
         leading = self._leading.get(key.removeprefix(JOB_KEY))
         if leading is not None and leading.leader is not None:
             self._queue.perform(leading.leader.on_quorum(missing, now))
-            self._moved(leading.record.job, now)
+            self._context.router.on_job_moved(leading.record.job, now)
 
     # ---- what leaders want ---------------------------------------------------------------------------------
 

@@ -14,7 +14,8 @@ A submission takes three steps, and two questions of its client.
 2. *The group.*  C0 is the first 2R-1 owners of the job's key among those who have the spec.  It is told to
    the client, and with that the first question is answered: nothing has begun yet.
 3. *Birth.*  The client submits again and names C0.  The first record goes to C0's acceptors; when a majority
-   has it the job exists, whatever becomes of this peer, and the client is told.
+   has it the job exists, whatever becomes of this peer, and the client is told.  Each keeper's saved vote
+   puts the job into its queue (`p2p.jobs.admission`), from which it gets a leader.
 
 Everything here may be repeated: a client that has heard nothing submits the same spec with the same nonce to
 another peer, which finds the same id.  Two births of one job are births of one register only if they name the

@@ -1,6 +1,6 @@
 """Checks whether a submitted job can run on this peer.
 
-It stores the spec, and has a child load the job's code and look for its inputs.
+It stores and unpacks the spec, and has a child load the job's code and look for its inputs.
 
 Clients may choose job ids, so two different specs can compete for one.  A peer that vets a spec reserves the
 id for that submission for `RESERVED_S` and answers BUSY to others; one such answer stops a submission.  The
@@ -17,9 +17,11 @@ from functools import partial
 from itertools import accumulate
 from typing import NamedTuple
 
+from mapreduce.errors import JobError
 from mapreduce.failpoints import failpoint
 from mapreduce.inputs.streams import is_url
 from mapreduce.protocol.outcome import FailureKind
+from mapreduce.protocol.record import Failure
 from mapreduce.protocol.report_limits import MAX_MESSAGE_CHARS, plain
 from mapreduce.specs.spec import JobPlan
 from mapreduce.tasks.orders import TaskError
@@ -119,6 +121,30 @@ class JobVetting(JobPart):
             self._runner.drop_job(job)
             self._table.forget_plan(job)
             self._store.drop(job, (SPEC_STAGE,))
+
+    def open_files(self, job: str) -> Failure | None:
+        """Unpack a job's code and side files; return the failure, if any."""
+        if self._files.get(job) is not None:
+            return None
+        located = self._store.find(job, SPEC_STAGE, SPEC_ATTEMPT)
+        if located is None:
+            return Failure(
+                kind=FailureKind.ENVIRONMENT_FAILED, message="the spec is not here", node=self._context.me
+            )
+        try:
+            self._files.open(job, unpack_spec(self._store.read(located)))
+        except JobError as error:
+            return Failure(kind=type(error).__name__, message=str(error), node=self._context.me)
+        except DamagedSegment:
+            self._table.forget_plan(job)  # so that it is fetched from another peer
+            return Failure(
+                kind=FailureKind.ENVIRONMENT_FAILED,
+                message="the spec was damaged here",
+                node=self._context.me,
+            )
+        except (OSError, MalformedFrame, ValueError) as error:
+            return Failure(kind=FailureKind.ENVIRONMENT_FAILED, message=str(error), node=self._context.me)
+        return None
 
     def reserve(self, job: str, digest: str, nonce: str, now: float) -> bool:
         """Reserve a job id for a submission; return False if another submission has it."""
@@ -220,7 +246,7 @@ class JobVetting(JobPart):
             text = f"the job was packed by Python {plan.python}, and this peer runs {PYTHON}"
             self.answer(job, SubmitReason.PYTHON, text)
             return
-        failure = self._arrivals.open_files(job)
+        failure = self.open_files(job)
         if failure is not None:
             self.answer(
                 job,

@@ -1,4 +1,4 @@
-"""The peer messages about the result parts of ended jobs; see `p2p.jobs.results`.
+"""The peer messages about the result parts of ended jobs; see `p2p.jobs.result_keeper`.
 
 =============  ==========================================================================================
 AskKept        a record keeper asks all peers which parts of the result they hold; `KeptHere` answers

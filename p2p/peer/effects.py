@@ -31,7 +31,7 @@ from p2p.files.task_inputs import RingInputs
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.locks import JobLocks
-from p2p.jobs.results import ResultKeeper
+from p2p.jobs.result_keeper import ResultKeeper
 from p2p.jobs.vetting import JobVetting
 from p2p.storage.segments import Covers
 from p2p.storage.store import Store
@@ -156,7 +156,7 @@ class EffectPerformer:
 
     def _plan_sought(self, job: str, reason: str, now: float) -> None:
         """A job's spec has come, or has not (`reason`)."""
-        failure = None if reason else self.arrivals.open_files(job)
+        failure = None if reason else self.vetting.open_files(job)
         plan = self.table.plan(job)
         if not reason and failure is None and plan is not None:
             self.queue.perform(self.worker.on_plan(job, plan, now))

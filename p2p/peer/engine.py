@@ -37,7 +37,7 @@ from p2p.engine.service import Effect, LeftHere, Origin
 from p2p.engine.table import Heard
 from p2p.files.service import RingFiles
 from p2p.jobs.restarts import JobRestarts
-from p2p.jobs.results import ResultKeeper
+from p2p.jobs.result_keeper import ResultKeeper
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, LOCK_KEY
@@ -51,7 +51,7 @@ from p2p.transfers.inbound import Answer, NotReadable, Received, Stored
 from p2p.transport.addresses import host_of
 from p2p.transport.interface import BulkArrival, Connection
 
-__all__ = ["JobService"]
+__all__ = ["PeerEngine"]
 
 HOUSEKEEPING_S = 1.0
 WARM_AFTER_S = 0.3
@@ -92,7 +92,7 @@ _OF_CANDIDATES = frozenset((AskHearing, Prepare))
 _LOCKS = frozenset((WantLocks, HasLocks))
 
 
-class JobService:
+class PeerEngine:
     """The engine of a peer (`p2p.engine.service.Engine`)."""
 
     handles = frozenset(get_args(OtherMessage)).union(
@@ -109,7 +109,7 @@ class JobService:
 
     def __init__(self, parts: EngineParts) -> None:
         self.parts = parts
-        parts.listener = self
+        parts.context.router = self
         self._handover = Handover(parts)
         self._sweep_at = inf
         self._view_version = -1
@@ -172,11 +172,11 @@ class JobService:
             case q.Follow():
                 parts.watches.follow(request, client, connection, now)
             case q.AskParts():
-                parts.result_parts.ask_holders(request, connection, now)
+                parts.result_queries.ask_holders(request, connection, now)
             case q.ReadPart():
-                answer(connection, parts.result_parts.read(request))
+                answer(connection, parts.result_queries.read(request))
             case q.FindPart():
-                answer(connection, parts.result_parts.locate(request))
+                answer(connection, parts.result_queries.locate(request))
             case q.AskJobs():
                 parts.job_list.ask(request, connection, now)
             case q.CancelJob():
@@ -189,6 +189,10 @@ class JobService:
                 assert_never(request)
 
     # ---- peers ---------------------------------------------------------------------------------------------
+
+    def on_own_message(self, message: Any) -> None:
+        """Queue a message that this peer has sent to itself."""
+        self.parts.queue.add(message, partial(self.on_peer, message, self.parts.me))
 
     def on_peer(self, message: Any, sender: NodeId, now: float) -> None:
         """Take a message of a peer, this one or another, to the machine that it is for."""
@@ -249,7 +253,7 @@ class JobService:
             case iq.Vetted():
                 parts.intake.on_vetted(message, sender, now)
             case iq.ReadParts():
-                parts.result_parts.tell_peer(message, sender, now)
+                parts.result_queries.tell_peer(message, sender, now)
             case iq.ReadJob():
                 parts.knowledge.tell_peer(message, sender, now)
             case iq.JobRead():

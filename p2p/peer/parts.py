@@ -11,17 +11,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 # ruff: noqa: PLW0108 - a lambda looks up a part that does not exist yet when it is made
-from typing import Any, Protocol
-
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.record import Failure
 from mapreduce.traces.archive import Archive
 from mapreduce.worker.worker import Worker
 from membership.consensus.config import RegisterConfig
-from membership.consensus.effects import RegisterEvent
 from membership.swim.swim import Swim
 from membership.view import NodeId
-from p2p.answers.queries import Gatherings, JobList, ResultParts
+from p2p.answers.queries import Gatherings, JobList, ResultQueries
 from p2p.answers.watches import JobWatches
 from p2p.engine.arrivals import JobArrivals
 from p2p.engine.context import Context
@@ -41,7 +38,7 @@ from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.locks import JobLocks
 from p2p.jobs.outcomes import JobOutcomes
 from p2p.jobs.restarts import JobRestarts
-from p2p.jobs.results import ResultKeeper
+from p2p.jobs.result_keeper import ResultKeeper
 from p2p.jobs.submissions import JobIntake, Submissions
 from p2p.jobs.vetting import JobVetting
 from p2p.peer.effects import EffectPerformer
@@ -73,22 +70,6 @@ class OwnLimits:
     short_circuits: bool = True
 
 
-class Listener(Protocol):
-    """Routes the events that arise within a peer."""
-
-    def on_peer(self, message: Any, sender: NodeId, now: float) -> None:
-        """This peer has sent itself a message."""
-
-    def on_register(self, event: RegisterEvent, now: float) -> None:
-        """A register has news."""
-
-    def on_vote_saved(self, key: str, now: float) -> None:
-        """A vote is on disk."""
-
-    def on_job_moved(self, job: str, now: float) -> None:
-        """The record of a job that is led here has changed."""
-
-
 class EngineParts:
     """The parts of one peer's engine.
 
@@ -110,15 +91,12 @@ class EngineParts:
         history: where traces of finished jobs are stored; None: only the last few are kept, in memory.
 
     Attributes:
-        listener: the engine, which sets this itself.
         hooked: the parts that have the hooks of `JobPart`.
         ticked_at: the time of the engine's last tick.
 
     Raises:
         OSError: the votes cannot be read.
     """
-
-    listener: Listener
 
     def __init__(
         self,
@@ -151,7 +129,7 @@ class EngineParts:
             caught=lambda error, subject, now: self.faults.caught(error, subject, now),
             stopwatch=stopwatch,
         )
-        self.context = Context(swim, clock, log, self._hear_ourselves, warn)
+        self.context = Context(swim, clock, log, warn)
         self.table = JobTable(store)
         self.runner = TaskRunner(
             me=self.me, slots=limits.slots, memory_bytes=limits.memory_bytes, files=files, store=store
@@ -172,8 +150,6 @@ class EngineParts:
             votes,
             registers,
             now,
-            saved=lambda key, now: self.listener.on_vote_saved(key, now),
-            told=lambda event, now: self.listener.on_register(event, now),
         )
         self.worker = Worker(
             me=self.me, session=swim.me.session, slots=limits.slots, view=swim.view, config=jobs
@@ -192,7 +168,7 @@ class EngineParts:
         context, table, queue, store = self.context, self.table, self.queue, self.store
         registers, worker, runner, transfers = self.registers, self.worker, self.runner, self.transfers
         session = self.swim.me.session
-        self.arrivals = JobArrivals(context, table, store, self.files, self.bulk, transfers)
+        self.arrivals = JobArrivals(context, table, store, self.bulk, transfers)
         self.leading = JobLeading(
             context,
             table,
@@ -202,7 +178,6 @@ class EngineParts:
             jobs,
             keep_only=lambda job, digest: self.vetting.keep_only(job, digest),
             begun=lambda job, record, now: self.locks.lead(job, record, now),
-            moved=lambda job, now: self.listener.on_job_moved(job, now),
             proposing=lambda job, now: self.traces.share(job, now),
         )
         self.admission = JobAdmission(context, table, registers, self.leading)
@@ -261,7 +236,7 @@ class EngineParts:
             self.traces,
         ]
         self.job_list = JobList(context, self.knowledge, self.gatherings)
-        self.result_parts = ResultParts(
+        self.result_queries = ResultQueries(
             context=context,
             table=table,
             knowledge=self.knowledge,
@@ -298,9 +273,6 @@ class EngineParts:
         self.files.close()
 
     # ---- what parts ask of the others ----------------------------------------------------------------------
-
-    def _hear_ourselves(self, message: Any) -> None:
-        self.queue.add(message, lambda now: self.listener.on_peer(message, self.me, now))
 
     def _task_failed(self, job: str, attempt: int, failure: Failure, now: float) -> None:
         """An attempt has failed before it was begun."""

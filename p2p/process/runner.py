@@ -35,7 +35,7 @@ from p2p.files.name_files import NameFiles
 from p2p.messages.keys import DISK_META
 from p2p.messages.leader_worker import MAX_RECORD_BYTES
 from p2p.messages.questions import AskMembers
-from p2p.peer.engine import JobService
+from p2p.peer.engine import PeerEngine
 from p2p.peer.forwarding import send_chunk
 from p2p.peer.loop import JOIN_PATIENCE_S, Peer
 from p2p.peer.message_table import wire_format
@@ -212,7 +212,7 @@ def _jobs(
     transport: Transport,
     clock: RingClock,
     logger: Logger,
-) -> JobService:
+) -> PeerEngine:
     registers = LOCAL_REGISTER if config.swim is LOCAL else LAN_REGISTER
     history_bytes = min(MAX_BYTES, config.max_disk_bytes // 20) if config.max_disk_bytes else MAX_BYTES
     parts = EngineParts(
@@ -237,7 +237,7 @@ def _jobs(
         stopwatch=time.monotonic,
         history=Archive.configured(str(directory / "history"), logger.warning, history_bytes),
     )
-    return JobService(parts)
+    return PeerEngine(parts)
 
 
 def _swim(

@@ -17,7 +17,7 @@ Idle children import the installed modules that recent jobs have used (`p2p.task
 such a module keep a child from forking.  A reduce task that could use more cores then moves to a new child.
 
 What a child is told is `p2p.tasks.orders`' to say; what it wrote, `p2p.tasks.outputs`' to keep; and if it
-could not read its input, `p2p.tasks.input_checks` finds out why before the failure is told.
+could not read its input, `p2p.tasks.damage_checks` finds out why before the failure is told.
 
 A child's report is believed in as far as it concerns its own attempt, if its fields are what they should be
 (`p2p.tasks.child_reports`); that its bytes are is checked wherever they are read.
@@ -67,7 +67,7 @@ from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.segments import Source
 from p2p.storage.store import Store
 from p2p.tasks.child_reports import fault_in, with_known_kind
-from p2p.tasks.input_checks import CHECK_PAUSE_S, InputChecks
+from p2p.tasks.damage_checks import CHECK_PAUSE_S, DamageChecks
 from p2p.tasks.job_logs import JobLogs
 from p2p.tasks.orders import CannotBegin, TaskOrders, position
 from p2p.tasks.outputs import TaskOutputs
@@ -184,7 +184,7 @@ class TaskRunner:
         self._under_way: dict[int, _Run] = {}  # by id of the order, which stays alive here
         self._orders = TaskOrders(memory_bytes=memory_bytes, files=files, store=store)
         self._outputs = TaskOutputs(store)
-        self._checks = InputChecks(store)
+        self._checks = DamageChecks(store)
         self._events: list[RunnerEvent] = []
         self.logs = JobLogs()
         self._preloading = Preloading()

@@ -20,7 +20,7 @@ from p2p.files.name_files import NameFiles
 from p2p.messages.keys import DISK_META
 from p2p.messages.roles import Role
 from p2p.messages.wire import Envelope
-from p2p.peer.engine import JobService
+from p2p.peer.engine import PeerEngine
 from p2p.peer.forwarding import send_chunk
 from p2p.peer.loop import DRAIN_LIMIT_S, Peer
 from p2p.peer.message_table import wire_format
@@ -44,7 +44,7 @@ WALL_S = 1e9  # what a right clock shows when the swarm's is 0
 class Node:
     """A peer with its engine, its end of the network and its directory."""
 
-    def __init__(self, peer: Peer, engine: JobService, end: MemoryTransport, log: list[str]) -> None:
+    def __init__(self, peer: Peer, engine: PeerEngine, end: MemoryTransport, log: list[str]) -> None:
         self.peer = peer
         self.engine = engine
         self.end = end
@@ -85,7 +85,7 @@ class MemorySwarm:
         swim = Swim(me=me, config=LOCAL, rng=random.Random(f"{name}{self._lives}"), seeds=join)
         log: list[str] = []
 
-        engine = JobService(
+        engine = PeerEngine(
             EngineParts(
                 swim=swim,
                 store=Store(str(where / "segments"), low_free_bytes=0, high_free_bytes=0),

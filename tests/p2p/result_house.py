@@ -13,7 +13,7 @@ from mapreduce.protocol.record import JobRecord, JobStatus, StageKind, StageReco
 from membership.consensus.register import AcceptorId, Group, Place
 from membership.ring import Ring
 from membership.view import Member, NodeId
-from p2p.jobs.results import (
+from p2p.jobs.result_keeper import (
     READ_AFTER_S,
     SETTLE_S,
     ResultKeeper,

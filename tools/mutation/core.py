@@ -36,6 +36,6 @@ SAFETY_CORE = (
     "p2p/files/naming.py",
     "p2p/jobs/record_handover.py",
     "p2p/files/replication.py",
-    "p2p/jobs/results.py",
+    "p2p/jobs/result_keeper.py",
     "p2p/storage/votes.py",
 )

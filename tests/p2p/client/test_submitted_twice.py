@@ -24,7 +24,7 @@ from p2p.messages.keys import SPEC_ATTEMPT
 from p2p.messages.specs import are_alike, pack_spec, spec_digest
 from p2p.reasons import SubmitReason
 from p2p.storage.segments import SPEC_STAGE
-from tests.p2p.peer.test_job_service import Talking
+from tests.p2p.peer.test_peer_engine import Talking
 
 ID = "c0ffee" + 26 * "0"
 

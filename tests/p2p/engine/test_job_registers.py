@@ -47,6 +47,10 @@ class House:
             say_of_ourselves=lambda meta, _now: self.told.append(dict(meta)),
             fresh_number=itertools.count(1).__next__,
             warn=self.told.append,
+            router=SimpleNamespace(
+                on_vote_saved=lambda key, _now: self.told.append(("saved", key)),
+                on_register=lambda event, _now: self.told.append(type(event).__name__),
+            ),
             flush=lambda _now: self.told.append("sends"),
         )
         store: Any = SimpleNamespace(find=lambda *_: None)
@@ -61,8 +65,6 @@ class House:
             self.votes,
             LOCAL_REGISTER,
             0.0,
-            saved=lambda key, _now: self.told.append(("saved", key)),
-            told=lambda event, _now: self.told.append(type(event).__name__),
         )
 
     def found(self, key: str, *others: AcceptorId) -> list[Any]:

@@ -26,7 +26,7 @@ from p2p.messages.keys import JOB_KEY
 from p2p.messages.leader_worker import unpack_record
 from p2p.storage.votes import VoteStore
 from p2p.tasks import runner as t
-from tests.p2p.peer.test_job_service import JOB, Leading, Talking
+from tests.p2p.peer.test_peer_engine import JOB, Leading, Talking
 
 
 def broken(*_: Any, **__: Any) -> Any:

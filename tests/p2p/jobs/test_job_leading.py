@@ -8,7 +8,7 @@ from mapreduce.protocol.record import JobStatus
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY
-from tests.p2p.peer.test_job_service import JOB, Leading
+from tests.p2p.peer.test_peer_engine import JOB, Leading
 
 
 def test_a_leader_whose_change_its_register_does_not_take_leads_no_more(tmp_path: Path) -> None:

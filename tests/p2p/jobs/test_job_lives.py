@@ -22,7 +22,7 @@ from p2p.messages import inquiries as iq
 from p2p.messages.keys import JOB_KEY
 from p2p.messages.specs import spec_digest
 from p2p.storage.votes import VoteStore
-from tests.p2p.peer.test_job_service import (
+from tests.p2p.peer.test_peer_engine import (
     JOB,
     LEFT_S,
     ORPHAN_S,

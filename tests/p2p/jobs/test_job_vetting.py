@@ -15,7 +15,7 @@ from p2p.jobs.vetting import _local_inputs
 from p2p.messages.inquiries import Vetted
 from p2p.messages.wire import Envelope
 from tests.p2p.memory_swarm import WIRE
-from tests.p2p.peer.test_job_service import JOB, Talking
+from tests.p2p.peer.test_peer_engine import JOB, Talking
 
 
 @pytest.fixture

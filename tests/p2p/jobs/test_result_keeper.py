@@ -24,13 +24,13 @@ from membership.ring import Ring
 from membership.view import NodeId
 from p2p.engine.arrivals import JobArrivals
 from p2p.jobs.record_handover import RecordHandover
-from p2p.jobs.results import ORDER_AGAIN_S, ResultKeeper
+from p2p.jobs.result_keeper import ORDER_AGAIN_S, ResultKeeper
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT
 from p2p.messages.leader_worker import pack_record
 from p2p.messages.results import AskKept, KeptSent, SendKept, TimeIsOver
 from p2p.messages.specs import pack_spec
-from p2p.peer.engine import JobService
+from p2p.peer.engine import PeerEngine
 from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
 from p2p.storage.votes import VoteStore
@@ -250,13 +250,13 @@ def test_who_leaves_waits_until_those_who_shall_keep_its_record_are_born(
 ) -> None:
     swarm = Ended(tmp_path, group=("a",))
     swarm.run(SETTLED_S)
-    hear, cut_until = JobService.on_peer, swarm.now + 8.0
+    hear, cut_until = PeerEngine.on_peer, swarm.now + 8.0
 
-    def losing(hearing: JobService, message: object, sender: NodeId, now: float) -> None:
+    def losing(hearing: PeerEngine, message: object, sender: NodeId, now: float) -> None:
         if not isinstance(message, Birth | Accept) or sender == hearing.parts.context.me or now >= cut_until:
             hear(hearing, message, sender, now)
 
-    monkeypatch.setattr(JobService, "on_peer", losing)
+    monkeypatch.setattr(PeerEngine, "on_peer", losing)
     swarm.leave("a")
     assert len(keepers(swarm)) >= 2
     swarm.close()
@@ -267,13 +267,13 @@ def test_who_is_born_by_an_accept_learns_of_the_end_and_looks_after_the_result(
 ) -> None:
     swarm = Ended(tmp_path, ignorant=("d", "e"))
     swarm.run(SETTLED_S)
-    hear = JobService.on_peer
+    hear = PeerEngine.on_peer
 
-    def losing(hearing: JobService, message: object, sender: NodeId, now: float) -> None:
+    def losing(hearing: PeerEngine, message: object, sender: NodeId, now: float) -> None:
         if not isinstance(message, Birth) or hearing.parts.context.me not in ("d", "e"):
             hear(hearing, message, sender, now)
 
-    monkeypatch.setattr(JobService, "on_peer", losing)
+    monkeypatch.setattr(PeerEngine, "on_peer", losing)
     swarm.leave("a")
     born = [node.engine for node in keepers(swarm) if node.id in ("d", "e")]
     assert born

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from mapreduce.copies.placement import DRAINING, FULL
 from mapreduce.protocol.record import JobStatus
 from membership.view import NodeId
-from p2p.jobs import results as result_keeper
-from p2p.jobs.results import (
+from p2p.jobs import result_keeper
+from p2p.jobs.result_keeper import (
     ANSWER_LIMIT_S,
     MAX_TRIES,
     ORDER_AGAIN_S,

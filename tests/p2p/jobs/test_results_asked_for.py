@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from mapreduce.copies.placement import DRAINING
 from membership.view import NodeId
-from p2p.jobs.results import (
+from p2p.jobs.result_keeper import (
     ANSWER_LIMIT_S,
     READ_AFTER_S,
     REST_S,

@@ -26,7 +26,7 @@ from p2p.messages.results import RESULT_KINDS
 from p2p.messages.roles import Role
 from p2p.messages.wire import Envelope
 from p2p.peer import message_table as table
-from p2p.peer.engine import JobService
+from p2p.peer.engine import PeerEngine
 from p2p.peer.message_table import wire_format
 from p2p.peer.parts import EngineParts, OwnLimits
 from p2p.storage.job_files import JobFiles
@@ -65,7 +65,7 @@ def test_whatever_is_said_about_jobs_the_engine_goes_on(
     now = 100.0
     swim = Swim(me=Member(NodeId("a"), "memory:1"), config=LOCAL, rng=random.Random(1), seeds=[])
     swim.start(now)
-    engine = JobService(
+    engine = PeerEngine(
         EngineParts(
             swim=swim,
             store=Store(str(directory / "segments"), low_free_bytes=0, high_free_bytes=0),

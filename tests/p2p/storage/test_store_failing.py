@@ -14,7 +14,7 @@ import pytest
 
 import p2p.storage.disk
 from mapreduce.protocol.effects import RunTask
-from p2p.answers.queries import ResultParts
+from p2p.answers.queries import ResultQueries
 from p2p.client.connection import Client
 from p2p.client.scrub import STALLED_S, scrub_all
 from p2p.engine.table import JobTable
@@ -26,7 +26,7 @@ from p2p.messages.ring import ScrubIs
 from p2p.storage.disk import REFUSALS
 from p2p.storage.segments import SPEC_STAGE, WHOLE, DamagedSegment, Entry, Source
 from p2p.storage.store import Store
-from p2p.tasks.input_checks import damaged_inputs
+from p2p.tasks.damage_checks import damaged_inputs
 from p2p.transfers.repair_budget import RepairBudget
 
 JOB = "ab" * 16
@@ -171,9 +171,9 @@ def test_what_cannot_be_opened_for_want_of_descriptors_is_not_removed_as_damaged
             store.is_own(located.path)
         with pytest.raises(OSError, match="Too many open files"):
             store.find_own(JOB, 0, 1)
-        answers = cast(ResultParts, SimpleNamespace(store=store))
+        answers = cast(ResultQueries, SimpleNamespace(store=store))
         read = ReadPart(number=7, job=JOB, stage=0, attempt=1, offset=0)
-        assert not ResultParts.read(answers, read).is_here
+        assert not ResultQueries.read(answers, read).is_here
         assert checked(store) == ()
         assert JobTable(store).plan(JOB) is None
         with pytest.raises(OSError, match="Too many open files"):

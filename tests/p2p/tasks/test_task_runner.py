@@ -24,7 +24,7 @@ from p2p.blocks import RingPath
 from p2p.storage.job_files import JobFiles
 from p2p.storage.segments import Covers, DamagedSegment, pack_header
 from p2p.storage.store import Store
-from p2p.tasks.input_checks import CHECK_PAUSE_S, CHECK_STEPS, damaged_inputs
+from p2p.tasks.damage_checks import CHECK_PAUSE_S, CHECK_STEPS, damaged_inputs
 from p2p.tasks.runner import InputLacks, RunnerEvent, TaskFailed, TaskRunner, _Run
 
 JOB = "ab" * 16

@@ -12,7 +12,7 @@ from p2p.storage.store import Store
 from p2p.transfers.bulk import CHUNK_BYTES, Bulk
 from p2p.transfers.fetches import PATIENCE_S, ROUNDS, Fetches
 from p2p.transport.interface import BulkArrival
-from tests.p2p.peer.test_job_service import JOB, Talking
+from tests.p2p.peer.test_peer_engine import JOB, Talking
 
 B, C = NodeId("b"), NodeId("c")
 STAGE, ATTEMPT = 1, 7

@@ -37,7 +37,7 @@ from p2p.messages.leader_worker import pack_record
 from p2p.messages.results import AskKept
 from p2p.messages.roles import Role
 from p2p.messages.specs import pack_spec, spec_digest
-from p2p.peer.engine import SWEEP_AFTER_S, JobService
+from p2p.peer.engine import SWEEP_AFTER_S, PeerEngine
 from p2p.peer.parts import EngineParts, OwnLimits
 from p2p.reasons import Condition, SubmitReason
 from p2p.storage.job_files import JobFiles
@@ -99,7 +99,7 @@ class Alone:
         me = Member(NodeId("a"), "memory:a")
         swim = Swim(me=me, config=LOCAL, rng=random.Random(1), seeds=[], known=self._known())
         swim.start(self.now)
-        self.engine = JobService(
+        self.engine = PeerEngine(
             EngineParts(
                 swim=swim,
                 store=Store(str(directory / "segments"), low_free_bytes=0, high_free_bytes=0),
@@ -471,13 +471,13 @@ def test_a_spec_that_rots_on_disk_is_not_opened_but_fetched_from_another_peer(
     assert said in content
     Path(path).write_bytes(content.replace(said, said[:-1] + b"!"))
 
-    assert peer.engine.parts.arrivals.open_files(job) is not None
+    assert peer.engine.parts.vetting.open_files(job) is not None
     assert peer.engine.parts.files.get(job) is None
     assert peer.engine.parts.table.plan(job) is None
     assert not peer.engine.parts.store.holds(job, SPEC_STAGE, SPEC_ATTEMPT)
 
     peer.engine.parts.store.put(job, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
-    assert peer.engine.parts.arrivals.open_files(job) is None
+    assert peer.engine.parts.vetting.open_files(job) is None
     opened = peer.engine.parts.files.get(job)
     assert opened is not None
     assert Path(opened.side_files["words"]).read_bytes() == said

@@ -22,7 +22,7 @@ from p2p.storage.disk import is_want_of_ours
 from p2p.storage.segments import Located
 from p2p.storage.store import Store
 
-__all__ = ["CHECK_PAUSE_S", "CHECK_STEPS", "InputChecks", "Verdict", "damaged_block", "damaged_inputs"]
+__all__ = ["CHECK_PAUSE_S", "CHECK_STEPS", "DamageChecks", "Verdict", "damaged_block", "damaged_inputs"]
 
 # What failed attempts have read is checked so many megabytes in a turn of the loop, a few milliseconds.
 CHECK_STEPS = 4
@@ -56,7 +56,7 @@ class _Check:
     steps: Generator[None, None, tuple[int, ...]]
 
 
-class InputChecks:
+class DamageChecks:
     """Failed attempts whose inputs are being checked, in order.
 
     Args:
