@@ -28,9 +28,13 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return home
 
 
-@pytest.mark.parametrize("number", range(len(BLOCKS)))
-def test_the_examples_give_what_the_page_shows(home: Path, number: int) -> None:
-    kind, text = BLOCKS[number]
+def test_the_examples_give_what_the_page_shows(home: Path) -> None:
+    assert BLOCKS
+    for kind, text in BLOCKS:  # later ones use the files of earlier ones
+        check_block(home, kind, text)
+
+
+def check_block(home: Path, kind: str, text: str) -> None:
     if kind == "python":
         name = re.match(r"# (\w+\.py)\n", text)
         assert name is not None, "an example begins with the name of its file"
