@@ -30,7 +30,7 @@ from p2p.engine.part import JobPart
 from p2p.engine.queue import EffectQueue
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
-from p2p.jobs.knowledge import NOBODY_ANSWERS, JobKnowledge
+from p2p.jobs.knowledge import NOBODY_ANSWERS, FinalRecords, JobKnowledge
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.views import MOVES, Waits, age_s
 from p2p.messages import inquiries as iq
@@ -104,6 +104,7 @@ class JobWatches(JobPart):
         registers: its votes.
         leading: the jobs that it leads.
         knowledge: what is known of jobs here.
+        finals: the records of ended jobs.
     """
 
     def __init__(
@@ -114,6 +115,7 @@ class JobWatches(JobPart):
         registers: JobRegisters,
         leading: JobLeading,
         knowledge: JobKnowledge,
+        finals: FinalRecords,
     ) -> None:
         self._context = context
         self._table = table
@@ -121,6 +123,7 @@ class JobWatches(JobPart):
         self._registers = registers
         self._leading = leading
         self._knowledge = knowledge
+        self._finals = finals
         self._watches: OrderedDict[str, _Watch] = OrderedDict()
         self._members: OrderedDict[str, tuple[NodeId, ...]] = OrderedDict()
         self._due_at = inf
@@ -241,6 +244,16 @@ class JobWatches(JobPart):
     def _ask_about(self, watch: _Watch, question: Any) -> None:
         for node in self._whom(watch):
             self._context.say(node, question)
+
+    def tell_peer(self, read: iq.ReadJob, sender: NodeId, now: float) -> None:
+        """Answer a peer: at once, or for an ended job when its record is known to be chosen."""
+
+        def answer() -> None:
+            leader = self._registers.leader(JOB_KEY + read.job) or NOBODY
+            view = self._knowledge.view(read.job)
+            self._context.say(sender, iq.JobRead(number=read.number, job=read.job, leader=leader, view=view))
+
+        self._finals.when_known(read.job, answer, now)
 
     def on_read(self, message: iq.JobRead, sender: NodeId, now: float) -> None:
         """A peer says how a job is, as far as it knows."""

@@ -1,4 +1,4 @@
-"""Submits a job: makes its inputs readable for all peers, builds its spec, and sends it at most once.
+"""Submits a job: makes its inputs readable for all peers, builds its spec, and sends it until accepted.
 
 Theory
 ------
@@ -18,7 +18,7 @@ So the output is the same, byte for byte, wherever the inputs lie.
 
 Most submissions have inputs of the second kind only: what the others need is imported when they are met.
 
-*A job is submitted at most once.* The client chooses its id first, so it can repeat the request to any peer:
+*A job begins at most once.* The client chooses its id first, so it can repeat the request to any peer:
 
 ============  ==========================================  ===============================================
 state         what has been said                          if the client, or the peer it talks to, dies now

@@ -1,4 +1,4 @@
-"""What all parts of a peer's engine share: its identity, the members, the clock and the outbox."""
+"""What all parts of a peer's engine share: its identity, the members, the clock, outbox and router."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Router(Protocol):
         """A vote is on disk."""
 
     def on_job_moved(self, job: str, now: float) -> None:
-        """The record of a job that is led here has changed."""
+        """The record or quorum of a job that is led here has changed."""
 
 
 class Context:

@@ -25,10 +25,9 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 
-from mapreduce.protocol.record import NOBODY, JobRecord, JobStatus
+from mapreduce.protocol.record import JobRecord, JobStatus
 from mapreduce.worker.worker import Worker
 from membership.consensus.register import Record, majority
-from membership.view import NodeId
 from p2p.engine.context import Context
 from p2p.engine.part import JobPart
 from p2p.engine.registers import JobRegisters
@@ -36,7 +35,6 @@ from p2p.engine.table import JobTable
 from p2p.jobs.admission import JobAdmission
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.views import MOVES, Waits, row_of, view_of
-from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY
 from p2p.reasons import Condition
@@ -195,16 +193,6 @@ class JobKnowledge:
         """Return a job's record if this peer leads the job or knows its end."""
         leader = self._leading.get(job)
         return leader.record if leader is not None else self._finals.get(job)
-
-    def tell_peer(self, read: iq.ReadJob, sender: NodeId, now: float) -> None:
-        """Answer a peer: at once, or for an ended job when its record is known to be chosen."""
-
-        def answer() -> None:
-            leader = self._registers.leader(JOB_KEY + read.job) or NOBODY
-            view = self.view(read.job)
-            self._context.say(sender, iq.JobRead(number=read.number, job=read.job, leader=leader, view=view))
-
-        self._finals.when_known(read.job, answer, now)
 
     def view(self, job: str) -> q.JobView | None:
         """A job as this peer knows it."""

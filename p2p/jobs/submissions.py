@@ -26,7 +26,7 @@ it is one process, takes the first group that it is told, and names that one to 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from math import inf
@@ -52,13 +52,13 @@ from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.inquiries import Vetted
 from p2p.messages.jobs import Submitted
-from p2p.messages.keys import JOB_KEY, nodes_of
+from p2p.messages.keys import JOB_KEY
 from p2p.messages.leader_worker import pack_record
 from p2p.messages.specs import spec_digest, unpack_spec
 from p2p.reasons import SubmitReason
 from p2p.transport.interface import Connection
 
-__all__ = ["JobIntake", "Submissions"]
+__all__ = ["JobSubmissions", "OpenSubmissions"]
 
 MAX_PEERS_TOLD = 32
 BIRTH_LIMIT_S = 10.0
@@ -66,7 +66,7 @@ MAX_SUBMISSIONS = 16
 """So many a peer has in hand; further clients try again (`p2p.client.submission`)."""
 
 
-class JobIntake(JobPart):
+class JobSubmissions(JobPart):
     """Takes submissions from clients and answers them.
 
     Args:
@@ -76,7 +76,6 @@ class JobIntake(JobPart):
         lifetimes: hears that a job has begun.
         vetting: reserves ids and stores specs.
         submissions: counts the peers' replies.
-        born: hears who keeps a new job.
     """
 
     def __init__(
@@ -86,8 +85,7 @@ class JobIntake(JobPart):
         registers: JobRegisters,
         lifetimes: JobLifetimes,
         vetting: JobVetting,
-        submissions: Submissions,
-        born: Callable[[str, tuple[NodeId, ...]], None],
+        submissions: OpenSubmissions,
     ) -> None:
         self._context = context
         self._table = table
@@ -95,7 +93,6 @@ class JobIntake(JobPart):
         self._lifetimes = lifetimes
         self._vetting = vetting
         self._submissions = submissions
-        self._born = born
         self.uploads = Uploads()
 
     def submit(self, submit: q.Submit, connection: Connection, now: float) -> None:
@@ -189,7 +186,6 @@ class JobIntake(JobPart):
         for step in self._submissions.founded(job, group.members):
             for client in step.clients:
                 self._tell_client(client, step.answer)
-        self._born(job, nodes_of(group.members))
 
     def _tell_client(self, client: tuple[Connection, int], answer: Submitted) -> None:
         here = (member.address for member in self._context.view.alive if member.id != self._context.me)
@@ -245,7 +241,7 @@ class Answered:
     answer: Submitted
 
 
-class Submissions:
+class OpenSubmissions:
     """All submissions that this peer has taken and not answered yet."""
 
     def __init__(self) -> None:

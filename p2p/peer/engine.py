@@ -40,7 +40,7 @@ from p2p.jobs.restarts import JobRestarts
 from p2p.jobs.result_keeper import ResultKeeper
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
-from p2p.messages.keys import JOB_KEY, LOCK_KEY
+from p2p.messages.keys import JOB_KEY, LOCK_KEY, nodes_of
 from p2p.messages.results import TimeIsOver
 from p2p.messages.ring import ClockIs
 from p2p.peer.handover import Handover
@@ -166,17 +166,17 @@ class PeerEngine:
         answer = parts.context.answer
         match request:
             case q.Upload():
-                answer(connection, parts.intake.uploads.take(request, now))
+                answer(connection, parts.submissions.uploads.take(request, now))
             case q.Submit():
-                parts.intake.submit(request, connection, now)
+                parts.submissions.submit(request, connection, now)
             case q.Follow():
                 parts.watches.follow(request, client, connection, now)
             case q.AskParts():
-                parts.result_queries.ask_holders(request, connection, now)
+                parts.queries.ask_holders(request, connection, now)
             case q.ReadPart():
-                answer(connection, parts.result_queries.read(request))
+                answer(connection, parts.queries.read(request))
             case q.FindPart():
-                answer(connection, parts.result_queries.locate(request))
+                answer(connection, parts.queries.locate(request))
             case q.AskJobs():
                 parts.job_list.ask(request, connection, now)
             case q.CancelJob():
@@ -251,11 +251,11 @@ class PeerEngine:
             case iq.Vet():
                 parts.vetting.vet(message, sender, now)
             case iq.Vetted():
-                parts.intake.on_vetted(message, sender, now)
+                parts.submissions.on_vetted(message, sender, now)
             case iq.ReadParts():
-                parts.result_queries.tell_peer(message, sender, now)
+                parts.queries.tell_peer(message, sender, now)
             case iq.ReadJob():
-                parts.knowledge.tell_peer(message, sender, now)
+                parts.watches.tell_peer(message, sender, now)
             case iq.JobRead():
                 parts.watches.on_read(message, sender, now)
             case iq.FindJobs():
@@ -308,7 +308,7 @@ class PeerEngine:
         self.parts.admission.vote_saved(key, now)
 
     def on_job_moved(self, job: str, now: float) -> None:
-        """The record of a job that this peer leads has changed."""
+        """The record or quorum of a job that this peer leads has changed."""
         self.parts.traces.job_moved(job, now)
         self.parts.watches.job_moved(job, now)
         self.parts.admission.look_soon(now)  # the job may have ended
@@ -321,7 +321,8 @@ class PeerEngine:
             return
         match event:
             case reg.Founded(group=group):
-                parts.intake.founded(group)
+                parts.submissions.founded(group)
+                parts.watches.learn(group.key.removeprefix(JOB_KEY), nodes_of(group.members))
                 parts.restarts.founded(group)
             case reg.Committed():
                 self._committed(event, now)

@@ -39,7 +39,7 @@ from p2p.jobs.locks import JobLocks
 from p2p.jobs.outcomes import JobOutcomes
 from p2p.jobs.restarts import JobRestarts
 from p2p.jobs.result_keeper import ResultKeeper
-from p2p.jobs.submissions import JobIntake, Submissions
+from p2p.jobs.submissions import JobSubmissions, OpenSubmissions
 from p2p.jobs.vetting import JobVetting
 from p2p.peer.effects import EffectPerformer
 from p2p.storage.job_files import JobFiles
@@ -164,7 +164,7 @@ class EngineParts:
         history: Archive | None,
         now: float,
     ) -> None:
-        """Make the parts, each from earlier ones; what one has to tell a later one it tells by a function."""
+        """Make the parts, each from earlier ones; they reach later ones by a callback or the router."""
         context, table, queue, store = self.context, self.table, self.queue, self.store
         registers, worker, runner, transfers = self.registers, self.worker, self.runner, self.transfers
         session = self.swim.me.session
@@ -203,10 +203,10 @@ class EngineParts:
         self.lifetimes.remains = self.results
         self.ring_inputs = RingInputs(context, store, runner, self.arrivals, blocks, self._task_failed)
         self.locks = JobLocks(context, table, registers, runner, self.leading, jobs)
-        self.knowledge = JobKnowledge(context, table, registers, self.leading, self.finals, self.admission)
-        self.watches = JobWatches(context, table, queue, registers, self.leading, self.knowledge)
+        knowledge = JobKnowledge(context, table, registers, self.leading, self.finals, self.admission)
+        self.watches = JobWatches(context, table, queue, registers, self.leading, knowledge, self.finals)
         self.gatherings = Gatherings(context)
-        submissions = Submissions()
+        under_way = OpenSubmissions()
         self.vetting = JobVetting(
             context,
             table,
@@ -216,11 +216,9 @@ class EngineParts:
             runner,
             self.arrivals,
             self.lifetimes,
-            submissions.digest_of,
+            under_way.digest_of,
         )
-        self.intake = JobIntake(
-            context, table, registers, self.lifetimes, self.vetting, submissions, born=self.watches.learn
-        )
+        self.submissions = JobSubmissions(context, table, registers, self.lifetimes, self.vetting, under_way)
         self.restarts = JobRestarts(
             context, table, registers, store, worker, random.Random(f"{self.me} {session}")
         )
@@ -230,16 +228,16 @@ class EngineParts:
             context, table, registers, self.leading, self.lifetimes, tell_fate=self.outcomes.tell
         )
         self.hooked += [
-            *(self.leading, self.admission, self.arrivals, self.intake, self.vetting, self.finals),
+            *(self.leading, self.admission, self.arrivals, self.submissions, self.vetting, self.finals),
             *(self.watches, self.gatherings),
             *(self.results, self.ring_files, self.ring_inputs, self.locks, self.faults, self.restarts),
             self.traces,
         ]
-        self.job_list = JobList(context, self.knowledge, self.gatherings)
-        self.result_queries = ResultQueries(
+        self.job_list = JobList(context, knowledge, self.gatherings)
+        self.queries = ResultQueries(
             context=context,
             table=table,
-            knowledge=self.knowledge,
+            knowledge=knowledge,
             finals=self.finals,
             results=self.results,
             store=store,

@@ -19,7 +19,7 @@ from membership.consensus.registers import Registers
 from p2p.errors import DataDirectoryUnusable, NewerFormat
 from p2p.jobs.faults import job_of
 from p2p.jobs.locks import LOCK_KEY, JobLocks
-from p2p.jobs.submissions import JobIntake
+from p2p.jobs.submissions import JobSubmissions
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY
@@ -136,7 +136,7 @@ def test_a_worker_asks_the_leader_to_end_a_job_that_it_cannot_work_for(
 def test_a_question_that_cannot_be_answered_ends_neither_peer_nor_job(
     peer: Leading, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(JobIntake, "submit", broken)
+    monkeypatch.setattr(JobSubmissions, "submit", broken)
     peer.answers.clear()
     peer.hear(q.Submit(number=5, spec=b"odd", nonce=b"0" * 16), "client")
     (refused,) = peer.answers

@@ -1,4 +1,4 @@
-"""Submissions: who must have answered before a job is born."""
+"""OpenSubmissions: who must have answered before a job is born."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from mapreduce.copies.placement import FULL
 from mapreduce.specs.spec import JobPlan
 from membership.view import Member, NodeId, View
-from p2p.jobs.submissions import VET_LIMIT_S, Submissions
+from p2p.jobs.submissions import VET_LIMIT_S, OpenSubmissions
 from p2p.messages.inquiries import Vetted
 from p2p.messages.keys import DISK_META
 from p2p.reasons import SubmitReason
@@ -33,8 +33,8 @@ VIEW = View.of(
 
 
 @pytest.fixture
-def submissions() -> Submissions:
-    made = Submissions()
+def submissions() -> OpenSubmissions:
+    made = OpenSubmissions()
     client = (cast(Connection, object()), 7)
     made.begin(JOB, "digest", cast(JobPlan, Plan()), client, NODES, 0.0)
     return made
@@ -44,7 +44,7 @@ def vetted(reason: str = "", text: str = "") -> Vetted:
     return Vetted(number=0, job=JOB, reason=reason, text=text)
 
 
-def test_the_group_is_told_when_all_have_answered(submissions: Submissions) -> None:
+def test_the_group_is_told_when_all_have_answered(submissions: OpenSubmissions) -> None:
     for node in NODES:
         assert submissions.due(VIEW, 1.0) == []
         submissions.on_vetted(vetted(), node)
@@ -53,7 +53,7 @@ def test_the_group_is_told_when_all_have_answered(submissions: Submissions) -> N
     assert len(answered.answer.group) == 3
 
 
-def test_a_few_who_say_nothing_are_left_out(submissions: Submissions) -> None:
+def test_a_few_who_say_nothing_are_left_out(submissions: OpenSubmissions) -> None:
     for node in NODES[:3]:
         submissions.on_vetted(vetted(), node)
     (answered,) = submissions.due(VIEW, VET_LIMIT_S)
@@ -61,7 +61,7 @@ def test_a_few_who_say_nothing_are_left_out(submissions: Submissions) -> None:
 
 
 def test_a_peer_with_trouble_of_its_own_is_left_out_and_named_and_the_job_is_not_refused(
-    submissions: Submissions,
+    submissions: OpenSubmissions,
 ) -> None:
     for node in NODES[:3]:
         submissions.on_vetted(vetted(), node)
@@ -76,7 +76,7 @@ def test_a_peer_with_trouble_of_its_own_is_left_out_and_named_and_the_job_is_not
     )
 
 
-def test_a_peer_that_most_others_do_not_answer_begins_nothing(submissions: Submissions) -> None:
+def test_a_peer_that_most_others_do_not_answer_begins_nothing(submissions: OpenSubmissions) -> None:
     # It slept, and its time for answers was over when it woke; meanwhile another peer had begun the job.
     for node in NODES[:2]:
         submissions.on_vetted(vetted(), node)
@@ -85,7 +85,7 @@ def test_a_peer_that_most_others_do_not_answer_begins_nothing(submissions: Submi
     assert "2 of 4" in born.answer.text
 
 
-def test_the_dead_need_not_answer(submissions: Submissions) -> None:
+def test_the_dead_need_not_answer(submissions: OpenSubmissions) -> None:
     for node in NODES[2:]:
         submissions.peer_is_gone(node)
     submissions.on_vetted(vetted(), NODES[0])
@@ -93,7 +93,7 @@ def test_the_dead_need_not_answer(submissions: Submissions) -> None:
     assert submissions.due(VIEW, 1.0)[0].answer.reason == "group"
 
 
-def test_a_job_that_somebody_keeps_is_not_begun_again(submissions: Submissions) -> None:
+def test_a_job_that_somebody_keeps_is_not_begun_again(submissions: OpenSubmissions) -> None:
     for node in NODES[:3]:
         submissions.on_vetted(vetted(), node)
     submissions.on_vetted(vetted("known", "b c d"), NODES[3])
@@ -101,13 +101,13 @@ def test_a_job_that_somebody_keeps_is_not_begun_again(submissions: Submissions) 
     assert (born.answer.reason, born.answer.members) == ("", ("b", "c", "d"))
 
 
-def test_nothing_begins_before_the_client_has_fixed_the_group(submissions: Submissions) -> None:
+def test_nothing_begins_before_the_client_has_fixed_the_group(submissions: OpenSubmissions) -> None:
     # Two peers that took one submission in turn may have different views; the client names one group to both.
     for node in NODES:
         submissions.on_vetted(vetted(), node)
     (answered,) = submissions.due(VIEW, 1.0)
     assert submissions.get(JOB) is None
-    elsewhere = Submissions()
+    elsewhere = OpenSubmissions()
     client = (cast(Connection, object()), 8)
     plan = cast(JobPlan, Plan())
     elsewhere.begin_birth(JOB, "digest", plan, client, 2.0)
@@ -116,7 +116,7 @@ def test_nothing_begins_before_the_client_has_fixed_the_group(submissions: Submi
     assert (born.answer.reason, len(born.answer.members)) == ("", 3)
 
 
-def test_a_birth_that_finds_no_majority_is_told(submissions: Submissions) -> None:
+def test_a_birth_that_finds_no_majority_is_told(submissions: OpenSubmissions) -> None:
     for node in NODES:
         submissions.on_vetted(vetted(), node)
     submissions.due(VIEW, 1.0)
@@ -127,7 +127,7 @@ def test_a_birth_that_finds_no_majority_is_told(submissions: Submissions) -> Non
     assert told.answer.reason == "quorum"
 
 
-def test_full_disks_are_named_with_the_remedy(submissions: Submissions) -> None:
+def test_full_disks_are_named_with_the_remedy(submissions: OpenSubmissions) -> None:
     for node in NODES:
         submissions.on_vetted(vetted(), node)
     full = View.of(replace(member, meta=((DISK_META, "disk"), (FULL, "1"))) for member in VIEW)
