@@ -26,6 +26,13 @@ HEADER = re.compile(
 
 def edge_of(line: str) -> tuple[str, str] | None:
     """Return the two ends of the edge on this line, None for a comment or an empty line."""
+    source, _, target = line.partition("\t" if "\t" in line else " ")
+    if source.isalnum() and target.isalnum() and target[0] not in "tTdD":  # most lines; never a HEADER
+        return source, target
+    return edge_in_any_format(line)
+
+
+def edge_in_any_format(line: str) -> tuple[str, str] | None:
     line = line.strip(" \r\n")  # a tab at the end says that a cell is empty
     if not line.strip() or line.strip('"').startswith(("#", "%")):
         return None

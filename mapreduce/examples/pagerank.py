@@ -33,17 +33,19 @@ Nodes = tuple[list[str], list[float], list[int], list[list[int]], list[list[int]
 
 
 def block_of(node: str) -> int:
-    return crc32(node.encode(errors="surrogatepass")) % BLOCKS  # names may hold undecodable bytes
+    return crc32(node.encode("utf-8", "surrogatepass")) % BLOCKS  # names may hold undecodable bytes
 
 
 @batch
 def edges_between_blocks(lines: list[str]) -> Iterator[tuple[int, tuple[int, int, str]]]:
-    edges: dict[tuple[int, int], list[str]] = defaultdict(list)
-    for source, target in filter(None, map(edge_of, lines)):
-        edges[block_of(source), block_of(target)] += source, target
-    for (start, end), nodes in edges.items():
-        for block in {start, end}:
-            yield block, (start, end, "\t".join(nodes))
+    edges: list[dict[int, list[str]]] = [defaultdict(list) for _ in range(BLOCKS)]
+    for edge in filter(None, map(edge_of, lines)):
+        edges[block_of(edge[0])][block_of(edge[1])] += edge
+    for start, leaving in enumerate(edges):
+        for end, nodes in leaving.items():
+            text = "\t".join(nodes)
+            for block in {start, end}:
+                yield block, (start, end, text)
 
 
 def build(block: int, edges: Iterable[tuple[int, int, str]]) -> Iterator[tuple[int, Nodes]]:

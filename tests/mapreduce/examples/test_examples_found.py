@@ -5,8 +5,10 @@ Mappers and parsers are called by hand: how a job runs them, `test_examples` sho
 
 from __future__ import annotations
 
+import itertools
 from io import BytesIO
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -144,3 +146,10 @@ def test_an_address_that_is_none_is_counted() -> None:
 def test_fields_of_a_record_may_be_many_and_utf_8() -> None:
     fields = b"WARC-Concurrent-To: <urn:x>\r\n" * 200 + "WARC-Target-URI: http://müller.de/\r\n\r\n".encode()
     assert crawl_summary.fields_of(BytesIO(fields))["warc-target-uri"] == "http://müller.de/"
+
+
+def test_the_fast_path_for_plain_edges_changes_no_result(monkeypatch: pytest.MonkeyPatch) -> None:
+    names = ("1", "n7", "", "#", "é", '"a"', "a b", "Source", "src", "to", "Target", "dst", "DST")
+    lines = list(map("".join, itertools.product(names, " \t,;", names, ("", "\t", "\n", " 3"))))
+    monkeypatch.setattr(degrees, "task", MagicMock())
+    assert list(map(degrees.edge_of, lines)) == list(map(degrees.edge_in_any_format, lines))
