@@ -43,7 +43,7 @@ def edges_between_blocks(lines: list[str]) -> Iterator[tuple[int, tuple[int, int
         edges[block_of(edge[0])][block_of(edge[1])] += edge
     for start, leaving in enumerate(edges):
         for end, nodes in leaving.items():
-            text = "\t".join(nodes)
+            text = "\n".join(nodes)
             for block in {start, end}:
                 yield block, (start, end, text)
 
@@ -53,7 +53,7 @@ def build(block: int, edges: Iterable[tuple[int, int, str]]) -> Iterator[tuple[i
     outgoing: list[dict[tuple[str, str], None]] = [{} for _ in range(BLOCKS)]
     incoming: list[dict[tuple[str, str], None]] = [{} for _ in range(BLOCKS)]
     for start, end, nodes in edges:
-        ends = iter(nodes.split("\t"))
+        ends = iter(nodes.split("\n"))
         some = dict.fromkeys(zip(ends, ends, strict=True))
         if start == block:
             outgoing[end].update(some)
