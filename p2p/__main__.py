@@ -1,5 +1,11 @@
 """`python -m p2p` is `ringreduce`."""
 
-from p2p.cli import main
 
-main()
+def _run() -> None:
+    from p2p.cli import main
+
+    main()
+
+
+if __name__ == "__main__":
+    _run()

@@ -261,9 +261,7 @@ def layer_of(module: str) -> int:
     return LAYERS[package].index(folders[0]) if folders else -1
 
 
-@pytest.mark.parametrize(
-    "module", [name for name in MODULES if not name.startswith((EXAMPLES, "p2p.__main__"))]
-)
+@pytest.mark.parametrize("module", [name for name in MODULES if not name.startswith(EXAMPLES)])
 def test_folders_import_only_those_below_them(module: str) -> None:
     for found in imports(module):
         is_near = found.module in MODULES and found.module.partition(".")[0] == module.partition(".")[0]
