@@ -78,7 +78,8 @@ class TaskOutputs:
         is_empty = not done.ranges
         if setup.kind is not StageKind.SAMPLE:
             if is_part:
-                is_empty = not (done.bytes_out if setup.out_format else done.records_out)
+                # A table without rows still has a block with its columns, which the next step reads.
+                is_empty = not (done.bytes_out if setup.out_format else done.records_out or done.cuts)
             if done.path:
                 self._keep(effect, done, is_part=is_part)
         sample = PackedColumn(form=done.sample[0], data=done.sample[1])

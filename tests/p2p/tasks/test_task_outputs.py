@@ -64,3 +64,12 @@ def test_a_part_begins_behind_the_room_that_is_left_in_its_file(outputs: TaskOut
     task = structs.replace(TASK, setup=structs.replace(SETUP, kind=StageKind.REDUCE, out_format="text"))
     (part,) = sources(outputs, TaskDone(task=4, attempt=9, path="/attempts/part-00004.9", bytes_out=10), task)
     assert (part.offset, part.entry.length, part.own is not None) == (HEAD_BYTES, 10, True)
+
+
+@pytest.mark.parametrize(("cuts", "is_empty"), [([8, 40], False), ([], True)])
+def test_a_part_without_rows_is_kept_if_the_next_step_reads_it(
+    outputs: TaskOutputs, cuts: list[int], is_empty: bool
+) -> None:
+    task = structs.replace(TASK, setup=structs.replace(SETUP, kind=StageKind.REDUCE))
+    done = TaskDone(task=4, attempt=9, path="/attempts/part-00004.9", bytes_out=40, cuts=cuts)
+    assert outputs.take(task, done, took_s=0.0).result.is_empty == is_empty
