@@ -41,6 +41,7 @@ class Split:
         size_bytes: how much there is to read, for progress; an estimate where `end` is -1.
         files: small files that share this task, in the order in which they are read, each as a split of its
             own; then `path` and `name` are those of the first.
+        version: identifies the file's content when the job was planned, such as its ETag; "": unknown.
     """
 
     path: str
@@ -49,10 +50,11 @@ class Split:
     end: int = -1
     size_bytes: int = 0
     files: tuple[Split, ...] = ()
+    version: str = ""
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Half the time of what dataclasses do, and a task may read hundreds of files.
-        return Split, (self.path, self.name, self.start, self.end, self.size_bytes, self.files)
+        return Split, (self.path, self.name, self.start, self.end, self.size_bytes, self.files, self.version)
 
     def __str__(self) -> str:
         if self.files:

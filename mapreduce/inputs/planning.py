@@ -30,6 +30,7 @@ import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.errors import InputError, UsageError
@@ -82,12 +83,14 @@ class Source:
         name: the file as the user knows it, e.g. "books/a.txt"; "-" for standard input.
         size_bytes: its size as stored; 0 where a server does not tell.
         splittable: False when it can be read from its start only, being compressed or a mere stream.
+        version: as of `mapreduce.plan.Split`.
     """
 
     path: str
     name: str
     size_bytes: int
     splittable: bool
+    version: str = ""
 
 
 def paths_of(inputs: Any) -> list[str]:
@@ -192,6 +195,7 @@ def _remote(url: str, hidden: bool, remarks: Remarks) -> list[Source]:
             name=without_secrets(found.url),
             size_bytes=found.size_bytes or 0,
             splittable=found.can_seek and codec_of(found.url) is None,
+            version=found.version,
         )
         for found in remote_files(url, hidden, remarks)
     ]
@@ -217,27 +221,28 @@ def plan_splits(
     whole: list[int] = []  # the numbers of splits that are whole files
     can_be_entered = reader.splittable
     for source in sources:
-        path, name, size = source.path, source.name, source.size_bytes
+        path, size = source.path, source.size_bytes
+        split_of = partial(Split, path=path, name=source.name, version=source.version)
         step = split_bytes
         # Files of one split are not asked for their alignment: that may mean to open them.
         if not (source.splittable and can_be_entered):
             whole.append(len(splits))
-            splits.append(Split(path=path, name=name, size_bytes=size))
+            splits.append(split_of(size_bytes=size))
             continue
         if size > step:
             alignment = reader.alignment_bytes(path)
             if alignment == 0:
                 whole.append(len(splits))
-                splits.append(Split(path=path, name=name, size_bytes=size))
+                splits.append(split_of(size_bytes=size))
                 continue
             step = max(1, round(step / alignment)) * alignment
         start = 0
         if size <= step * SPLIT_SLOP:
             whole.append(len(splits))
         while size - start > step * SPLIT_SLOP:
-            splits.append(Split(path=path, name=name, start=start, end=start + step, size_bytes=step))
+            splits.append(split_of(start=start, end=start + step, size_bytes=step))
             start += step
-        splits.append(Split(path=path, name=name, start=start, end=size, size_bytes=size - start))
+        splits.append(split_of(start=start, end=size, size_bytes=size - start))
     most = -(-len(whole) // SMALL_FILE_TASKS)
     return splits if most <= 1 else list(_shared(splits, frozenset(whole), most, split_bytes))
 

@@ -42,9 +42,10 @@ _NEED_HOST = ("ftp", "sftp", "ssh", "smb", "webhdfs", "webHDFS")
 class RemoteFile:
     """A file that was found: its URL, its size if that is known, whether it can be read from its midst."""
 
-    __slots__ = ("can_seek", "size_bytes", "url")
+    __slots__ = ("can_seek", "size_bytes", "url", "version")
 
-    def __init__(self, url: str, size_bytes: int | None, can_seek: bool) -> None:
+    def __init__(self, url: str, size_bytes: int | None, can_seek: bool, version: str = "") -> None:
+        self.version = version
         self.url = url
         self.size_bytes = size_bytes
         self.can_seek = can_seek

@@ -64,7 +64,7 @@ class InputFile(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     """A small file that shares a map task with others.
 
     Attributes:
-        path, name, size_bytes: as of `InputSplit`.
+        path, name, size_bytes, version: as of `InputSplit`.
         end: its size, or -1: to the end, for streams that cannot be entered midway.
     """
 
@@ -72,6 +72,7 @@ class InputFile(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     name: Path
     size_bytes: UInt = 0
     end: Annotated[int, Meta(ge=-1)] = -1
+    version: Text = ""
 
 
 class InputSplit(Struct, frozen=True, kw_only=True, array_like=True):
@@ -86,6 +87,7 @@ class InputSplit(Struct, frozen=True, kw_only=True, array_like=True):
         key: the split's key on the ring; for a block of the ring's own store the block's key, so that its
             owner already holds it.
         files: all that the task reads, in order, where small files share it; else nothing.
+        version: identifies the file's content when the job was planned; "": unknown.
     """
 
     path: Path
@@ -95,6 +97,7 @@ class InputSplit(Struct, frozen=True, kw_only=True, array_like=True):
     size_bytes: UInt = 0
     key: Path
     files: Annotated[tuple[InputFile, ...], Meta(max_length=MAX_FILES)] = ()
+    version: Text = ""
 
     def __post_init__(self) -> None:
         if self.start >= 0 <= self.size_bytes and (self.end == -1 or self.end >= self.start):
@@ -115,10 +118,17 @@ class InputSplit(Struct, frozen=True, kw_only=True, array_like=True):
             key=f"{split.path}:{split.start}",
             files=tuple(
                 [
-                    InputFile(path=file.path, name=file.name, size_bytes=file.size_bytes, end=file.end)
+                    InputFile(
+                        path=file.path,
+                        name=file.name,
+                        size_bytes=file.size_bytes,
+                        end=file.end,
+                        version=file.version,
+                    )
                     for file in split.files
                 ]
             ),
+            version=split.version,
         )
 
     @property
@@ -126,7 +136,11 @@ class InputSplit(Struct, frozen=True, kw_only=True, array_like=True):
         """Return the one or more files of the split."""
         if self.files:
             return self.files
-        return (InputFile(path=self.path, name=self.name, size_bytes=self.size_bytes, end=self.end),)
+        return (
+            InputFile(
+                path=self.path, name=self.name, size_bytes=self.size_bytes, end=self.end, version=self.version
+            ),
+        )
 
 
 class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):

@@ -61,8 +61,8 @@ def are_alike(one: JobSpec, other: JobSpec) -> bool:
 
 def _without_places(spec: JobSpec) -> JobSpec:
     def of(split: InputSplit) -> InputSplit:
-        files = tuple([replace(file, path="") for file in split.files])
-        return replace(split, path="", key="", files=files)
+        files = tuple([replace(file, path="", version="") for file in split.files])
+        return replace(split, path="", key="", files=files, version="")
 
     steps = tuple(
         [

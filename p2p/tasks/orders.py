@@ -145,6 +145,7 @@ class TaskOrders:
                         name=file.name,
                         end=file.end,
                         size_bytes=file.size_bytes,
+                        version=file.version,
                     )
                     for file in given.files
                 ]
@@ -157,6 +158,7 @@ class TaskOrders:
                 end=given.end,
                 size_bytes=given.size_bytes,
                 files=files,
+                version=given.version,
             )
         piece = effect.piece
         assert piece is not None, "a map task reads a split or a piece"

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 
+from mapreduce.inputs.planned import reading_split
 from mapreduce.job import Job
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.attempts.task_errors import describe
@@ -50,7 +51,8 @@ def run_order(
 
             kind = attempt_class(job, setup.step)
         attempt = kind(job, setup, order, shared(), tell, ask_lock, cores)
-        done = attempt.run()
+        with reading_split(None if isinstance(order, ReduceOrder) else order.split):
+            done = attempt.run()
         if first is not None:
             done.records_in = first.taken
         return pack_report(done)
