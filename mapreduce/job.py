@@ -16,16 +16,17 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from math import inf
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
 from mapreduce.errors import JobDefinitionError
 from mapreduce.stored_by_name import stored_by_name
 
 if TYPE_CHECKING:
-    from pathlib import Path
+    import os
 
     from mapreduce.inputs.planning import Reader
-    from mapreduce.local.run import Result
+    from mapreduce.outputs.result import Result
+    from mapreduce.specs.options import RunOptions
     from mapreduce.steps.operations import Operation
 
 Pair = tuple[Any, Any]
@@ -151,7 +152,8 @@ class Step:
         on_bad_record: "fail", or "skip:N" to count and leave out up to N records of the whole step.
         after: names of the steps whose output this step reads; empty: the job's inputs.
         key: of a step on tables: the column, or columns, by which rows are partitioned and sorted.
-        operation: what a ready-made step computes; set by `mapreduce.steps`.
+        operation: what a ready-made step computes; set by `ringreduce.steps`.
+        limit: how many records each map task reads, 0 for all; set for the option `limit` on a swarm.
     """
 
     mapper: Mapper | None = None
@@ -167,6 +169,7 @@ class Step:
     after: tuple[str, ...] = ()
     key: str | Sequence[str] = ()
     operation: Operation | None = None
+    limit: int = 0
 
     @property
     def uses_tables(self) -> bool:
@@ -353,32 +356,44 @@ class Job:
             max_runtime_s=self.max_runtime_s,
         )
 
-    def run(self, inputs: str | Path | Sequence[str | Path] = (), **options: Any) -> Result:
-        """Run the job on this machine's cores.
+    def run(
+        self,
+        inputs: str | os.PathLike[str] | Sequence[str | os.PathLike[str]] = (),
+        **options: Unpack[RunOptions],
+    ) -> Result:
+        """Run the job on this machine's cores, or with `on=` on a swarm, Dask or Ray, and wait for its end.
 
             job.run("books/")
             job.run(lines=["a b a"])
             job.run(records=[("a", 1)], inline=True)
+            job.run("books/", on=Swarm("10.0.0.7:7700"), output="counts", compress="gzip")
 
         Args:
             inputs: files, directories, globs, fsspec URLs, or "-" for standard input.
             options: `lines` or `records` instead of inputs, `limit`, `inline`, `workers`, `params`, `output`
-                and others, see `mapreduce.local.run.run`.
+                and others; `help(ringreduce.RunOptions)` lists them.
 
         Returns:
             An iterable of (key, value) in part and key order, with `.counters` and `.report()`.
 
         Raises:
             JobError: what went wrong, in one line.
-            TypeError: the inputs, or an option, are not of the type that they are to have.
+            PeerError: the swarm cannot be reached, or refuses the job.
+            TypeError: there is no such option, or the inputs or an option have another type.
         """
         from mapreduce.tasks.starting.process import early_child
 
         with early_child(options):
-            from mapreduce.inputs.planning import paths_of
+            from mapreduce.specs.configuring import check_call
+
+            paths = check_call(self, inputs, options.get("params"))
+            # This package knows nothing of swarms: they are recognised by their method.
+            if callable(run_job := getattr(type(options.get("on")), "run_job", None)):
+                result: Result = run_job(options["on"], self, paths, **options)
+                return result
             from mapreduce.local.run import run
 
-            return run(self, paths_of(inputs), **options)
+            return run(self, paths, **options)
 
     def main(self) -> None:
         """Be a job file's command line: `python count.py INPUT…` is `ringreduce run count.py INPUT…`."""

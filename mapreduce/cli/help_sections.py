@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from mapreduce.specs.options import OPTIONS
+
 if TYPE_CHECKING:
     import click
 
@@ -18,8 +20,10 @@ COMMAND_SECTIONS = {
 }
 
 _OPTION_SECTIONS = {
-    "Input": ("split_size", "encoding", "errors", "on_bad_record", "bad_records", "hidden", "limit"),
-    "Output": ("output", "out_format", "compress", "by_key", "overwrite", "report"),
+    **{
+        title: tuple(option.setting for option in OPTIONS.values() if option.section == title)
+        for title in ("Input", "Output")
+    },
     "Connection": ("peer", "peer_timeout", "keys", "cluster", "token"),
 }
 _MIN_SECTION_OPTIONS = 3

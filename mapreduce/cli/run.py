@@ -16,10 +16,8 @@ import contextlib
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import asdict
-from functools import partial
 from types import FrameType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from mapreduce.cli.console import (
     Command,
@@ -29,30 +27,15 @@ from mapreduce.cli.console import (
     told_if_full,
     undisturbed,
 )
-from mapreduce.cli.options import (
-    InputsArgument,
-    JobArgument,
-    RunOptions,
-    check_output_options,
-    run_options,
-    with_options,
-)
+from mapreduce.cli.options import InputsArgument, JobArgument, check_output_options, job_flags, options_from
 from mapreduce.errors import InputError, OutputError
 from mapreduce.inputs.streams import is_url
 from mapreduce.job import Job
 from mapreduce.loading import code as loading
 from mapreduce.loading import finding
-from mapreduce.report.job_report import (
-    check_reports,
-    is_page,
-    show_summary,
-    write_report,
-)
+from mapreduce.report.job_report import check_reports, show_summary
 from mapreduce.report.progress import Reporter
-
-if TYPE_CHECKING:
-    from mapreduce.local.run import Result
-    from mapreduce.traces.trace import JobTrace
+from mapreduce.specs.options import SWARM_ONLY, RunOptions
 
 __all__ = ["execute", "run", "run_as_script"]
 
@@ -68,8 +51,9 @@ def _run_named(job_argument: str, inputs: tuple[str, ...], **given: Any) -> None
     execute(
         lambda params: finding.load(job_argument, params),
         list(inputs),
-        RunOptions(**given),
+        options_from(given),
         label=job_argument,
+        quiet=given["quiet"],
     )
 
 
@@ -79,7 +63,7 @@ run = Command(
     params=[
         JobArgument(["job_argument"], metavar="JOB"),
         InputsArgument(["inputs"], metavar="INPUT…", nargs=-1, required=True),
-        *run_options(),
+        *job_flags(without=SWARM_ONLY),
     ],
     short_help="Run a job on this machine's cores.",
     help="""Run a job on this machine's cores.
@@ -103,7 +87,13 @@ def run_as_script(job: Job) -> None:
     label = os.path.basename(sys.argv[0]) or job.name
 
     def run_own(inputs: tuple[str, ...], **given: Any) -> None:
-        execute(lambda params: finding.load_own(job, params), list(inputs), RunOptions(**given), label=label)
+        execute(
+            lambda params: finding.load_own(job, params),
+            list(inputs),
+            options_from(given),
+            label=label,
+            quiet=given["quiet"],
+        )
 
     command = Command(
         name="run", callback=run_own, params=run.params[1:], help=f"Run {label} on this machine."
@@ -124,7 +114,13 @@ def _is_importing(frame: FrameType | None) -> bool:
 
 
 def execute(
-    source: Source, inputs: list[str], options: RunOptions, *, label: str, tells_output: bool = True
+    source: Source,
+    inputs: list[str],
+    options: RunOptions,
+    *,
+    label: str,
+    quiet: bool,
+    tells_output: bool = True,
 ) -> Mapping[str, Any]:
     """Run a job as `ringreduce run` does, and return its report.
 
@@ -134,94 +130,44 @@ def execute(
         tells_output: False where the output directory is the caller's own affair.
         options: the command's.
         label: what to call the job in the summary.
+        quiet: show no progress and no summary.
 
     Raises:
         JobError: what went wrong; nothing was written to stdout.
         BrokenPipeError: the reader of stdout has left.
         KeyboardInterrupt: the user, or a signal, wants to end it.
     """
-    if options.inline:
+    output, is_inline = options["output"], options["inline"]
+    if is_inline:
         iterate_sets_as_children_do()
-    check_reports(options.report, options.bad_records, [label, *inputs])
-    check_output_options(options.output, by_key=options.by_key, overwrite=options.overwrite)
-    if options.output is None and sys.stdout is None:
+    check_reports(options["report"], options["bad_records"], [label, *inputs])
+    check_output_options(output, by_key=options["by_key"], overwrite=options["overwrite"])
+    if output is None and sys.stdout is None:
         raise OutputError("standard output is closed; name a directory for the parts with -o")
     if "-" in inputs and sys.stdin is None:
         raise InputError("-: standard input is closed; name a file")
+    options = options.copy()
     with loading_a_job():
-        job, code, params = source(options.param)
-        job, code = with_options(job, code, asdict(options))
+        job, options["code"], options["params"] = source(options["params"] or {})
     with interruptible(), contextlib.ExitStack() as stack:
-        output = options.output
         if output is None:
-            parent = None if options.on and is_url(options.temp_dir or "") else options.temp_dir
-            output = os.path.join(stack.enter_context(_private_directory(parent)), "out")
-        prints_here = options.inline or options.on is not None  # Ray prints warnings to stdout
-        with Reporter(quiet=options.quiet) as reporter, _terminal_for_tasks(prints_here):
-            result = _run(job, code, params, inputs, output, options, reporter)
+            parent = None if options["on"] and is_url(str(options["temp_dir"] or "")) else options["temp_dir"]
+            options["output"] = os.path.join(stack.enter_context(_private_directory(parent)), "out")
+        prints_here = is_inline or options["on"] is not None  # Ray prints warnings to stdout
+        with Reporter(quiet=quiet) as reporter, _terminal_for_tasks(prints_here):
+            from mapreduce.local import run as local
+
+            options["on_progress"] = (lambda _: None) if is_inline else reporter.update
+            options["on_message"] = reporter.message
+            result = local.run(job, inputs, **options)
         with contextlib.closing(result):
             report = result.report()
-        # Before the results: their reader may leave early.
-        if options.report is not None and not is_page(options.report):
-            write_report(options.report, _with_critical_path(report))
-        if options.output is None:
+        if output is None:
             with told_if_full():
-                _copy_parts(output)
-        shown = options.output if tells_output else None
-        show_summary(
-            label, report, shown, quiet=options.quiet, limit=options.limit, note=finding.note_on(job)
-        )
+                _copy_parts(str(options["output"]))
+        shown = os.fspath(output) if tells_output and output is not None else None
+        show_summary(label, report, shown, quiet=quiet, limit=options["limit"], note=finding.note_on(job))
     return report
-
-
-def _write_page(path: str, trace: JobTrace) -> None:
-    write_report(path, trace, has_failed=trace.summary.state != "COMMITTED")
-
-
-def _with_critical_path(report: Mapping[str, Any]) -> Mapping[str, Any]:
-    if len(report.get("steps", ())) < 2:
-        return report
-    from mapreduce.report.critical_path import critical_path  # networkx loads as slowly as a small job runs
-
-    return {**report, "critical_path": critical_path(report["steps"])}
-
-
-def _run(
-    job: Job,
-    code: loading.Code,
-    params: dict[str, Any],
-    inputs: list[str],
-    output: str,
-    options: RunOptions,
-    reporter: Reporter,
-) -> Result:
-    from mapreduce.local import run as local
-
-    return local.run(
-        job,
-        inputs,
-        workers=options.workers,
-        partitions=options.partitions,
-        split_bytes=options.split_size,
-        params=params,
-        output=output,
-        out_format=options.out_format,
-        compress=options.compress,
-        by_key=options.by_key,
-        overwrite=options.overwrite,
-        memory_bytes=options.memory,
-        temp_dir=options.temp_dir,
-        bad_records=options.bad_records,
-        hidden=options.hidden,
-        code=code,
-        limit=options.limit,
-        inline=options.inline,
-        history=options.history,
-        on=options.on,
-        on_progress=reporter.update if not options.inline else lambda _: None,
-        on_message=reporter.message,
-        on_trace=partial(_write_page, options.report) if options.report and is_page(options.report) else None,
-    )
 
 
 @contextlib.contextmanager
@@ -251,7 +197,7 @@ def _terminal_for_tasks(is_inline: bool) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _private_directory(parent: str | None) -> Iterator[str]:
+def _private_directory(parent: str | os.PathLike[str] | None) -> Iterator[str]:
     from mapreduce.work_directory import WorkDirectory
 
     work = WorkDirectory(parent)

@@ -33,18 +33,20 @@ def typed_params(job: Job, params: Mapping[str, str], also: Iterable[str] = ()) 
     Raises:
         JobDefinitionError: an undeclared name, or a text that does not fit the default's type.
     """
-    declared = sorted({*job.params, *also})
-    values: dict[str, Any] = {}
-    for name, text in params.items():
-        if name in job.params:
-            values[name] = typed(name, text, job.params[name])
-        elif declared:
-            raise JobDefinitionError(
-                f"the job has no parameter {name!r}{closest(name, declared)}; it has: {', '.join(declared)}"
-            )
-        else:
-            values[name] = text
-    return values
+    check_param_names(job, params, also)
+    return {
+        name: typed(name, text, job.params[name]) if name in job.params else text
+        for name, text in params.items()
+    }
+
+
+def check_param_names(job: Job, names: Iterable[str], also: Iterable[str] = ()) -> None:
+    """Raise `JobDefinitionError` for a parameter that the job does not declare, if it declares any."""
+    declared = sorted(map(str, {*job.params, *also}))
+    for name in names:
+        if declared and name not in job.params:
+            hint = f"{closest(str(name), declared)}; it has: {', '.join(declared)}"
+            raise JobDefinitionError(f"the job has no parameter {name!r}{hint}")
 
 
 def arguments_of(function: FunctionType) -> dict[str, tuple[Any, str]]:

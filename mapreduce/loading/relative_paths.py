@@ -9,9 +9,10 @@ import os
 import sys
 from collections.abc import Mapping
 
+from mapreduce.errors import InputError
 from mapreduce.loading.user_frames import begins_users
 
-__all__ = ["beside", "beside_caller"]
+__all__ = ["beside", "beside_caller", "side_file_paths"]
 
 
 def beside(directory: str, paths: Mapping[str, str]) -> dict[str, str]:
@@ -22,7 +23,13 @@ def beside(directory: str, paths: Mapping[str, str]) -> dict[str, str]:
         paths: by any name.
     """
     here = {name: os.path.join(os.path.abspath(directory), path) for name, path in paths.items()}
-    return {name: here[name] if os.path.isfile(here[name]) else path for name, path in paths.items()}
+    # A directory counts only where no file has the name, so that its refusal can say what it is.
+    return {
+        name: here[name]
+        if os.path.isfile(here[name]) or (os.path.isdir(here[name]) and not os.path.exists(path))
+        else path
+        for name, path in paths.items()
+    }
 
 
 def beside_caller(paths: Mapping[str, str]) -> dict[str, str]:
@@ -31,3 +38,19 @@ def beside_caller(paths: Mapping[str, str]) -> dict[str, str]:
     while frame.f_back is not None and not begins_users(frame.f_code.co_filename):
         frame = frame.f_back
     return beside(os.path.dirname(frame.f_code.co_filename), paths)
+
+
+def side_file_paths(side_files: Mapping[str, str]) -> dict[str, str]:
+    """Return the absolute path of each side file, or raise `InputError` if one is no file."""
+    for name, path in side_files.items():
+        if os.path.isdir(path):
+            raise InputError(
+                f"side file {name}: {path} is a directory, and only files travel with a job: name its files, "
+                "pack it with shutil.make_archive and unpack it in setup, or put it where all machines see it"
+            )
+        if not os.path.isfile(path):
+            where = (
+                "" if os.path.isabs(path) else ", neither beside the job file nor in the current directory"
+            )
+            raise InputError(f"side file {name}: no such file: {path}{where}")
+    return {name: os.path.abspath(path) for name, path in side_files.items()}

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from mapreduce.errors import RanTooLong, TooManyBadRecords
 from mapreduce.inputs.planning import Source, plan_splits
 from mapreduce.job import UNNAMED, Job, Step, TotalOrder
-from mapreduce.loading.code import Code, name_of
+from mapreduce.loading.code import name_of
 from mapreduce.local.recorder import Recorder
 from mapreduce.local.stage import LocalStage, final_error, out_of_time
 from mapreduce.plan import (
@@ -36,6 +36,7 @@ from mapreduce.report.job_report import job_report
 from mapreduce.report.progress import Progress
 from mapreduce.shuffle.partitioner import borders_of
 from mapreduce.shuffle.run_ranges import RunRange
+from mapreduce.specs.options import RunOptions, output_style
 from mapreduce.tasks.child_output import Printed
 from mapreduce.tasks.orders import (
     CheckOrder,
@@ -114,8 +115,9 @@ class Engine:
     """One job's run; see the module's theory.
 
     Args:
-        limit: read only so many records of the input, in its order; 0: all.
-        inline: run user code in this process, and each task once.
+        options: of the run, with `workers`, `memory_bytes` and, unless it is inline, `code` decided.
+        work: the directory for everything between input and output.
+        target: where the last step's parts go; None leaves them in `work` as runs.
         executor: runs the tasks instead of child processes on this machine.
     """
 
@@ -123,33 +125,28 @@ class Engine:
         self,
         *,
         job: Job,
+        options: RunOptions,
         work: str,
-        workers: int,
-        partitions: int | None,
-        split_bytes: int,
-        params: Mapping[str, Any],
         side_files: Mapping[str, str],
         target: Output | None,
-        out_format: str | None,
-        memory_bytes: int,
-        code: Code | None,
         on_progress: Callable[[Progress], None],
         on_message: Callable[[str], None],
-        limit: int = 0,
-        inline: bool = False,
         executor: RemoteWorkers | None = None,
     ) -> None:
+        code, workers, memory_bytes = options["code"], options["workers"], options["memory_bytes"]
+        assert workers is not None, "`run` has chosen it"
+        assert memory_bytes is not None, "`run` has chosen it"
         self._job = job
-        self._name = name_of(code.file) if job.name == UNNAMED and code and code.file else job.name
-        self._limit = limit
-        self._max_attempts = 1 if inline else job.max_attempts
+        self._options = options
+        self._name = job.name
+        if job.name == UNNAMED:
+            self._name = options["name"] or (name_of(code.file) if code and code.file else UNNAMED)
+        self._limit = options["limit"] or 0
+        self._max_attempts = 1 if options["inline"] else job.max_attempts
         self._work = work
-        self._partitions = partitions
-        self._split_bytes = split_bytes
-        self._params = params
+        self.params = {**job.params, **(options["params"] or {})}
         self._side_files = side_files
         self._target = target
-        self._out_format = out_format
         self._memory_bytes = memory_bytes
         self._on_progress = on_progress
         self._on_message = on_message
@@ -157,7 +154,7 @@ class Engine:
         self._discard = executor.discard if executor is not None else _remove
         if executor is not None:
             self._executor = executor
-        elif inline:
+        elif options["inline"]:
             from mapreduce.tasks.inline import InlineExecutor
 
             self._executor = InlineExecutor(job)
@@ -217,11 +214,11 @@ class Engine:
             step=name,
             partitions=self._partitions_of(step, splits),
             borders=None,
-            params=self._params,
+            params=self.params,
             side_files=self._side_files,
             work_dir=self._work,
-            out_format=self._out_format if last else None,
-            split_bytes=self._split_bytes,
+            out_format=str(output_style(self._options)) if last and self._target is not None else None,
+            split_bytes=self._options["split_bytes"],
             memory_bytes=self._memory_bytes,
         )
         if isinstance(step.partitioner, TotalOrder):
@@ -252,12 +249,12 @@ class Engine:
             return [split for before in step.after for split in self._splits_of[before]]
         from mapreduce.readers import Text
 
-        return plan_splits(self._sources, step.reader or Text(), self._split_bytes)
+        return plan_splits(self._sources, step.reader or Text(), self._options["split_bytes"])
 
     def _partitions_of(self, step: Step, splits: list[Split]) -> int:
         if step.map_only:
             return 1
-        asked = step.partitions or self._partitions
+        asked = step.partitions or self._options["partitions"]
         return asked or default_partitions(sum(split.size_bytes for split in splits))
 
     def _with_borders(

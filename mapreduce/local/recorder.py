@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from mapreduce.job import Job, TotalOrder
 from mapreduce.plan import execution_order
+from mapreduce.report.job_report import is_page, write_report
 from mapreduce.tasks.orders import StepSetup, TaskDone, TaskError
 from mapreduce.traces import local_history
 from mapreduce.traces.head import HEAD, Head, Parts, pack_head
@@ -20,6 +21,7 @@ from mapreduce.traces.journal import MAX_FAILURE_CHARS, Journal
 from membership.features import RELEASE
 
 if TYPE_CHECKING:
+    from mapreduce.specs.options import RunOptions
     from mapreduce.traces.trace import JobTrace
 
 __all__ = ["Recorder"]
@@ -110,25 +112,22 @@ class Recorder:
         head = Head(summary=summary, stages=stages, events=[], counters=report["counters"], versions=versions)
         self._parts = {HEAD: pack_head(head), 1: self._journal.data}
 
-    def publish(
-        self,
-        history: bool | None,
-        param_values: Iterable[Any],
-        on_trace: Callable[[JobTrace], None] | None,
-        tell: Callable[[str], None],
-    ) -> None:
-        """Add the run to the history, without these values, and pass on its trace; see `run`."""
+    def publish(self, options: RunOptions, param_values: Iterable[Any], tell: Callable[[str], None]) -> None:
+        """Add the run to the history, without these values, and hand its trace to what the options name."""
         if not self._parts:  # interrupted before `end`
             return
-        if local_history.is_enabled() if history is None else history:
+        if local_history.is_enabled() if options["history"] is None else options["history"]:
             parts = self._parts
             if values := list(param_values):
                 from mapreduce.traces.redaction import redacted
 
                 parts = redacted(parts, values)
             local_history.record(parts, lambda text: tell(f"warning: {text}"))
-        if on_trace is not None:
-            on_trace(self.trace())
+        if options["report"] is not None and is_page(options["report"]):
+            trace = self.trace()
+            write_report(options["report"], trace, has_failed=trace.summary.state != "COMMITTED")
+        if options["on_trace"] is not None:
+            options["on_trace"](self.trace())
 
     def trace(self) -> JobTrace:
         """Return the trace of the run, which is over."""

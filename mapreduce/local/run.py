@@ -10,380 +10,236 @@ Shell: the embedded engine.
 from __future__ import annotations
 
 import os
-import shutil
 import sys
-import weakref
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
-from itertools import islice
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from mapreduce.errors import EnvironmentFailed, InputError, UsageError, told
-from mapreduce.inputs.planning import expand
+from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job
-from mapreduce.loading.code import Code, pack
+from mapreduce.loading.code import pack
+from mapreduce.loading.relative_paths import side_file_paths
 from mapreduce.local.engine import Engine
+from mapreduce.local.results import LocalResult
 from mapreduce.machine import MIN_MEMORY_BYTES, room_for_tasks, usable_cores
 from mapreduce.outputs.places import place_of
-from mapreduce.outputs.styles import style_of
-from mapreduce.plan import DEFAULT_SPLIT_BYTES
-from mapreduce.report.progress import Progress
-from mapreduce.shuffle.run_format import decode_block, read_payloads
-from mapreduce.values.columns import short_repr
-from mapreduce.values.keys import Pair
+from mapreduce.outputs.result import Result
+from mapreduce.report.job_report import check_reports, is_page, write_report
+from mapreduce.specs.configuring import configured
+from mapreduce.specs.options import (
+    SWARM_ONLY,
+    RunOptions,
+    check_combination,
+    checked,
+    output_style,
+    without_effect,
+)
 from mapreduce.work_directory import WorkDirectory
 
 if TYPE_CHECKING:
-    from mapreduce.columns.table import Table
-    from mapreduce.traces.trace import JobTrace
-
-MAX_WORKERS = 1024
-# Of a result, so many pairs stand in its repr.
-SHOWN_PAIRS = 5
+    from mapreduce.engines.executor import ClusterExecutor
+    from mapreduce.outputs.publishing import Output
+    from mapreduce.report.progress import Progress
 
 _T = TypeVar("_T")
 
 
-class Result:
-    """A finished job's output: iterate it for (key, value) pairs, in part and key order.
-
-    The pairs of a job that ran without `output=` lie in a temporary directory, which goes when the result
-    is closed or no longer used.
-
-    Attributes:
-        counters: {name: value}, summed over all tasks; `bad_records` is among them when any was left out.
-        output: the output directory, None when there is none.
-    """
-
-    def __init__(
-        self,
-        report: dict[str, Any],
-        parts: Sequence[str],
-        work: WorkDirectory,
-        output: str | None,
-        trace: Callable[[], JobTrace] | None = None,
-    ) -> None:
-        self._report = report
-        self._trace = trace
-        self._parts = list(parts)
-        self.counters: dict[str, int] = dict(report["counters"])
-        self.output = output
-        self._clean_up = weakref.finalize(self, work.remove)
-        if output is not None:
-            self._clean_up()
-
-    def __iter__(self) -> Iterator[Pair]:
-        for codec, payload in self._blocks():
-            keys, _, values = decode_block(codec, payload)
-            yield from zip(keys, values, strict=True)
-
-    def to_arrow(self) -> Table:
-        """Return all rows as one table; pairs give the columns `key` and `value`. Needs `[arrow]`."""
-        from mapreduce.columns.table import table_of_result
-
-        return table_of_result(self._blocks())
-
-    def _blocks(self) -> Iterator[tuple[int, bytes]]:
-        if self.output is not None:
-            raise UsageError(f"the output was written to {self.output}; run without output= to iterate it")
-        for path in self._parts:
-            if not self._clean_up.alive:
-                raise UsageError("the result was closed and its pairs are gone; iterate it before that")
-            with open(path, "rb") as file:
-                yield from read_payloads(file, 0, os.path.getsize(path))
-
-    def __repr__(self) -> str:
-        report = self._report
-        count = f"{report['output_records']:,} pair{'s' if report['output_records'] != 1 else ''}"
-        begin = f"<Result of {report['job']}: {count} in {report['wall_s']:.2f} s"
-        if self.output is not None:
-            return f"{begin}, in {self.output}>"
-        if not self._clean_up.alive:
-            return f"{begin}, closed>"
-        shown = ", ".join(
-            f"{short_repr(key)}: {short_repr(value)}" for key, value in islice(self, SHOWN_PAIRS)
-        )
-        more = ", …" if report["output_records"] > SHOWN_PAIRS else ""
-        return f"{begin}: {{{shown}{more}}}>"
-
-    def report(self) -> dict[str, Any]:
-        """Return what the job did and cost, as `--report` writes it."""
-        return dict(self._report)
-
-    def trace(self) -> JobTrace:
-        """Return a record of each attempt, quantiles of each stage, and the heaviest keys."""
-        if self._trace is None:
-            raise UsageError("this result has no trace")
-        return self._trace()
-
-    def close(self) -> None:
-        """Remove the temporary files."""
-        self._clean_up()
-
-    def __enter__(self) -> Result:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-
-def run(
-    job: Job,
-    inputs: Sequence[str] = (),
-    *,
-    lines: Iterable[str] | None = None,
-    records: Iterable[Any] | None = None,
-    limit: int | None = None,
-    inline: bool = False,
-    workers: int | None = None,
-    partitions: int | None = None,
-    split_bytes: int = DEFAULT_SPLIT_BYTES,
-    params: Mapping[str, Any] | None = None,
-    output: str | os.PathLike[str] | None = None,
-    out_format: str = "text",
-    compress: str | None = None,
-    by_key: bool = False,
-    overwrite: bool = False,
-    memory_bytes: int | None = None,
-    temp_dir: str | os.PathLike[str] | None = None,
-    bad_records: str | os.PathLike[str] | None = None,
-    hidden: bool = False,
-    code: Code | None = None,
-    on_progress: Callable[[Progress], None] | None = None,
-    on_message: Callable[[str], None] | None = None,
-    on: object = None,
-    history: bool | None = None,
-    on_trace: Callable[[JobTrace], None] | None = None,
-) -> Result:
-    """Run a job in child processes on this machine.
+def run(job: Job, inputs: Sequence[str] = (), **given: Unpack[RunOptions]) -> Result:
+    """Run a job in child processes on this machine, or on Dask or Ray.
 
     Args:
         job: what to run.
         inputs: files, directories, globs, fsspec URLs, or "-" for standard input.
-        lines: instead of inputs: lines of text for the job's reader, or one text.
-        records: instead of inputs: any values, which the job's mappers get as they are.
-        limit: read only so many records, the first of the input in its order.
-        inline: run user code in this process, one task after another and each once: for debuggers and
-            profilers. Limits of memory and of a task's time do not hold then, and a job's only between tasks.
-        workers: number of processes; default: the cores this process may use.
-        partitions: number of reduce tasks of every step that does not say; default: follows from the input.
-        split_bytes: about how much input a map task reads.
-        params: values for `task.params`, laid over the job's defaults.
-        output: a directory or an fsspec URL for the parts; None keeps them for iterating the result.
-        out_format: "text", "lines", "csv", "jsonl", "msgpack" or "parquet".
-        compress: "gzip" or "zstd": of the parts.
-        by_key: write a file for each key instead of parts.
-        overwrite: replace the output directory, if a job wrote it, when the new output is whole.
-        memory_bytes: what one task may use; default: a fair share of what the machine has left.
-        temp_dir: where intermediate files go; default: the system's temporary directory.
-        bad_records: a file for a list of the records that `on_bad_record="skip:N"` leaves out, with their
-            places and reasons.
-        hidden: in directories, read names that begin with "." or "_" too.
-        code: the job as it travels to children; default: packed here.
-        on_progress: called about ten times a second; default: a bar in a notebook, nothing elsewhere.
-        on_message: called with each text that user code prints, and with warnings.
-        history: record the run for `ringreduce history`; default: yes, unless RINGREDUCE_HISTORY is off.
-        on_trace: called with the job's trace when it ends, also when it fails.
-        on: run the tasks on Dask or Ray: a Dask client, "dask://HOST:PORT", "ray://HOST:PORT" or "ray".
-            `temp_dir` is then a directory or an fsspec URL that all workers see.
-
-    Returns:
-        The finished job's result.
+        given: see `mapreduce.specs.options`.
 
     Raises:
         JobError: anything that went wrong; nothing of the output is left then.
-        TypeError: an option is not of the type that it is to have.
+        TypeError: there is no such option, or it has another type.
     """
-    _check_types(
-        {
-            "workers": workers,
-            "partitions": partitions,
-            "split_bytes": split_bytes,
-            "memory_bytes": memory_bytes,
-            "limit": limit,
-        },
-        {"output": output, "temp_dir": temp_dir, "bad_records": bad_records},
-        {"on_progress": on_progress, "on_message": on_message, "on_trace": on_trace},
-        params,
-    )
-    cluster = None
-    if on is not None:
-        from mapreduce.engines.executor import ClusterExecutor
+    options = checked(given)
+    job, options["code"] = configured(job, options)
+    _check_request(job, inputs, options)
+    cluster = _cluster(job, options)
+    if cluster is not None:
+        options["temp_dir"] = cluster.local_temp_dir
+    options["workers"], options["memory_bytes"] = _resources(options["workers"], options["memory_bytes"])
+    target = _target(options)
+    with _work_directory(options["temp_dir"]) as work:
+        return _run_in(work, job, inputs, options, target, cluster)
 
-        cluster = ClusterExecutor(
-            on, job, workers=workers, memory_bytes=memory_bytes, temp_dir=temp_dir, inline=inline
-        )
-        temp_dir = cluster.local_temp_dir
-    if workers is None:
-        workers = usable_cores() if memory_bytes is not None else room_for_tasks().tasks
-    _check_options(workers, partitions, split_bytes, limit)
-    style = style_of(out_format, compress, by_key)
+
+def _check_request(job: Job, inputs: Sequence[str], options: RunOptions) -> None:
+    if options["records"] is None:
+        job.check_inputs()
+    check_combination(options, has_inputs=bool(inputs))
+    if not inputs and options["lines"] is None and options["records"] is None:
+        raise InputError("a job needs at least one input; - reads standard input")
+    check_reports(options["report"], options["bad_records"], inputs)
+
+
+def _cluster(job: Job, options: RunOptions) -> ClusterExecutor | None:
+    if options["on"] is None:
+        return None
+    from mapreduce.engines.executor import ClusterExecutor
+
+    return ClusterExecutor(
+        options["on"],
+        job,
+        workers=options["workers"],
+        memory_bytes=options["memory_bytes"],
+        temp_dir=options["temp_dir"],
+        inline=options["inline"],
+    )
+
+
+def _resources(workers: int | None, memory_bytes: int | None) -> tuple[int, int]:
+    """Return how many tasks run at a time, and what memory each may use."""
     if memory_bytes is None:
-        memory_bytes = room_for_tasks(workers).memory_bytes
-    elif memory_bytes < MIN_MEMORY_BYTES:
+        workers = workers or room_for_tasks().tasks
+        return workers, room_for_tasks(workers).memory_bytes
+    if memory_bytes < MIN_MEMORY_BYTES:
         raise UsageError(
             f"{memory_bytes:,} bytes of memory are too few for a task: give it {MIN_MEMORY_BYTES >> 20} MiB"
         )
-    in_memory = lines is not None or records is not None
-    if records is None:
-        job.check_inputs()
-    if in_memory and (inputs or (lines is not None and records is not None)):
-        raise TypeError("a job reads either inputs, or lines=, or records=")
-    if not inputs and not in_memory:
-        raise InputError("a job needs at least one input; - reads standard input")
-    side_files = _side_files(job)
-    target = None
-    if output is not None:
-        target = place_of(output, style, overwrite=overwrite, temp_dir=temp_dir)
-        target.check()
-    elif by_key or overwrite:
-        raise UsageError(
-            f"{'by_key' if by_key else 'overwrite'}=True needs output=: a directory for the files"
-        )
-    shown = None
-    if on_progress is None and "IPython" in sys.modules:
-        from mapreduce.local.notebook import notebook_progress
+    return workers or usable_cores(), memory_bytes
 
-        shown = notebook_progress()
-        on_progress = shown.update if shown is not None else None
-    tell = _apart(on_message or (lambda text: print(text, file=sys.stderr)))
-    remarks = Remarks()
-    work = WorkDirectory(temp_dir)
+
+def _target(options: RunOptions) -> Output | None:
+    """Return the place of the output, checked before any work."""
+    if options["output"] is None:
+        if options["by_key"]:
+            raise UsageError("by_key=True needs output=: a directory for the files")
+        return None
+    target = place_of(
+        options["output"], output_style(options), overwrite=options["overwrite"], temp_dir=options["temp_dir"]
+    )
+    target.check()
+    return target
+
+
+@contextmanager
+def _work_directory(parent: str | os.PathLike[str] | None) -> Iterator[WorkDirectory]:
+    """Make the run's directory. If the block fails, remove it; else it belongs to the result."""
+    work = WorkDirectory(parent)
     try:
-        if in_memory:
-            from mapreduce.readers.given import from_memory
+        yield work
+    except BaseException as error:
+        work.remove()
+        if isinstance(error, _CallbackFailed):
+            raise error.error from None
+        if isinstance(error, OSError):
+            raise EnvironmentFailed(told(error)) from error
+        raise
 
-            job, sources = from_memory(job, work.path, lines, records, split_bytes, here=inline)
-        if not inline and (code is None or records is not None):
-            code = pack(job)
+
+def _run_in(
+    work: WorkDirectory,
+    job: Job,
+    inputs: Sequence[str],
+    options: RunOptions,
+    target: Output | None,
+    cluster: ClusterExecutor | None,
+) -> Result:
+    side_files = side_file_paths(job.side_files)
+    tell = _wrap_callback_errors(options["on_message"] or (lambda text: print(text, file=sys.stderr)))
+    for warning in without_effect(options, SWARM_ONLY, "without a swarm"):
+        tell(warning)
+    sources: list[Source] = []
+    if not inputs:
+        from mapreduce.readers.given import from_memory
+
+        job, sources = from_memory(
+            job,
+            work.path,
+            options["lines"],
+            options["records"],
+            options["split_bytes"],
+            here=options["inline"],
+        )
+    if not options["inline"] and (options["code"] is None or options["records"] is not None):
+        options["code"] = pack(job)
+    remarks = Remarks()
+    with ExitStack() as stack:
         engine = Engine(
             job=job,
+            options=options,
             work=work.path,
-            workers=workers,
-            partitions=partitions,
-            split_bytes=split_bytes,
-            params={**job.params, **(params or {})},
             side_files=side_files,
             target=target,
-            out_format=str(style) if output is not None else None,
-            memory_bytes=memory_bytes,
-            code=code,
-            on_progress=_apart(on_progress or (lambda _: None)),
+            on_progress=_wrap_callback_errors(_progress_callback(options, stack)),
             on_message=tell,
-            limit=limit or 0,
-            inline=inline,
             executor=cluster,
         )
-        if not in_memory:
-            stdin_path = _spool_stdin(work.path) if "-" in inputs else None
-            sources = expand(inputs, stdin_path=stdin_path, hidden=hidden, remarks=remarks)
+        if inputs:
+            sources = _expanded(inputs, options, work.path, remarks)
             for line in remarks.lines():
                 tell(f"warning: {line}")
-            if inline and "-" in inputs:
-                _read_from_terminal()
-        with (
-            _listing(work.path, bad_records),
-            cluster.connected(code, work.path, sources, side_files, tell) if cluster else nullcontext(),
-        ):
-            try:
-                report, parts = engine.run(sources)
-            finally:
-                engine.recorder.publish(history, {**job.params, **(params or {})}.values(), on_trace, tell)
-        if remarks.counts:
-            report["inputs_left_out"] = remarks.report()
-        return Result(
-            report, parts, work, None if output is None else os.fspath(output), engine.recorder.trace
-        )
-    except _CallerFailed as failed:
-        work.remove()
-        raise failed.error from None
-    except OSError as error:
-        work.remove()
-        raise EnvironmentFailed(told(error)) from error
-    except BaseException:
-        work.remove()
-        raise
-    finally:
-        if shown is not None:
-            shown.close()
+        if options["bad_records"] is not None:
+            from mapreduce.readers.bad_records import listing
+
+            stack.enter_context(listing(work.path, options["bad_records"]))
+        if cluster is not None:
+            stack.enter_context(cluster.connected(options["code"], work.path, sources, side_files, tell))
+        try:
+            report, parts = engine.run(sources)
+        finally:
+            engine.recorder.publish(options, engine.params.values(), tell)
+    if remarks.counts:
+        report["inputs_left_out"] = remarks.report()
+    if options["report"] is not None and not is_page(options["report"]):
+        write_report(options["report"], _with_critical_path(report))
+    return LocalResult(report, parts, work, options["output"], engine.recorder.trace)
 
 
-def _listing(work_dir: str, path: str | os.PathLike[str] | None) -> AbstractContextManager[None]:
-    if path is None:
-        return nullcontext()
-    from mapreduce.readers.bad_records import listing
+def _expanded(inputs: Sequence[str], options: RunOptions, work: str, remarks: Remarks) -> list[Source]:
+    stdin_path = None
+    if "-" in inputs:
+        from mapreduce.inputs.standard_input import spool_stdin
 
-    return listing(work_dir, path)
+        stdin_path = spool_stdin(work)
+        if options["inline"]:
+            _read_from_terminal()
+    return expand(inputs, stdin_path=stdin_path, hidden=options["hidden"], remarks=remarks)
 
 
-class _CallerFailed(Exception):
-    """A function that the caller gave us could not do its work."""
+def _progress_callback(options: RunOptions, stack: ExitStack) -> Callable[[Progress], object]:
+    if options["on_progress"] is None and "IPython" in sys.modules:
+        from mapreduce.local.notebook import notebook_progress
+
+        if (bar := notebook_progress()) is not None:
+            stack.callback(bar.close)
+            return bar.update
+    return options["on_progress"] or (lambda _: None)
+
+
+def _with_critical_path(report: dict[str, Any]) -> dict[str, Any]:
+    if len(report["steps"]) < 2:
+        return report
+    from mapreduce.report.critical_path import critical_path  # networkx loads as slowly as a small job runs
+
+    return {**report, "critical_path": critical_path(report["steps"])}
+
+
+class _CallbackFailed(Exception):
+    """A function that the caller gave us has raised an OSError."""
 
     def __init__(self, error: OSError) -> None:
         super().__init__(error)
         self.error = error
 
 
-def _apart(function: Callable[[_T], None]) -> Callable[[_T], None]:
+def _wrap_callback_errors(callback: Callable[[_T], object]) -> Callable[[_T], None]:
     """Keep errors of the caller's function apart from those of our own files."""
 
-    def told(about: _T) -> None:
+    def call(argument: _T) -> None:
         try:
-            function(about)
+            callback(argument)
         except OSError as error:
-            raise _CallerFailed(error) from error
+            raise _CallbackFailed(error) from error
 
-    return told
-
-
-def _check_types(
-    numbers: Mapping[str, Any], paths: Mapping[str, Any], functions: Mapping[str, Any], params: Any
-) -> None:
-    for name, value in numbers.items():
-        if value is not None and (not isinstance(value, int) or isinstance(value, bool)):
-            raise TypeError(f"{name}={value!r}: expected a whole number")
-    for name, value in paths.items():
-        if value is not None and not isinstance(value, str | os.PathLike):
-            raise TypeError(f"{name}={value!r}: expected a path")
-    for name, value in functions.items():
-        if value is not None and not callable(value):
-            raise TypeError(f"{name}={value!r}: expected a function")
-    if params is not None and not isinstance(params, Mapping):
-        raise TypeError(f"params={params!r}: expected a dict")
-
-
-def _check_options(workers: int, partitions: int | None, split_bytes: int, limit: int | None) -> None:
-    if not 1 <= workers <= MAX_WORKERS:
-        raise UsageError(f"{workers} workers: choose 1 to {MAX_WORKERS}")
-    if partitions is not None and not 1 <= partitions <= 100_000:
-        raise UsageError(f"{partitions} partitions: choose 1 to 100,000")
-    if split_bytes < 1:
-        raise UsageError(f"a split of {split_bytes} bytes is too small: choose at least 1 byte")
-    if limit is not None and limit < 1:
-        raise UsageError(f"a limit of {limit} records: choose at least 1")
-
-
-def _side_files(job: Job) -> dict[str, str]:
-    found: dict[str, str] = {}
-    for name, path in job.side_files.items():
-        if not os.path.isfile(path):
-            where = (
-                "" if os.path.isabs(path) else ", neither beside the job file nor in the current directory"
-            )
-            raise InputError(f"side file {name}: no such file: {path}{where}")
-        found[name] = os.path.abspath(path)
-    return found
-
-
-def _spool_stdin(directory: str) -> str:
-    """Copy standard input to a file: children read it by ranges, and perhaps more than once."""
-    if sys.stdin is None or sys.stdin.closed:
-        raise InputError("-: standard input is closed; pipe something into it, or name a file")
-    path = os.path.join(directory, "stdin")
-    with open(path, "wb") as file:
-        shutil.copyfileobj(sys.stdin.buffer, file, 1 << 20)
-    return path
+    return call
 
 
 def _read_from_terminal() -> None:

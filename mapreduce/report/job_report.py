@@ -28,6 +28,8 @@ __all__ = [
     "write_report",
 ]
 
+FilePath = str | os.PathLike[str]
+
 COUNTERS_SHOWN = 20
 _TOTALS = (
     *("shuffle_bytes", "spilled_bytes", "output_bytes", "output_records", "replica_bytes"),
@@ -80,27 +82,27 @@ def check_report(
         raise OutputError(f"{option} {path}: the job reads that file; choose another name")
 
 
-def check_reports(report: str | None, bad_records: str | None, reads: Sequence[str]) -> None:
+def check_reports(report: FilePath | None, bad_records: FilePath | None, reads: Sequence[str]) -> None:
     """`check_report` for a command's two options; `reads` are its job argument and its inputs."""
     reads = [*reads, *(job.rpartition(":")[0] for job in reads[:1])]  # FILE:NAME
     if report is not None:
-        check_report(report, reads=reads)
+        check_report(os.fspath(report), reads=reads)
     if bad_records is not None:
         is_dangling = os.path.islink(bad_records) and not os.path.exists(bad_records)
         check_report(
-            os.path.realpath(bad_records) if is_dangling else bad_records,
+            os.path.realpath(bad_records) if is_dangling else os.fspath(bad_records),
             "--bad-records",
             reads=reads,
             in_place=True,
         )
 
 
-def is_page(path: str) -> bool:
+def is_page(path: FilePath) -> bool:
     """Whether `--report` names an HTML page; all other names get JSON."""
-    return path.lower().endswith((".html", ".htm"))
+    return os.fspath(path).lower().endswith((".html", ".htm"))
 
 
-def write_report(path: str, content: Mapping[str, Any] | JobTrace, *, has_failed: bool = False) -> None:
+def write_report(path: FilePath, content: Mapping[str, Any] | JobTrace, *, has_failed: bool = False) -> None:
     """Write a report as JSON, or a trace as a page. Readers see all of it or the previous file.
 
     Args:
@@ -119,11 +121,13 @@ def write_report(path: str, content: Mapping[str, Any] | JobTrace, *, has_failed
         from mapreduce.report.page import report_html
 
         text = report_html(content)
+    path = os.fspath(path)
     _write(path, text, whole=_is_replaced(path), only_warns=has_failed)
 
 
-def write_bad_records(path: str, lines: Sequence[str], count: int, *, has_failed: bool) -> str:
+def write_bad_records(path: FilePath, lines: Sequence[str], count: int, *, has_failed: bool) -> str:
     """Write the lines that peers have kept of `count` bad records; return a note if some are missing."""
+    path = os.fspath(path)
     _write(path, "".join(f"{line}\n" for line in lines), whole=False, only_warns=has_failed)
     return f"{path} lists the first {len(lines):,} of {count:,} bad records" if count > len(lines) else ""
 

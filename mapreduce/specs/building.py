@@ -10,25 +10,17 @@ Shell: reads side files, and inputs as far as planning needs it.
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Any
 
 from mapreduce.errors import BadValue, InputError, JobDefinitionError, UsageError
 from mapreduce.inputs.planning import Source, plan_splits
 from mapreduce.job import UNNAMED, Job, Step, TotalOrder
-from mapreduce.plan import (
-    DEFAULT_REPLICAS,
-    DEFAULT_SPLIT_BYTES,
-    DEFAULT_TTL_S,
-    SAMPLE_SPLIT_BYTES,
-    Split,
-    execution_order,
-    sampled,
-)
+from mapreduce.loading.relative_paths import side_file_paths
+from mapreduce.plan import SAMPLE_SPLIT_BYTES, Split, execution_order, sampled
 from mapreduce.readers import Text
+from mapreduce.specs.options import JobOptions, SubmitOptions, output_style, with_defaults
 from mapreduce.specs.spec import (
     MAX_PARTITIONS,
     MAX_SIDE_BYTES,
@@ -46,31 +38,7 @@ from mapreduce.values.columns import pack_column
 __all__ = ["DEFAULTS", "SubmitOptions", "spec_of"]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SubmitOptions:
-    """How a swarm is to run a job.
-
-    Attributes:
-        name: what people are shown, if the job has no name of its own.
-        partitions: number of reduce tasks of every step that does not say; None: follows from the input.
-        split_bytes: about how much input a map task reads.
-        params: values for `task.params`, laid over the job's defaults.
-        out_format: "text", "jsonl" or "msgpack"; "" for runs, which a client iterates over.
-        replicas, strict_replicas, priority, ttl_s: as in `mapreduce.specs.spec.JobPlan`.
-    """
-
-    name: str = ""
-    partitions: int | None = None
-    split_bytes: int = DEFAULT_SPLIT_BYTES
-    params: Mapping[str, Any] = field(default_factory=dict)
-    out_format: str = ""
-    replicas: int = DEFAULT_REPLICAS
-    strict_replicas: bool = False
-    priority: int = 0
-    ttl_s: float = DEFAULT_TTL_S
-
-
-DEFAULTS = SubmitOptions()
+DEFAULTS: SubmitOptions = with_defaults({})
 
 
 def spec_of(
@@ -85,14 +53,15 @@ def spec_of(
         job: what to run.
         code: the same with its source files, see `mapreduce.specs.bundling.bundle`.
         sources: the input files, by paths that every peer can open, see `mapreduce.inputs.planning.expand`.
-        options: how it is to run.
+        options: how it is to run; those that are left out have their defaults.
 
     Raises:
         UsageError: the options make no job, or one that is too large for a swarm.
     """
     if not sources:
         raise InputError("a job needs at least one input")
-    partitions, split_bytes, name = options.partitions, options.split_bytes, options.name
+    options = with_defaults(options)
+    partitions, split_bytes, name = options["partitions"], options["split_bytes"], options["name"]
     if partitions is not None and not 1 <= partitions <= MAX_PARTITIONS:
         raise UsageError(f"{partitions} partitions: on a swarm choose 1 to {MAX_PARTITIONS:,}")
     order = execution_order(job.steps)
@@ -102,21 +71,21 @@ def spec_of(
             steps=tuple(
                 [_step(name, job.steps[name], order, sources, partitions, split_bytes) for name in order]
             ),
-            replicas=options.replicas,
-            strict_replicas=options.strict_replicas,
+            replicas=options["replicas"],
+            strict_replicas=options["strict_replicas"],
             split_bytes=split_bytes,
-            out_format=options.out_format,
+            out_format=_stored_format(options),
             max_attempts=job.max_attempts,
             task_timeout_s=job.task_timeout_s,
-            priority=options.priority,
-            ttl_s=options.ttl_s,
+            priority=options["priority"],
+            ttl_s=float(options["ttl_s"]),
             python=f"{sys.version_info.major}.{sys.version_info.minor}",
             fresh=job.fresh,
             max_runtime_s=job.max_runtime_s,
         )
     except ValueError as error:
         raise UsageError(str(error)) from None
-    values = {**job.params, **options.params}
+    values = {**job.params, **(options["params"] or {})}
     _check_names("parameter", values)
     _check_names("side file", job.side_files)
     return JobSpec(
@@ -126,6 +95,12 @@ def spec_of(
         params=_packed_values(values),
         side_files=_side_files(job),
     )
+
+
+def _stored_format(options: JobOptions) -> str:
+    """Return the style of the result's parts; "" for runs, if no option asks for files."""
+    wants_files = options["output"] is not None or options["compress"] or options["by_key"]
+    return str(output_style(options)) if wants_files or options["out_format"] else ""
 
 
 def _step(
@@ -141,14 +116,17 @@ def _step(
     sample_keys = step.partitioner.sample if isinstance(step.partitioner, TotalOrder) else 0
     if not step.after:
         reader = step.reader or Text()
-        splits = plan_splits(sources, reader, split_bytes)
+        if step.limit:
+            splits = [_one_split(plan_splits(sources, reader, sys.maxsize))]
+        else:
+            splits = plan_splits(sources, reader, split_bytes)
         if len(splits) > MAX_TASKS:
             raise UsageError(
                 f"step {name!r} would have {len(splits):,} map tasks, on a swarm {MAX_TASKS:,} at the most: "
                 "choose larger splits (--split-size)"
             )
         if sample_keys:
-            samples = sampled(plan_splits(sources, reader, SAMPLE_SPLIT_BYTES))
+            samples = sampled(plan_splits(sources, reader, SAMPLE_SPLIT_BYTES))[: 1 if step.limit else None]
     wanted = 0 if step.map_only else step.partitions or partitions or 0
     if too_large := too_many_runs(name, len(splits), wanted):
         raise UsageError(too_large)
@@ -162,6 +140,15 @@ def _step(
         splits=tuple(map(InputSplit.of, splits)),
         samples=tuple(map(InputSplit.of, samples)),
     )
+
+
+def _one_split(whole_files: Sequence[Split]) -> Split:
+    """Join whole files into one split: only a task that reads them in order can count the first records."""
+    files = tuple([file for split in whole_files for file in split.files or (split,)])
+    if len(files) == 1:
+        return files[0]
+    size_bytes = sum(file.size_bytes for file in files)
+    return Split(path=files[0].path, name=files[0].name, size_bytes=size_bytes, files=files)
 
 
 def _check_names(what: str, names: Iterable[object]) -> None:
@@ -185,9 +172,7 @@ def _packed_values(values: Mapping[str, Any]) -> PackedColumn:
 def _side_files(job: Job) -> dict[str, bytes]:
     found: dict[str, bytes] = {}
     left = MAX_SIDE_BYTES
-    for name, path in job.side_files.items():
-        if not os.path.isfile(path):
-            raise InputError(f"side file {name}: no such file: {path}")
+    for name, path in side_file_paths(job.side_files).items():
         with open(path, "rb") as file:
             found[name] = file.read(left + 1)
         left -= len(found[name])

@@ -108,7 +108,7 @@ class RingSources:
 
     def planned(self, sources: Sequence[Source]) -> list[Source]:
         """Return the sources with paths at which planning can look into those of the ring."""
-        least = min(self._options.split_bytes, SAMPLE_SPLIT_BYTES)
+        least = min(self._options["split_bytes"], SAMPLE_SPLIT_BYTES)
         found: list[Source] = []
         for source in sources:
             path = self._paths.get(source.path)
@@ -207,8 +207,8 @@ class RingSources:
             put = put_all(
                 self._client,
                 files,
-                replicas=self._options.replicas,
-                ttl_s=max(INPUTS_TTL_S, self._options.ttl_s),
+                replicas=self._options["replicas"],
+                ttl_s=max(INPUTS_TTL_S, self._options["ttl_s"]),
                 on_progress=lambda more: self._on_progress(more, total),
             )
             for source, (entry, _) in zip(distinct.values(), put, strict=True):

@@ -18,7 +18,6 @@ import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 from mapreduce.work_directory import WorkDirectory
 from p2p.client.connection import Client
@@ -87,12 +86,6 @@ class LocalSwarm(Swarm):
         """Hang up, and let all peers leave."""
         super().close()
         self._end()
-
-    def __enter__(self) -> LocalSwarm:
-        return self
-
-    def __exit__(self, *_: Any) -> None:
-        self.close()
 
     def _await_one_ring(self) -> None:
         """Wait until each peer knows all: a job that begins earlier may get a single record keeper."""

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 from mapreduce.outputs.part_writing import write_part
-from mapreduce.shuffle.run_format import read_blocks, read_payloads
+from mapreduce.outputs.styles import Style
+from mapreduce.shuffle.run_format import read_blocks
 from mapreduce.values.keys import Pair
 from p2p.client.results import SwarmResult
-from p2p.messages.jobs import PartRow
-
-if TYPE_CHECKING:
-    from mapreduce.columns.table import Table
 
 __all__ = ["PairResult"]
 
@@ -25,19 +22,8 @@ class PairResult(SwarmResult):
         for file in self._files():
             yield from _pairs_in(file)
 
-    def to_arrow(self) -> Table:
-        """See `SwarmResult.to_arrow`."""
-        from mapreduce.columns.table import table_of_result
-
-        return table_of_result(
-            block for file in self._files() for block in read_payloads(file, 0, file.seek(0, os.SEEK_END))
-        )
-
-    def _save_part(self, row: PartRow, path: str) -> None:
-        super()._save_part(row, path)
-        with open(path, "rb") as file, open(f"{path}.text", "wb") as target:
-            self._print_part(file, target)
-        os.replace(f"{path}.text", path)
+    def _convert_part(self, file: BinaryIO, target: BinaryIO, style: Style) -> None:
+        write_part(str(style), target, _pairs_in(file))
 
     def _print_part(self, file: BinaryIO, stream: BinaryIO) -> None:
         write_part("text", stream, _pairs_in(file))

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import xxhash
 
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError
-from mapreduce.outputs.styles import Style, style_of
+from mapreduce.outputs.result import Result
+from mapreduce.outputs.styles import PARQUET, Style, style_of
 from p2p.client.connection import RENEW_S, SILENCE_S, Client
 from p2p.errors import NoPeerReached
 from p2p.messages import jobs as q
@@ -26,7 +27,7 @@ from p2p.storage.file_ranges import FileRange, read_here
 from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES, is_this_machine
 
 if TYPE_CHECKING:
-    from mapreduce.columns.table import Table
+    from mapreduce.traces.trace import JobTrace
     from mapreduce.values.keys import Pair
     from p2p.client.jobs import JobHandle
 
@@ -35,6 +36,7 @@ __all__ = ["PartClient", "ResultGone", "SwarmResult"]
 ASKED_AHEAD = 8
 COPIED_BYTES = 1 << 20
 FETCH_ROUNDS = 3
+MAX_PAIR_BYTES = 2 << 30
 # A result of this size repays many times what it takes to load `p2p.process.system`.
 LARGE_BYTES = 16 << 20
 
@@ -47,13 +49,11 @@ class TemporaryFileFailed(EnvironmentFailed, OSError):
     """A fetched part could not be stored on its way."""
 
 
-class SwarmResult:
-    """A finished job's output, to save or print.
+class SwarmResult(Result):
+    """A finished job's output on a swarm, to iterate, save or print. Each use fetches the parts again.
 
-    If the job has no `out_format`, this is a `p2p.client.pair_results.PairResult`, which is also iterable.
-
-    Attributes:
-        counters: {name: value}, summed over all tasks.
+    A job that was submitted with `output`, `out_format`, `compress` or `by_key` has files for parts. Those of
+    "jsonl" and "msgpack" can still be iterated; they give what the reader `Pairs` gives.
     """
 
     def __init__(self, handle: JobHandle, view: q.JobView) -> None:
@@ -62,10 +62,7 @@ class SwarmResult:
         self._name = f"job {view.job[:12]}"
         self.counters: dict[str, int] = dict(view.counters)
 
-    def __enter__(self) -> SwarmResult:
-        return self
-
-    def __exit__(self, *_: object) -> None:
+    def close(self) -> None:
         """Do nothing: the parts stay with the swarm, and the connection is the handle's."""
 
     def __repr__(self) -> str:
@@ -74,18 +71,28 @@ class SwarmResult:
         return f"<SwarmResult of {self._view.name}, {self._name}: {count:,} pair{'s' * (count != 1)}{kept}>"
 
     def __iter__(self) -> Iterator[Pair]:
-        """Yield (key, value) pairs, in part and key order."""
-        raise self._only_bytes()
+        """Yield (key, value) pairs, in part and key order.
 
-    def to_arrow(self) -> Table:
-        """Return all rows as one table; pairs give the columns `key` and `value`. Needs `[arrow]`."""
-        raise self._only_bytes()
+        Raises:
+            ResultGone: the parts are files in a format that does not keep the types of keys and values.
+        """
+        if self._style.by_key:  # such parts are runs
+            return super().__iter__()
+        if self._style.format not in ("jsonl", "msgpack"):
+            raise self._only_bytes()
+        return self._parsed_pairs()
 
     def report(self) -> dict[str, Any]:
         """Return what the job did and cost, as `--report` writes it."""
         return self._handle.report()
 
-    def save(self, path: str | os.PathLike[str], *, overwrite: bool = False) -> None:
+    def trace(self) -> JobTrace:
+        """Return a record of each attempt, quantiles of each stage, and the heaviest keys."""
+        return self._handle.trace()
+
+    def save(
+        self, path: str | os.PathLike[str], *, overwrite: bool = False, compress: str | None = None
+    ) -> None:
         """Write the parts into a directory, or below an fsspec URL, as `submit -o` does.
 
         They are text, unless the job was submitted with another `out_format`.
@@ -93,26 +100,44 @@ class SwarmResult:
         Args:
             path: the directory or URL.
             overwrite: an earlier output may be there, and is replaced.
+            compress: "gzip" or "zstd"; default: as the job was submitted.
 
         Raises:
-            UsageError: something else is there.
+            UsageError: something else is there, or the parts already have another compression.
             JobError, PeerError, OSError: a part cannot be fetched or written.
         """
         from mapreduce.outputs.part_writing import writing
         from mapreduce.outputs.places import place_of
 
-        place = place_of(os.fspath(path), self._style, overwrite=overwrite)
+        stored, style = self._style, style_of(str(self._style), compress)
+        if style != stored and (stored.compress or stored.format == PARQUET):
+            raise UsageError(
+                f"{self._name} has parts of {stored}, which cannot be changed to {compress}: "
+                "give compress= when you submit the job"
+            )
+        place = place_of(os.fspath(path), style, overwrite=overwrite)
         place.prepare()
         try:
             for row in self._rows():
                 attempt_path = place.attempt_path(row.part, 1)
                 with writing(attempt_path):
-                    self._save_part(row, attempt_path)
+                    self._save_part(row, attempt_path, style)
                 place.commit(row.part, 1)
             place.finish()
         except BaseException:
             place.abort()
             raise
+
+    def fetch_parts(self, directory: str) -> list[str]:
+        """Copy the parts, as the swarm stores them, into an existing directory; return their paths."""
+        from mapreduce.outputs.part_writing import writing
+
+        paths = []
+        for row in self._rows():
+            paths.append(os.path.join(directory, f"part-{row.part:05d}"))
+            with writing(paths[-1]), open(paths[-1], "wb") as file:
+                self._fetch(row, file)
+        return paths
 
     def write_to(self, stream: BinaryIO) -> None:
         """Write all parts to a binary stream in order, as `submit` does without `-o`.
@@ -135,11 +160,46 @@ class SwarmResult:
         return style_of(self._view.out_format or "text")
 
     def _only_bytes(self) -> ResultGone:
-        return ResultGone(f"{self._name} was submitted for {self._view.out_format} output: use save()")
+        return ResultGone(
+            f"{self._name} was submitted for {self._view.out_format} output: use save(); for pairs, "
+            "submit it without output, out_format and compress"
+        )
 
-    def _save_part(self, row: q.PartRow, path: str) -> None:
+    def _blocks(self) -> Iterator[tuple[int, bytes]]:
+        from mapreduce.shuffle.run_format import read_payloads
+
+        if self._view.out_format and not self._style.by_key:
+            raise self._only_bytes()
+        for file in self._files():
+            yield from read_payloads(file, 0, file.seek(0, os.SEEK_END))
+
+    def _parsed_pairs(self) -> Iterator[Pair]:
+        from mapreduce.plan import Split
+        from mapreduce.readers import Pairs
+        from mapreduce.work_directory import WorkDirectory
+
+        style = self._style
+        reader = Pairs(format=style.format, max_record_bytes=MAX_PAIR_BYTES)
+        with WorkDirectory() as directory:
+            path = os.path.join(directory, f"part{style.ending}")
+            for row in self._rows():
+                self._save_part(row, path, style)
+                split = Split(path=path, name=f"part {row.part} of {self._name}")
+                for batch in reader.batches(split, COPIED_BYTES):
+                    yield from batch.records
+
+    def _save_part(self, row: q.PartRow, path: str, style: Style) -> None:
         with open(path, "wb") as file:
             self._fetch(row, file)
+        if not style.by_key and (style != self._style or not self._view.out_format):
+            with open(path, "rb") as file, open(f"{path}.converted", "wb") as target:
+                self._convert_part(file, target, style)
+            os.replace(f"{path}.converted", path)
+
+    def _convert_part(self, file: BinaryIO, target: BinaryIO, style: Style) -> None:
+        from mapreduce.outputs.part_writing import write_encoded
+
+        write_encoded(iter(lambda: file.read(COPIED_BYTES), b""), style.compress, target)
 
     def _print_part(self, file: BinaryIO, stream: BinaryIO) -> None:
         while block := file.read(COPIED_BYTES):

@@ -145,9 +145,8 @@ def submit_job(
     tell: Callable[[str], Any] = lambda _line: None,
     on_progress: Callable[[int, int], Any] = lambda _bytes, _total: None,
     brings_stdin: bool = False,
-    hidden: bool = False,
     files: Sequence[Source] = (),
-    job_id: str = "",
+    make_handle: Callable[..., JobHandle] = JobHandle,
     began_at: float | None = None,
 ) -> SubmittedJob:
     """Submit a job, after its inputs have been put on the ring where that is needed.
@@ -162,14 +161,14 @@ def submit_job(
         tell: takes a line for people.
         on_progress: told of inputs on their way: (bytes more, bytes in all).
         brings_stdin: put standard input on the ring without asking who sees the file.
-        hidden: in directories, read names that begin with "." or "_" too.
         files: further inputs that lie here until this function returns, and so are put on the ring.
-        job_id: 32 hexadecimal digits; a job that has this id already is found instead of begun.
+        make_handle: called like `JobHandle`.
         began_at: from when the report's `wall_s` counts, in monotonic seconds.
 
     Raises:
         JobError, PeerError: what is wrong, in one line.
     """
+    hidden, job_id = options["hidden"], options["job_id"]
     if job_id and not _JOB_ID.fullmatch(job_id):
         raise UsageError(
             f"{job_id!r} is not a job id: choose 32 hexadecimal digits, such as uuid.uuid4().hex"
@@ -219,7 +218,7 @@ def submit_job(
         where = _where(
             len({source.path for source in sources}) - on_ring - len(brought), on_ring, len(brought)
         )
-    handle = JobHandle(
+    handle = make_handle(
         client,
         answer.job,
         warnings=answer.warnings,

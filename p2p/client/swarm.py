@@ -18,16 +18,28 @@ import contextlib
 import os
 import time
 import weakref
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from mapreduce.errors import UsageError
-from mapreduce.inputs.planning import Source, paths_of
+from mapreduce.inputs.planning import Source
+from mapreduce.inputs.standard_input import spool_stdin
 from mapreduce.job import Job
-from mapreduce.loading.code import Code, name_of, pack
-from mapreduce.specs.building import DEFAULTS, SubmitOptions
+from mapreduce.loading.code import name_of
+from mapreduce.plan import DEFAULT_REPLICAS
 from mapreduce.specs.bundling import bundle
+from mapreduce.specs.configuring import check_call, configured, for_swarm
+from mapreduce.specs.options import (
+    LOCAL_ONLY,
+    RunOptions,
+    SubmitOptions,
+    check_combination,
+    checked,
+    without_effect,
+)
+from p2p.client.delivery import DeliveringHandle, check_destinations, print_message, run_to_end
 from p2p.client.jobs import JobHandle
 from p2p.client.submission import SubmitClient, submit_job
 from p2p.errors import BadAddress
@@ -37,6 +49,7 @@ from p2p.transport.key_source import KeySource
 from p2p.transport.keys import KeySet
 
 if TYPE_CHECKING:
+    from mapreduce.outputs.result import Result
     from mapreduce.traces.trace import JobSummary
     from p2p.client.files import FileClient
     from p2p.messages.files import FileRow
@@ -85,88 +98,94 @@ class Swarm:
         job: Job,
         inputs: str | os.PathLike[str] | Sequence[str | os.PathLike[str]] = (),
         *more_inputs: str | os.PathLike[str],
-        lines: Iterable[str] | None = None,
-        records: Iterable[Any] | None = None,
-        partitions: int | None = None,
-        split_bytes: int = DEFAULTS.split_bytes,
-        params: Mapping[str, Any] | None = None,
-        out_format: str = "",
-        replicas: int = DEFAULTS.replicas,
-        strict_replicas: bool = False,
-        priority: int = 0,
-        ttl_s: float = DEFAULTS.ttl_s,
-        code: Code | None = None,
-        on_message: Callable[[str], None] | None = None,
-        job_id: str = "",
+        **options: Unpack[SubmitOptions],
     ) -> JobHandle:
-        """Hand in a job; returns when it exists and will outlive the peer that took it.
+        """Submit a job; returns when it exists and will outlive the peer that took it.
 
         Args:
             job: what to run.
-            inputs: files, directories, globs, fsspec URLs, "ring:NAME".  What all peers see is read in place;
-                other inputs are put on the ring, and removed when the handle has seen the job's end.
+            inputs: files, directories, globs, fsspec URLs, "ring:NAME", or "-" for standard input.  What all
+                peers see is read in place; other inputs are put on the ring until the job has ended.
             more_inputs: the same.
-            lines, records: instead of inputs, as `mapreduce.local.run.run`; put on the ring like these.
-            partitions, split_bytes, params: as `mapreduce.local.run.run`.
-            out_format: "" for a result to iterate; "text", "jsonl" or "msgpack" for parts.
-            replicas, strict_replicas, priority, ttl_s: as in `mapreduce.specs.spec.JobPlan`.
-            code: the job as it travels; default: packed here.
-            on_message: takes lines for people.
-            job_id: 32 hexadecimal digits that you choose, as of `uuid.uuid4().hex`: whoever submits the same
-                job with the same id again, after an error or a crash, gets the job that there is.
+            options: `lines` or `records` instead of inputs, `limit`, `params`, `output`, `replicas` and
+                others; `help(ringreduce.SubmitOptions)` lists them.  The handle writes `output`, `report`
+                and `bad_records` when its `wait`, `result` or `events` reaches the job's end.
 
         Raises:
-            TypeError: `job` is no Job, or `inputs` are no paths.
+            TypeError: `job` is no Job, `inputs` are no paths, or an option is unknown or has another type.
             JobError, PeerError: what is wrong, in one line.
         """
         if not isinstance(job, Job):
             raise TypeError(f"job: expected a Job, got {job!r}; 'ringreduce submit' takes the name of a file")
-        given = [*paths_of(inputs), *paths_of(more_inputs)]
-        in_memory = lines is not None or records is not None
-        if in_memory and (given or (lines is not None and records is not None)):
-            raise TypeError("a job reads either inputs, or lines=, or records=")
+        paths = check_call(job, inputs, options.get("params")) + check_call(job, more_inputs, None)
+        complete = checked(options, SubmitOptions)
+        return self._submit(job, paths, complete, complete["on_message"] or (lambda _: None))
+
+    def run_job(self, job: Job, inputs: Sequence[str], **given: Unpack[RunOptions]) -> Result:
+        """Run a job and fetch its result. Call it as `job.run(inputs, on=swarm)`."""
+        options = checked(given)
+        if options["inline"]:
+            raise UsageError("inline=True runs tasks in this process and cannot be combined with on=")
+        if options["output"] is None:
+            if options["by_key"]:
+                raise UsageError("by_key=True needs output=: a directory for the files")
+            options["out_format"], options["compress"] = "", None  # as in the embedded engine: pairs
+        tell = options["on_message"] = options["on_message"] or print_message
+        unused = [name for name in LOCAL_ONLY if name not in ("on", "temp_dir")]
+        for warning in without_effect(options, unused, "on a swarm, whose peers have their own settings"):
+            tell(warning)
+        with self._submit(
+            job, inputs, options, lambda line: line.startswith("warning") and tell(line)
+        ) as handle:
+            for warning in handle.warnings:
+                tell(f"warning: {warning}")
+            return run_to_end(handle, options["temp_dir"])
+
+    def _submit(
+        self, job: Job, inputs: Sequence[str], options: RunOptions, tell: Callable[[str], Any]
+    ) -> JobHandle:
         began_at = time.monotonic()
-        client = self.client()
-        held = contextlib.ExitStack()
-        try:
-            tell = on_message or (lambda _: None)
+        check_combination(options, has_inputs=bool(inputs))
+        job, code = configured(job, options)
+        if options["records"] is None:
+            job.check_inputs()
+        check_destinations(options, inputs)
+        with contextlib.ExitStack() as undo, contextlib.ExitStack() as held:
+            client = undo.enter_context(self.client())
             files: Sequence[Source] = ()
-            if in_memory:
-                from mapreduce.readers.given import from_memory
+            stdin_path = None
+            in_memory = options["lines"] is not None or options["records"] is not None
+            if in_memory or "-" in inputs:
                 from mapreduce.work_directory import WorkDirectory
 
-                directory = held.enter_context(WorkDirectory())
-                job, files = from_memory(job, directory, lines, records, split_bytes)
+                directory = held.enter_context(WorkDirectory(options["temp_dir"]))
+            if in_memory:
+                from mapreduce.readers.given import from_memory
+
+                job, files = from_memory(
+                    job, directory, options["lines"], options["records"], options["split_bytes"]
+                )
+            elif "-" in inputs:
+                stdin_path = spool_stdin(directory)
             client.connect()
-            packed = code if code is not None and records is None else pack(job)
-            handed = submit_job(
+            job, code = for_swarm(job, code if options["records"] is None else None, options["limit"])
+            options["name"] = options["name"] or (name_of(code.file) if code.file is not None else "")
+            submitted = submit_job(
                 client,
                 job,
-                bundle(packed),
-                given,
-                SubmitOptions(
-                    name=name_of(packed.file) if packed.file is not None else "",
-                    partitions=partitions,
-                    split_bytes=split_bytes,
-                    params=params or {},
-                    out_format=out_format,
-                    replicas=replicas,
-                    strict_replicas=strict_replicas,
-                    priority=priority,
-                    ttl_s=ttl_s,
-                ),
+                bundle(code),
+                inputs,
+                options,
+                stdin_path=stdin_path,
+                brings_stdin=True,
                 on_move=lambda moved: tell(str(moved)),
                 tell=tell,
                 files=files,
-                job_id=job_id,
+                make_handle=partial(DeliveringHandle, options=options),
                 began_at=began_at,
             )
-        except BaseException:
-            client.close()
-            raise
-        finally:
-            held.close()
-        return self._handle(handed.handle)
+            undo.pop_all()
+        return self._handle(submitted.handle)
 
     # ---- files ---------------------------------------------------------------------------------------------
 
@@ -175,7 +194,7 @@ class Swarm:
         path: str | os.PathLike[str],
         name: str,
         *,
-        replicas: int = DEFAULTS.replicas,
+        replicas: int = DEFAULT_REPLICAS,
         replaces: bool = False,
         ttl_s: float | None = None,
     ) -> None:
@@ -297,7 +316,7 @@ class Swarm:
         for handle in list(self._handles):
             handle.close()
 
-    def __enter__(self) -> Swarm:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

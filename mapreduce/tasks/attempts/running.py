@@ -41,10 +41,10 @@ def run_order(
     attempt: Attempt | None = None
     first = None
     try:
-        if not isinstance(order, ReduceOrder) and order.limit:
+        if not isinstance(order, ReduceOrder) and (limit := order.limit or job.steps[setup.step].limit):
             from mapreduce.readers.first_records import limited
 
-            job, first = limited(job, setup.step, order.limit)
+            job, first = limited(job, setup.step, limit)
         kind = Attempt
         if job.steps[setup.step].uses_tables:
             from mapreduce.tasks.attempts.row_attempt import attempt_class

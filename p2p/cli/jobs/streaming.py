@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from mapreduce.cli.console import Command
-from p2p.cli.jobs.submit import follow_options, run_on_swarm, submit, submit_options
+from p2p.cli.jobs.submit import follow_options, run_on_swarm, submit
 
 __all__ = ["engine_options", "run_job", "streaming"]
 
@@ -75,46 +75,30 @@ def run_job(
     Returns:
         The exit code.
     """
-    from mapreduce.cli.options import RunOptions, with_limits
+    from mapreduce.cli.options import options_from
     from mapreduce.cli.run import execute
     from mapreduce.loading import code as loading
 
-    job = with_limits(job, given["max_runtime"], given["task_timeout"])
     code = loading.pack(job)
-    shared: dict[str, Any] = {
-        "output": output,
-        "out_format": out_format,
-        "compress": compress,
-        "by_key": False,
-        "partitions": None,
-        "param": {},
-    }
+    given = given | {"output": output, "out_format": out_format, "compress": compress, "by_key": False}
+    options = options_from(given)
     if given["peer"] is None:
-        here = ("workers", "split_size", "memory", "temp_dir", "quiet", "report", "overwrite", "hidden")
-        options = RunOptions(
-            **shared,
-            **{name: given[name] for name in here},
-            encoding=None,
-            errors=None,
-            on_bad_record=None,
-            bad_records=None,
+        report = execute(
+            lambda _: (job, code, {}),
+            inputs,
+            options,
+            label=label,
+            quiet=given["quiet"],
+            tells_output=tells_output,
         )
-        report = execute(lambda _: (job, code, {}), inputs, options, label=label, tells_output=tells_output)
         on_report(report)
         return 0
-    given = given | shared
     following = replace(
         follow_options(given, inputs), is_output_temporary=not tells_output, on_report=on_report
     )
+    options["name"], options["code"] = label, code
     return run_on_swarm(
-        job,
-        code,
-        inputs,
-        given,
-        submit_options(given, label, {}),
-        following,
-        label=label,
-        stdin_copy=stdin_copy,
+        job, inputs, options, following, label=label, detach=given["detach"], stdin_copy=stdin_copy
     )
 
 

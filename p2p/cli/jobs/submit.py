@@ -10,26 +10,23 @@ from __future__ import annotations
 
 import contextlib
 import os
-import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from mapreduce.cli.console import Command, loading_a_job
-from mapreduce.cli.options import job_options, reading_options, with_options
-from mapreduce.plan import DEFAULT_REPLICAS, DEFAULT_TTL_S
+from mapreduce.cli.options import job_flags, options_from
+from mapreduce.specs.options import LOCAL_ONLY, SubmitOptions
 from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, FollowOptions, follow_job
 from p2p.cli.options import DEFAULT_ADDRESS, Seconds, Where, some_peer
 
 if TYPE_CHECKING:
     from mapreduce.job import Job
-    from mapreduce.loading.code import Code
-    from mapreduce.specs.building import SubmitOptions
 
-__all__ = ["follow_options", "run_on_swarm", "submit", "submit_options"]
+__all__ = ["follow_options", "run_on_swarm", "submit"]
 
 SMALL_STDIN_BYTES = 8 << 20
 """With --timeout so much standard input is put on the ring, in case the job outlives the command."""
@@ -47,7 +44,7 @@ def _submit_parameters() -> list[click.Parameter]:
             metavar="ADDR[,ADDR…]",
             help="Peer to submit to; further addresses are fallbacks.",
         ),
-        *job_options(),
+        *job_flags(without=LOCAL_ONLY),
         click.Option(["--detach"], is_flag=True, help="Print the job's id and leave it running."),
         click.Option(
             ["--timeout"],
@@ -55,37 +52,6 @@ def _submit_parameters() -> list[click.Parameter]:
             metavar="S",
             help="Stop waiting after this time, with exit code 4; the job continues.",
         ),
-        click.Option(
-            ["--replicas"],
-            type=click.IntRange(1, 8),
-            default=DEFAULT_REPLICAS,
-            show_default=True,
-            metavar="R",
-            help="How many peers hold each intermediate output and each part.",
-        ),
-        click.Option(["--strict-replicas"], is_flag=True, help="Refuse to start with fewer than R peers."),
-        click.Option(
-            ["--priority"],
-            type=click.IntRange(-10, 10),
-            default=0,
-            show_default=True,
-            help="Each step doubles the job's share of the slots.",
-        ),
-        click.Option(
-            ["--ttl"],
-            type=Seconds(min=1.0, max=30 * 24 * 3600.0),
-            default=DEFAULT_TTL_S,
-            show_default=True,
-            metavar="S",
-            help="How long the result is kept.",
-        ),
-        click.Option(
-            ["--job-id"],
-            default="",
-            metavar="ID",
-            help="Choose the job's id (32 hexadecimal digits): submitting it twice starts one job.",
-        ),
-        *reading_options(),
         click.Option(["--keys"], type=click.Path(path_type=Path), help="Directory of the cluster's keys."),
         click.Option(["--cluster"], help="The cluster's name [default: that of the keys, or 'default']."),
         click.Option(["--token"], help="A token instead of key files."),
@@ -97,11 +63,11 @@ def _submit(job_argument: str, inputs: tuple[str, ...], **given: Any) -> int:
     from mapreduce.loading.code import name_of
 
     following = follow_options(given, [job_argument, *inputs])
+    options = options_from(given)
+    options["name"] = name_of(job_argument)
     with loading_a_job():
-        job, code, params = finding.load(job_argument, given["param"])
-        job, code = with_options(job, code, given)
-    options = submit_options(given, name_of(job_argument), params)
-    return run_on_swarm(job, code, inputs, given, options, following, label=job_argument)
+        job, options["code"], options["params"] = finding.load(job_argument, given["param"])
+    return run_on_swarm(job, inputs, options, following, label=job_argument, detach=given["detach"])
 
 
 def follow_options(given: Mapping[str, Any], reads: Sequence[str]) -> FollowOptions:
@@ -122,43 +88,25 @@ def follow_options(given: Mapping[str, Any], reads: Sequence[str]) -> FollowOpti
     return following
 
 
-def submit_options(given: Mapping[str, Any], name: str, params: Mapping[str, Any]) -> SubmitOptions:
-    """Return how the swarm is to run the job; `name` is used unless the job has its own."""
-    from mapreduce.outputs.styles import style_of
-    from mapreduce.specs.building import SubmitOptions
-
-    return SubmitOptions(
-        name=name,
-        partitions=given["partitions"],
-        split_bytes=given["split_size"],
-        params=params,
-        out_format=str(style_of(given["out_format"], given["compress"], given["by_key"])),
-        replicas=given["replicas"],
-        strict_replicas=given["strict_replicas"],
-        priority=given["priority"],
-        ttl_s=given["ttl"],
-    )
-
-
 def run_on_swarm(
     job: Job,
-    code: Code,
     inputs: Sequence[str],
-    given: Mapping[str, Any],
     options: SubmitOptions,
     following: FollowOptions,
     *,
     label: str,
+    detach: bool,
     stdin_copy: str | None = None,
 ) -> int:
-    """Submit a job and follow it, unless `--detach` is given.
+    """Submit a job and follow it.
 
     Args:
-        job, code: the loaded job.
+        job: the loaded job.
         inputs: as the user wrote them.
-        given: the options of `submit`, as click has read them.
-        options, following: see `submit_options` and `follow_options`.
+        options: see `mapreduce.cli.options.options_from`.
+        following: see `follow_options`.
         label: the job's name in the summary.
+        detach: only print the job's id.
         stdin_copy: one of the inputs, into which the caller has copied standard input.
 
     Returns:
@@ -168,16 +116,22 @@ def run_on_swarm(
     from mapreduce.loading.finding import note_on
     from mapreduce.report.progress import Reporter
     from mapreduce.specs.bundling import bundle
+    from mapreduce.specs.configuring import configured, for_swarm
     from p2p.cli.file_progress import FileProgress
     from p2p.client.submission import SubmitClient, submit_job
 
+    job, code = for_swarm(*configured(job, options), options["limit"])
+    notes = [note_on(job), f"at most {options['limit']:,} records were read" if options["limit"] else ""]
     with interruptible(), contextlib.ExitStack() as stack:
         reporter = stack.enter_context(Reporter(quiet=following.quiet))
         client = stack.enter_context(following.where.connect(SubmitClient))
         began_at = time.monotonic()
         try:
             if "-" in inputs:
-                stdin_copy = stack.enter_context(_standard_input())
+                from mapreduce.inputs.standard_input import spool_stdin
+                from mapreduce.work_directory import WorkDirectory
+
+                stdin_copy = spool_stdin(stack.enter_context(WorkDirectory()))
             client.connect()
             is_small = stdin_copy is not None and os.path.getsize(stdin_copy) <= SMALL_STDIN_BYTES
             with FileProgress("put", quiet=following.quiet) as progress:
@@ -191,22 +145,25 @@ def run_on_swarm(
                     on_move=lambda moved: reporter.message(str(moved)),
                     tell=progress.message,
                     on_progress=progress.add,
-                    brings_stdin=given["detach"] or (following.timeout_s is not None and is_small),
-                    hidden=given["hidden"],
-                    job_id=given.get("job_id", ""),
+                    brings_stdin=detach or (following.timeout_s is not None and is_small),
                     began_at=began_at,
                 )
             handle, following = submitted.handle, following.through(client.addresses)
             for warning in handle.warnings:
                 reporter.message(f"warning: {warning}")
-            if given["detach"]:
+            if detach:
                 click.echo(handle.id)
                 if following.shown_output is not None:  # a setting, or an option of Hadoop or mrjob
                     reporter.message(f"--detach writes no output; {following.way_back(handle.id)}")
                 return 0
             reporter.message(f"job {handle.id[:ID_CHARS]} is submitted; {submitted.where}")
             return follow_job(
-                handle, following, reporter, label=label, reads_stdin=submitted.reads_stdin, note=note_on(job)
+                handle,
+                following,
+                reporter,
+                label=label,
+                reads_stdin=submitted.reads_stdin,
+                note="; ".join(filter(None, notes)),
             )
         except KeyboardInterrupt:  # before or after the job was followed
             begun = client.submitted or client.submitting
@@ -251,17 +208,3 @@ submit = Command(
     A step has at most 16,384 map tasks and 16,384 partitions, and their product is at most 67,108,864.
     """,
 )
-
-
-@contextlib.contextmanager
-def _standard_input() -> Iterator[str]:
-    """Copy standard input to a file: peers read it by ranges, and perhaps more than once."""
-    import shutil
-
-    from mapreduce.work_directory import WorkDirectory
-
-    with WorkDirectory() as directory:
-        path = os.path.join(directory, "stdin")
-        with open(path, "wb") as file:
-            shutil.copyfileobj(sys.stdin.buffer, file, 1 << 20)
-        yield path

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import io
-import json
 import os
 import shutil
 import sys
@@ -27,6 +26,8 @@ from mapreduce.loading.code import replace_job, unpack
 from mapreduce.outputs.publishing import part_name
 from mapreduce.report.job_report import check_report, summary, write_report
 from mapreduce.report.progress import Progress
+from mapreduce.specs.configuring import configured
+from mapreduce.specs.options import checked
 
 REPORT = {
     "job_id": "1",
@@ -87,6 +88,7 @@ class Engine:
     result: FakeResult | None = None
 
     def run(self, job: Any, inputs: list[str], *, output: str, **asked: Any) -> FakeResult:
+        job, asked["code"] = configured(job, checked(asked))
         self.asked = {"job": job, "inputs": inputs, "output": output, **asked}
         self.does()
         os.makedirs(output)
@@ -359,12 +361,6 @@ def test_parts_are_copied_in_the_order_of_their_numbers(
 
 
 # -- report -------------------------------------------------------------------------------------------
-
-
-def test_the_report_is_what_the_engine_tells(engine: Engine, tmp_path: Path) -> None:
-    assert invoke("--report", "report.json").exit_code == 0
-    assert json.loads((tmp_path / "report.json").read_text()) == REPORT
-    assert sorted(p.name for p in tmp_path.iterdir()) == ["count.py", "report.json"]
 
 
 def test_a_failed_job_leaves_the_last_report_alone(engine: Engine, tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from mapreduce.loading.code import replace_job
 from mapreduce.loading.finding import load, note_on
-from mapreduce.local.run import _side_files
+from mapreduce.loading.relative_paths import side_file_paths
 
 
 @pytest.fixture
@@ -38,9 +38,11 @@ MAPPER = "def mapper(line): yield line, 1\n"
 def test_a_relative_side_file_is_looked_up_beside_the_job_file_first(home: Path, text: str) -> None:
     (home / "jobs" / "count.py").write_text(text)
     (home / "stop.txt").touch()
-    assert _side_files(load("jobs/count.py", {})[0]) == {"stop.txt": str(home / "stop.txt")}
+    assert side_file_paths(load("jobs/count.py", {})[0].side_files) == {"stop.txt": str(home / "stop.txt")}
     (home / "jobs" / "stop.txt").touch()
-    assert _side_files(load("jobs/count.py", {})[0]) == {"stop.txt": str(home / "jobs" / "stop.txt")}
+    assert side_file_paths(load("jobs/count.py", {})[0].side_files) == {
+        "stop.txt": str(home / "jobs" / "stop.txt")
+    }
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,90 @@
+"""The result of `Job.run`: parts in a temporary directory of this machine, or an output directory.
+
+Shell: reads and removes files.
+"""
+
+from __future__ import annotations
+
+import os
+import weakref
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from mapreduce.errors import UsageError
+from mapreduce.outputs.result import Result
+from mapreduce.shuffle.run_format import read_payloads
+from mapreduce.values.columns import short_repr
+
+if TYPE_CHECKING:
+    from mapreduce.traces.trace import JobTrace
+    from mapreduce.work_directory import WorkDirectory
+
+__all__ = ["LocalResult"]
+
+# Of a result, so many pairs stand in its repr.
+SHOWN_PAIRS = 5
+
+
+class LocalResult(Result):
+    """A result whose files are on this machine.
+
+    Args:
+        report: of the job.
+        parts: paths of the runs that hold its pairs.
+        work: where they lie; removed with the result.
+        output: the output directory, if the parts were written to one instead.
+        trace: returns the job's trace.
+    """
+
+    def __init__(
+        self,
+        report: dict[str, Any],
+        parts: Sequence[str],
+        work: WorkDirectory,
+        output: str | os.PathLike[str] | None,
+        trace: Callable[[], JobTrace],
+    ) -> None:
+        self._report = report
+        self._trace = trace
+        self._parts = list(parts)
+        self.counters = dict(report["counters"])
+        self.output = None if output is None else os.fspath(output)
+        self._clean_up = weakref.finalize(self, work.remove)
+        if output is not None:
+            self._clean_up()
+
+    def _blocks(self) -> Iterator[tuple[int, bytes]]:
+        if self.output is not None:
+            raise UsageError(f"the output was written to {self.output}; run without output= to iterate it")
+        for path in self._parts:
+            if not self._clean_up.alive:
+                raise UsageError("the result was closed and its pairs are gone; iterate it before that")
+            with open(path, "rb") as file:
+                yield from read_payloads(file, 0, os.path.getsize(path))
+
+    def __repr__(self) -> str:
+        report = self._report
+        count = f"{report['output_records']:,} pair{'s' if report['output_records'] != 1 else ''}"
+        begin = f"<Result of {report['job']}: {count} in {report['wall_s']:.2f} s"
+        if self.output is not None:
+            return f"{begin}, in {self.output}>"
+        if not self._clean_up.alive:
+            return f"{begin}, closed>"
+        shown = ", ".join(
+            f"{short_repr(key)}: {short_repr(value)}" for key, value in islice(self, SHOWN_PAIRS)
+        )
+        more = ", …" if report["output_records"] > SHOWN_PAIRS else ""
+        return f"{begin}: {{{shown}{more}}}>"
+
+    def report(self) -> dict[str, Any]:
+        """See `Result.report`."""
+        return dict(self._report)
+
+    def trace(self) -> JobTrace:
+        """See `Result.trace`."""
+        return self._trace()
+
+    def close(self) -> None:
+        """See `Result.close`."""
+        self._clean_up()

@@ -1,0 +1,99 @@
+"""What a call's arguments mean for the job itself: its parameters, how it reads, and its limits.
+
+Shell: packs jobs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import fields, is_dataclass, replace
+from typing import TYPE_CHECKING, Any
+
+from mapreduce.errors import UsageError
+from mapreduce.inputs.planning import paths_of
+from mapreduce.job import Job, Step
+from mapreduce.loading.code import Code, pack, repack
+from mapreduce.loading.parameters import check_param_names
+from mapreduce.outputs.result import Result
+
+if TYPE_CHECKING:
+    from mapreduce.specs.options import JobOptions
+
+__all__ = ["check_call", "configured", "for_swarm"]
+
+
+def check_call(job: Job, inputs: Any, params: object) -> list[str]:
+    """Check the inputs and parameters that a program has passed, and return the inputs' paths.
+
+    Raises:
+        TypeError: the inputs are no paths.
+        JobDefinitionError: the job declares parameters, and not one of these.
+    """
+    if isinstance(inputs, Result):
+        remedy = "records=result" if inputs.output is None else "result.output, and reader=Pairs()"
+        raise TypeError(f"inputs: expected paths, got the result of a job; to read its pairs, pass {remedy}")
+    try:
+        paths = paths_of(inputs)
+    except TypeError as error:
+        raise TypeError(f"{error}; for values from memory, pass records=[…] or lines=[…]") from None
+    if isinstance(params, Mapping):  # anything else is refused with the other options
+        check_param_names(job, params)
+    return paths
+
+
+def configured(job: Job, options: JobOptions) -> tuple[Job, Code | None]:
+    """Return a job, and its packed `code` option if there is one, as the options change them.
+
+    Raises:
+        UsageError: a step's reader decodes no text.
+        JobDefinitionError: there is no such encoding or error handler, or `on_bad_record` is neither "fail"
+            nor "skip:N".
+    """
+    code = options["code"]
+    decoding = _given(encoding=options["encoding"], errors=options["errors"])
+    if decoding and options["records"] is not None:
+        raise UsageError(f"{next(iter(decoding))}= has no effect on records=, which are not decoded")
+    steps = {
+        name: _step_with(name, step, decoding, options["on_bad_record"]) for name, step in job.steps.items()
+    }
+    if any(steps[name] is not step for name, step in job.steps.items()):
+        job = replace(job, steps=steps)
+        code = code and repack(job, code)
+    # Engines read the time limits from this copy of the job, so the code stays as it is.
+    limits = _given(max_runtime_s=options["max_runtime_s"], task_timeout_s=options["task_timeout_s"])
+    return replace(job, **limits) if limits else job, code
+
+
+def for_swarm(job: Job, code: Code | None, limit: int | None) -> tuple[Job, Code]:
+    """Return a job and its code, with the limit on records that the embedded engine keeps by itself.
+
+    The limit travels in the job, not in its plan: a peer that does not know it then refuses the job, where
+    it would otherwise read everything.
+    """
+    if limit is not None:
+        steps = {name: step if step.after else replace(step, limit=limit) for name, step in job.steps.items()}
+        job = replace(job, steps=steps)
+        code = code and repack(job, code)
+    return job, code or pack(job)
+
+
+def _given(**values: Any) -> dict[str, Any]:
+    return {name: value for name, value in values.items() if value is not None}
+
+
+def _step_with(name: str, step: Step, decoding: Mapping[str, str], on_bad_record: str | None) -> Step:
+    if decoding and not step.after:
+        step = replace(step, reader=_reader_with(name, step.reader, decoding))
+    return step if on_bad_record is None else replace(step, on_bad_record=on_bad_record)
+
+
+def _reader_with(step: str, reader: Any, changes: Mapping[str, str]) -> Any:
+    if reader is None:
+        from mapreduce.readers import Text
+
+        reader = Text()
+    known = {field.name for field in fields(reader)} if is_dataclass(reader) else set()
+    for option in changes:
+        if option not in known:
+            raise UsageError(f"--{option}: the reader of step {step!r} takes no {option}")
+    return replace(reader, **changes)

@@ -1,0 +1,127 @@
+"""What the options of `Swarm.submit` leave to the client: files to write, and functions to call.
+
+A swarm only keeps a result. The handle that submitted the job writes `output`, `report` and `bad_records`
+when it has followed the job to its end. `run_to_end` does the rest for `Job.run(on=swarm)`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, suppress
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+from mapreduce.report.job_report import check_reports, is_page, write_bad_records, write_report
+from mapreduce.specs.options import JobOptions, output_style
+from p2p.client.jobs import JobClient, JobEvent, JobHandle
+from p2p.errors import PeerError
+
+if TYPE_CHECKING:
+    from mapreduce.outputs.result import Result
+    from mapreduce.traces.trace import JobTrace
+    from p2p.client.results import SwarmResult
+
+__all__ = ["DeliveringHandle", "check_destinations", "print_message", "run_to_end"]
+
+
+def check_destinations(options: JobOptions, inputs: Sequence[str]) -> None:
+    """Raise `UsageError` now for a file or directory that could not be written after the job."""
+    check_reports(options["report"], options["bad_records"], inputs)
+    if options["output"] is not None:
+        from mapreduce.outputs.places import place_of
+
+        place = place_of(options["output"], output_style(options), overwrite=options["overwrite"])
+        place.check()
+        place.prepare()  # permissions alone do not tell
+        place.abort()
+
+
+class DeliveringHandle(JobHandle):
+    """The handle of a job that was submitted from Python; `options` are the submission's."""
+
+    def __init__(self, client: JobClient, job: str, *, options: JobOptions, **more: Any) -> None:
+        super().__init__(client, job, **more)
+        # Without the input from memory, which may be large.
+        self._options: JobOptions = {**options, "lines": None, "records": None, "code": None}
+        self._is_delivered = False
+
+    def events(self, timeout_s: float | None = None) -> Iterator[JobEvent]:
+        """Like `JobHandle.events`; at the job's end, write what the options name."""
+        on_progress = self._options["on_progress"]
+        for event in super().events(timeout_s):
+            if event.kind == "ended":  # first: the caller may stop at this event
+                self._deliver_once()
+            elif on_progress is not None and event.kind == "progress" and (progress := event.progress):
+                on_progress(progress)
+            yield event
+        self._deliver_once()
+
+    def result(self, timeout_s: float | None = None) -> SwarmResult:
+        """See `JobHandle.result`."""
+        result = super().result(timeout_s)
+        if self._options["output"] is not None:
+            result.output = os.fspath(self._options["output"])
+        return result
+
+    def _deliver_once(self) -> None:
+        if self._is_delivered:
+            return
+        self._is_delivered = True  # already now: `result` follows the job again
+        try:
+            self._deliver()
+        except BaseException:
+            self._is_delivered = False
+            raise
+
+    def _deliver(self) -> None:
+        options, view = self._options, self.status()
+        has_failed = view.failure is not None
+        tell = options["on_message"]
+        if tell is not None:
+            with suppress(PeerError):  # the result matters more than the logs
+                for log in self.logs():
+                    if log.text:
+                        tell(log.text.removesuffix("\n"))
+        if options["on_trace"] is not None:
+            options["on_trace"](self.trace())
+        if (path := options["report"]) is not None:
+            write_report(path, self.trace() if is_page(path) else self.report(), has_failed=has_failed)
+        if (path := options["bad_records"]) is not None:
+            count = view.counters.get("bad_records", 0)
+            if incomplete := write_bad_records(path, view.left_out, count, has_failed=has_failed):
+                (tell or print_message)(f"warning: {incomplete}")
+        if options["output"] is not None and not has_failed:
+            self.result().save(options["output"], overwrite=options["overwrite"])
+
+
+def print_message(text: str) -> None:
+    """Show a message as `Job.run` does by default."""
+    print(text, file=sys.stderr)
+
+
+def run_to_end(handle: JobHandle, temp_dir: str | os.PathLike[str] | None) -> Result:
+    """Wait for a job and fetch its pairs, so that the result outlives the swarm. Ctrl-C cancels the job."""
+    from mapreduce.local.results import LocalResult
+    from mapreduce.work_directory import WorkDirectory
+
+    try:
+        result = handle.result()
+    except BaseException:
+        with suppress(PeerError):
+            handle.cancel()  # no effect on a job that has ended
+        raise
+
+    @cache
+    def trace() -> JobTrace:
+        with JobClient(handle.client.keys, handle.client.addresses) as client:
+            return JobHandle(client, handle.id).trace()
+
+    with ExitStack() as undo:
+        work = WorkDirectory(temp_dir)
+        undo.callback(work.remove)
+        parts = result.fetch_parts(work.path) if result.output is None else []
+        fetched = LocalResult(result.report(), parts, work, result.output, trace)
+        undo.pop_all()
+    return fetched

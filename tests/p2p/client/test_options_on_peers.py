@@ -1,0 +1,104 @@
+"""The same options give the same pairs and files on real peers as on this machine."""
+
+from __future__ import annotations
+
+import gzip
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from ringreduce import Job, LocalSwarm, TotalOrder
+
+from mapreduce.errors import TaskFailed, UsageError
+
+pytestmark = pytest.mark.slow
+
+COUNT = Job(lambda line: [(int(line) % 7, 1)], lambda key, ones: [(key, sum(ones))])
+SORT = Job(lambda line: [(-int(line), 1)], lambda key, ones: [(key, sum(ones))], partitioner=TotalOrder())
+
+
+@pytest.fixture(scope="module")
+def swarm() -> Iterator[LocalSwarm]:
+    with LocalSwarm(peers=2, slots=1) as peers:
+        yield peers
+
+
+@pytest.fixture
+def numbers(tmp_path: Path) -> Path:
+    (tmp_path / "in").mkdir()
+    for file in range(3):
+        (tmp_path / "in" / f"{file}.txt").write_text("".join(f"{100 * file + n}\n" for n in range(20)))
+    return tmp_path / "in"
+
+
+def files_in(directory: Path) -> dict[str, bytes]:
+    return {path.name: path.read_bytes() for path in directory.iterdir() if path.name != "_SUCCESS"}
+
+
+def test_a_limit_counts_across_files_and_splits(swarm: LocalSwarm, numbers: Path) -> None:
+    options: dict[str, Any] = {"limit": 33, "split_bytes": 16, "partitions": 3}
+    swarm.put(numbers, "numbers")
+    for job in (COUNT, SORT):
+        here = list(job.run(numbers, inline=True, **options))
+        assert sum(count for _, count in here) == 33
+        assert list(job.run(numbers, on=swarm, **options)) == here
+        assert list(swarm.submit(job, "ring:numbers/", **options).result()) == here
+    assert dict(COUNT.run(records=[7, 14, 1], limit=2, on=swarm)) == {0: 2}
+
+
+@pytest.mark.parametrize("style", [{"out_format": "csv", "compress": "gzip"}, {"by_key": True}])
+def test_outputs_have_the_same_bytes(swarm: LocalSwarm, numbers: Path, tmp_path: Path, style: Any) -> None:
+    COUNT.run(numbers, output=tmp_path / "here", inline=True, **style)
+    result = COUNT.run(numbers, output=tmp_path / "run", on=swarm, **style)
+    swarm.submit(COUNT, numbers, output=tmp_path / "submit", **style).wait()
+    assert result.output == str(tmp_path / "run")
+    assert files_in(tmp_path / "run") == files_in(tmp_path / "submit") == files_in(tmp_path / "here")
+
+
+def test_a_result_is_iterated_and_compressed_whatever_it_was_submitted_for(
+    swarm: LocalSwarm, numbers: Path, tmp_path: Path
+) -> None:
+    pairs = list(COUNT.run(numbers, inline=True))
+    for out_format in ("", "jsonl", "msgpack"):
+        result = swarm.submit(COUNT, numbers, out_format=out_format).result()
+        assert list(result) == pairs
+        result.save(tmp_path / "plain", overwrite=True)
+        result.save(tmp_path / "packed", overwrite=True, compress="gzip")
+        packed = (tmp_path / "packed" / "part-00000.gz").read_bytes()
+        assert gzip.decompress(packed) == (tmp_path / "plain" / "part-00000").read_bytes()
+    result = swarm.submit(COUNT, numbers, out_format="jsonl", compress="zstd", partitions=9).result()
+    assert sorted(result) == pairs
+    with pytest.raises(UsageError, match="cannot be changed to gzip"):
+        result.save(tmp_path / "other", compress="gzip")
+
+
+def test_reports_bad_records_and_prints_come_back(swarm: LocalSwarm, tmp_path: Path) -> None:
+    told: list[str] = []
+    job = Job(lambda line: print("saw", line) or [(int(line), 1)])
+    files = {"report": tmp_path / "report.json", "bad_records": tmp_path / "bad.txt"}
+    for on in (None, swarm):
+        result = job.run(lines=["1", "x"], on=on, on_bad_record="skip:1", on_message=told.append, **files)
+        assert list(result) == [(1, 1)]
+        assert result.trace().summary.state == "COMMITTED"
+        assert json.loads(files["report"].read_text())["counters"] == result.counters == {"bad_records": 1}
+        assert "'x'" in files["bad_records"].read_text()
+        assert "saw x" in "\n".join(told)
+        told.clear()
+        for path in files.values():
+            path.unlink()
+
+
+def test_a_failed_job_writes_its_page_and_no_output(swarm: LocalSwarm, tmp_path: Path) -> None:
+    with pytest.raises(TaskFailed, match="ValueError"):
+        COUNT.run(lines=["x"], on=swarm, output=tmp_path / "out", report=tmp_path / "job.html")
+    assert [path.name for path in tmp_path.iterdir()] == ["job.html"]
+
+
+def test_a_result_as_input_is_pointed_to_records(swarm: LocalSwarm) -> None:
+    result: Any = COUNT.run(lines=["1", "8"], on=swarm)
+    swap = Job(lambda key, count: [(count, key)])
+    with pytest.raises(TypeError, match="pass records=result"):
+        swap.run(result)
+    assert list(swap.run(records=result, inline=True)) == [(2, 1)]
