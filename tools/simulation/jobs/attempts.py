@@ -1,7 +1,7 @@
 """The attempts of one simulated peer: how long they take, what luck they have, and what they read.
 
 An attempt takes a drawn time, in which nothing of it is seen. Then it fails by bad luck, or because an input
-is missing or damaged, or it is run by `jobs_engine` on the very bytes that lie in the store; what it made
+is missing or damaged, or it is run by `engine` on the very bytes that lie in the store; what it made
 stays here until it is forgotten.
 """
 

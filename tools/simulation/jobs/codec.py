@@ -1,7 +1,7 @@
 """The wire of the simulated swarm: what leaders and workers say as real frames, the rest as objects.
 
 Their messages pass the codec and the schemas of `p2p`, so what it refuses on real peers it refuses here. What
-the stand-in of the data plane says (`jobs_transfers`) exists in this world only, and travels as it is.
+the stand-in of the data plane says (`transfers`) exists in this world only, and travels as it is.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ to heal between two deaths; so nothing may be lost and no map run again. A *roug
 must be right all the same.
 
 Beside the faults of every world (`faults`), disks rot, fill, tear, misdirect writes, fail to sync and become
-slow (`jobs_store` says what a store makes of it), and peers leave: they drain first, and go when no job's
+slow (`store` says what a store makes of it), and peers leave: they drain first, and go when no job's
 group needs them.
 """
 

@@ -1,9 +1,9 @@
 """One life of a simulated peer that works for jobs: the host of `Worker` and `Leader`s.
 
 The real peer's host is `p2p.peer.engine`.  This one performs the same effects by simpler means: attempts take
-a drawn time and are run in this process (`jobs_attempts`), outputs and parts travel as datagrams
-(`jobs_transfers`), messages go to the machine that they are for, and a register's choices come from its
-stand-in (`jobs_surroundings`).
+a drawn time and are run in this process (`attempts`), outputs and parts travel as datagrams
+(`transfers`), messages go to the machine that they are for, and a register's choices come from its
+stand-in (`surroundings`).
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
 """Jobs on a simulated swarm: real leaders and workers, real user code, and the answer byte for byte.
 
-Every node hosts a `Worker` and, where it is elected, `Leader`s (`jobs_process`); membership and the register
-are honest stand-ins (`jobs_surroundings`); a store on a failing disk holds the outputs (`jobs_store`); tasks
-run real mappers and reducers on real bytes (`jobs_engine`, `jobs_workloads`). Messages pass the real codec.
+Every node hosts a `Worker` and, where it is elected, `Leader`s (`process`); membership and the register
+are honest stand-ins (`surroundings`); a store on a failing disk holds the outputs (`store`); tasks
+run real mappers and reducers on real bytes (`engine`, `workloads`). Messages pass the real codec.
 
 Each seed draws how many peers there are and how many copies, which jobs are submitted, and what befalls them
-(`jobs_misfortunes`). What must hold at every step is in `jobs_invariants`; and within ``healing_limit_s``
-after the last fault everything must be as `jobs_ending` says.
+(`misfortunes`). What must hold at every step is in `invariants`; and within ``healing_limit_s``
+after the last fault everything must be as `ending` says.
 """
 
 from __future__ import annotations
