@@ -67,7 +67,15 @@ def _peers(parsed: argparse.Namespace) -> int:
             raise
         print("this world needs greenlet: pip install -e '.[test]'", file=sys.stderr)
         return 2
-    return command.run(parsed.seeds, processes=parsed.jobs, with_history=parsed.trace, plant=parsed.plant)
+    if parsed.find_plants:
+        return command.find_plants(parsed.seeds)
+    return command.run(
+        parsed.seeds,
+        processes=parsed.jobs,
+        with_history=parsed.trace,
+        plant=parsed.plant,
+        story=parsed.story or "",
+    )
 
 
 def _maker(parsed: argparse.Namespace) -> Callable[[int, Trace], Scenario]:
@@ -267,6 +275,10 @@ def _parser() -> argparse.ArgumentParser:
     peers.add_argument(
         "--plant", type=_peer_plant, metavar="NAME", help="run with this mistake; ? lists them"
     )
+    peers.add_argument("--story", type=_story, metavar="NAME", help="give all seeds this story; ? lists them")
+    peers.add_argument(
+        "--find-plants", action="store_true", help="print the first seed that notices each planted mistake"
+    )
     membership = worlds.add_parser("membership", help="run seeds of membership under faults")
     register = worlds.add_parser("register", help="run seeds of the Paxos registers under faults")
     jobs = worlds.add_parser("jobs", help="run seeds of jobs on a swarm under faults")
@@ -325,6 +337,14 @@ def _peer_plant(text: str) -> str:
     from tools.simulation.peers.planted import PLANTS
 
     return _one_of(text, {plant.name: plant.mistake for plant in PLANTS.values()})
+
+
+def _story(text: str) -> str:
+    from tools.simulation.peers.long.stories import NAMES
+
+    if text not in NAMES:
+        raise argparse.ArgumentTypeError(f"{text!r} is none of the stories: {', '.join(NAMES)}")
+    return text
 
 
 def _job_plant(text: str) -> str:

@@ -12,6 +12,7 @@ import pytest
 from tools.simulation.chance import child_random
 from tools.simulation.peers.disks import Disk, Disks
 from tools.simulation.peers.kernel import Kernel, Killed
+from tools.simulation.peers.long.stories import STORM
 from tools.simulation.peers.planted import PLANTS
 from tools.simulation.peers.seeds import run_seed
 
@@ -20,7 +21,7 @@ ROOT = Path(__file__).parents[2]
 
 @pytest.mark.parametrize("seed", [15, 16, 102, 116, 148, 173, 353, 382, 511, 807, 908, 1252, 1607, 1968])
 def test_peers_keep_their_promises(seed: int) -> None:
-    assert run_seed(seed).violation == ""
+    assert run_seed(seed, story=STORM).violation == ""
 
 
 @pytest.mark.parametrize(
@@ -35,7 +36,7 @@ def test_peers_keep_their_promises(seed: int) -> None:
 )
 def test_a_planted_mistake_breaks_a_promise(plant: str, seed: int) -> None:
     """These seeds keep all promises without it; any change of the product may ask for other seeds."""
-    assert run_seed(seed, patch=PLANTS[plant].patch).violation
+    assert run_seed(seed, story=STORM, patch=PLANTS[plant].patch).violation
 
 
 def test_a_seed_gives_the_same_history_in_every_process() -> None:

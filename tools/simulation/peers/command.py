@@ -9,19 +9,23 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from multiprocessing import get_context
+from statistics import fmean
 
 from tools.simulation.peers.kinds import Fault
+from tools.simulation.peers.long.stories import story_of
 from tools.simulation.peers.planted import PLANTS
 from tools.simulation.peers.seeds import Outcome, run_seed
 
-__all__ = ["never_happened", "run"]
+__all__ = ["find_plants", "never_happened", "run"]
 
 ENOUGH_SEEDS = 100
 INTERRUPTED = 130
 SAID_EVERY_S = 5.0
 
 
-def run(seeds: Sequence[int], *, processes: int, with_history: bool, plant: str | None = None) -> int:
+def run(
+    seeds: Sequence[int], *, processes: int, with_history: bool, plant: str | None = None, story: str = ""
+) -> int:
     """Run seeds and report.
 
     Args:
@@ -29,15 +33,17 @@ def run(seeds: Sequence[int], *, processes: int, with_history: bool, plant: str 
         processes: how many run at a time.
         with_history: print all that happened in those that fail; of a single seed always.
         plant: a mistake in `planted.PLANTS` to run with.
+        story: the story of all seeds; default: each has its own.
 
     Returns:
         The exit code: 0, or 1 if a seed broke a promise or a fault never happened.
     """
     outcomes: list[Outcome] = []
     command = "python -m tools.simulate peers" + (f" --plant {plant}" if plant is not None else "")
+    command += f" --story {story}" if story else ""
     began = said_at = time.perf_counter()
     try:
-        for outcome in _outcomes(seeds, processes, plant):
+        for outcome in _outcomes(seeds, processes, plant, story):
             outcomes.append(outcome)
             if with_history and (outcome.violation or len(seeds) == 1):
                 print(*outcome.history, sep="\n")
@@ -52,10 +58,28 @@ def run(seeds: Sequence[int], *, processes: int, with_history: bool, plant: str 
     _report(outcomes, time.perf_counter() - began)
     if len(outcomes) < len(seeds):
         return INTERRUPTED
-    idle = never_happened(outcomes) if len(outcomes) >= ENOUGH_SEEDS else []
+    idle = never_happened(outcomes) if len(outcomes) >= ENOUGH_SEEDS and not story else []
     if idle:
         print(f"faults that never happened: {', '.join(idle)}")
     return 1 if idle or any(outcome.violation for outcome in outcomes) else 0
+
+
+def find_plants(seeds: Sequence[int]) -> int:
+    """Print, for each planted mistake, the first seed that fails with it and passes without it.
+
+    Only seeds of the mistake's own story are run.
+
+    Returns:
+        The exit code: 0, or 1 if no seed notices one of them.
+    """
+    missed = 0
+    for plant in PLANTS.values():
+        outcomes = (run_seed(seed, patch=plant.patch) for seed in seeds if story_of(seed) == plant.story)
+        found = next((one for one in outcomes if one.violation and not run_seed(one.seed).violation), None)
+        missed += found is None
+        verdict = "NOT NOTICED" if found is None else f"seed {found.seed} ({found.story}): {found.violation}"
+        print(f"{plant.name}: {verdict}", flush=True)
+    return 1 if missed else 0
 
 
 def never_happened(outcomes: Sequence[Outcome]) -> list[Fault]:
@@ -66,8 +90,8 @@ def never_happened(outcomes: Sequence[Outcome]) -> list[Fault]:
     return [fault for fault in Fault if not fired[fault]]
 
 
-def _outcomes(seeds: Sequence[int], processes: int, plant: str | None) -> Iterator[Outcome]:
-    run_one = partial(_run_with, plant)
+def _outcomes(seeds: Sequence[int], processes: int, plant: str | None, story: str) -> Iterator[Outcome]:
+    run_one = partial(_run_with, plant, story)
     if processes == 1:
         yield from map(run_one, seeds)
         return
@@ -75,8 +99,10 @@ def _outcomes(seeds: Sequence[int], processes: int, plant: str | None) -> Iterat
         yield from pool.map(run_one, seeds, chunksize=max(1, min(20, len(seeds) // processes)))
 
 
-def _run_with(plant: str | None, seed: int) -> Outcome:
-    return run_seed(seed) if plant is None else run_seed(seed, patch=PLANTS[plant].patch)
+def _run_with(plant: str | None, story: str, seed: int) -> Outcome:
+    if plant is None:
+        return run_seed(seed, story=story)
+    return run_seed(seed, story=story, patch=PLANTS[plant].patch)
 
 
 def _report(outcomes: Sequence[Outcome], elapsed_s: float) -> None:
@@ -89,6 +115,10 @@ def _report(outcomes: Sequence[Outcome], elapsed_s: float) -> None:
     print(f"{'fault':<30} {'seeds with it':>13} {'really happened':>16}")
     for fault in Fault:
         print(f"{fault:<30} {enabled[fault]:>13,} {fired[fault]:>16,}")
+    print(f"{'story':<30} {'seeds':>13} {'CPU a seed':>16}")
+    for story in sorted({outcome.story for outcome in outcomes}):
+        costs_s = [outcome.cpu_s for outcome in outcomes if outcome.story == story]
+        print(f"{story:<30} {len(costs_s):>13,} {fmean(costs_s):>14.2f} s")
     count = max(1, len(outcomes))
     print(
         f"{len(outcomes):,} seeds in {elapsed_s:.0f} s, {cpu_s / count:.2f} s of CPU a seed, "

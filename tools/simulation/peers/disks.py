@@ -104,13 +104,16 @@ class Disk:
             if not safe and directory != self.directory and not os.listdir(directory):
                 os.rmdir(directory)
             del below
-        # What lies here now has survived, and is safe; its files are new ones to the system.
+        self.sync_all(number_of)  # what lies here now has survived; its files are new ones to the system
+        return changed
+
+    def sync_all(self, number_of: Callable[[os.stat_result], int]) -> None:
+        """Make all that lies here safe."""
         self._synced = _Synced()
         for directory, _, files in os.walk(self.directory):
             for name in files:
                 self.note_sync(os.path.join(directory, name), number_of)
             self.note_sync(directory, number_of)
-        return changed
 
 
 class Disks:

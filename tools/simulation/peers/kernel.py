@@ -75,6 +75,7 @@ class Kernel:
         self.now = now
         self.current: Process | None = None
         self.turns = 0
+        self.skipped_s = 0.0
         self._events: list[tuple[float, int, Callable[[], object]]] = []
         self._numbers = count(1)
         self._loop = getcurrent()
@@ -101,6 +102,12 @@ class Kernel:
             action()
         self.now = max(self.now, until)
         return is_enough()
+
+    def skip(self, seconds: float) -> None:
+        """Move the clock ahead while nothing runs, as if all machines were suspended for so long."""
+        self.now += seconds
+        self.skipped_s += seconds
+        self._events[:] = sorted((when + seconds, number, action) for when, number, action in self._events)
 
     def spawn(self, name: str, host: Any, main: Callable[[], object]) -> Process:
         """Start a process."""

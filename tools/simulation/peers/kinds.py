@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-__all__ = ["ON_PURPOSE", "Fault"]
+__all__ = ["OF_LONG_STORIES", "ON_PURPOSE", "Fault"]
 
 
 class Fault(StrEnum):
@@ -35,7 +35,31 @@ class Fault(StrEnum):
     ROT = "bit rot"
     KEEPERS = "all keepers but one leave"
     CUT_PUT = "put cut off at its first entry"
+    JOIN = "peer joins"
+    LOSS = "peer lost for good"
+    SHRINK = "ring shrinks"
+    OFF = "peer switched off"
+    DAYS = "days pass"
+    FIRST_UP = "one peer is up first"
+    PAIR_CUT = "ring of two is cut"
+    FAILOVER = "peer lost during a naming"
+    RESTORE = "backup restored"
 
 
 ON_PURPOSE = {Fault.KEEPERS: Fault.TWO_SHUTDOWNS, Fault.CUT_PUT: Fault.QUICK}
 """Schedules that chance would hardly find, {which: the kind with which half of the seeds have it}."""
+
+OF_LONG_STORIES = frozenset(
+    {
+        Fault.JOIN,
+        Fault.LOSS,
+        Fault.SHRINK,
+        Fault.OFF,
+        Fault.DAYS,
+        Fault.FIRST_UP,
+        Fault.PAIR_CUT,
+        Fault.FAILOVER,
+        Fault.RESTORE,
+    }
+)
+"""What only the stories of `tools.simulation.peers.long` do."""

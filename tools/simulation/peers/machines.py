@@ -56,7 +56,9 @@ class Machine:
         left_after_s: how long its last peer took to leave, until somebody has seen to it.
         leaves_for_good: nobody starts it again after that.
         is_retired: it was taken away.
+        is_off: it is switched off until a story starts it again.
         knows_one: its peer was told of a single other one.
+        options: for its peer, as `PeerConfig.from_text` takes them.
     """
 
     def __init__(
@@ -82,7 +84,9 @@ class Machine:
         self.log: list[str] = []
         self.was_woken = False
         self.is_retired = False
+        self.is_off = False
         self.knows_one = False
+        self.options: dict[str, Any] = {"profile": "local"}
         self.is_expected = True
         self.leaves_for_good = False
         self.left_after_s: float | None = None
@@ -135,8 +139,8 @@ class Machine:
             data=Path(self.disk.directory),
             slots=1,
             memory_bytes=1 << 30,
-            profile="local",
             keys=KeySource(token=TOKEN),
+            **self.options,
         )
         self.process = self.kernel.spawn(f"{self.name}#{self.lives}", self, lambda: runner.run_peer(config))
         self.process.on_end = self._has_ended

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from p2p.peer.engine import HOUSEKEEPING_S
 from tools.simulation.chance import child_random
-from tools.simulation.peers.kinds import ON_PURPOSE, Fault
+from tools.simulation.peers.kinds import OF_LONG_STORIES, ON_PURPOSE, Fault
 from tools.simulation.peers.machines import PORT, Machine
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def draw_faults(random: Random) -> frozenset[Fault]:
     """Return the kinds of faults of a seed; one seed in twenty has none."""
     if random.random() < 0.05:
         return frozenset()
-    kinds = [fault for fault in Fault if fault not in ON_PURPOSE]
+    kinds = [fault for fault in Fault if fault not in ON_PURPOSE and fault not in OF_LONG_STORIES]
     return frozenset(random.sample(kinds, random.randint(1, KINDS_AT_MOST)))
 
 

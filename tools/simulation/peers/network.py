@@ -102,6 +102,8 @@ class Network:
         self.parted_until = -1e9
         self.blocked: set[tuple[str, str]] = set()
         """(from, to), by names of hosts: what is swallowed without a word."""
+        self.slow: dict[str, float] = {}
+        """By name of a host: how much longer frames from other peers take to reach it, in seconds."""
         self._random = random
         self._count = count_fault
         self._on_frame = on_frame
@@ -155,6 +157,8 @@ class Network:
             self._count("lost message")
             return
         at = self.kernel.now + 0.000_1 + random.random() * 0.000_4
+        if source.address:
+            at += self.slow.get(host, 0.0)
         if faults.delayed and random.random() < faults.delayed:
             self._count("delayed message")
             at += random.random() * faults.delay_s

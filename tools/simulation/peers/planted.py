@@ -14,17 +14,19 @@ from p2p.files.claim_file import ClaimFile
 from p2p.peer import handover
 from p2p.process import runner
 from tools.simulation.peers.interception import Interception
+from tools.simulation.peers.long.stories import STORM
 
 __all__ = ["PLANTS", "Plant"]
 
 
 @dataclass(frozen=True, slots=True)
 class Plant:
-    """One mistake: its name, what it is, what makes it."""
+    """One mistake: its name, what it is, what makes it, and the story that notices it."""
 
     name: str
     mistake: str
     patch: Callable[[Interception], None]
+    story: str = STORM
 
 
 class _KnowsEverybody(CatchingUp):

@@ -31,16 +31,29 @@ class Winners:
 
     Args:
         fail: told of a broken promise.
+
+    Attributes:
+        may_fork: the ring has two peers, and each may go on with a job by itself.
+        barred: a machine that is cut off from a majority, and must commit nothing.
     """
 
     def __init__(self, fail: Callable[[str], None]) -> None:
         self._fail = fail
+        self.may_fork = False
+        self.barred = ""
         self._latest: dict[str, JobRecord] = {}
 
-    def committed(self, record: JobRecord) -> None:
-        """Somebody was told that this record is chosen."""
+    def committed_maps(self, job: str) -> set[int]:
+        """Return the tasks of a job's first stage that have a winner."""
+        stages = self._latest[job].stages if job in self._latest else ()
+        return {task for stage in stages[:1] for task, one in enumerate(stage.winners) if one is not None}
+
+    def committed(self, record: JobRecord, machine: str) -> None:
+        """A machine was told that this record is chosen."""
+        if machine == self.barred:
+            self._fail(f"job {record.job[:12]}: {machine} has committed a change without a majority")
         before = self._latest.get(record.job)
-        if before is None:
+        if before is None or self.may_fork:
             self._latest[record.job] = record
             return
         older, newer = sorted((before, record), key=_order)

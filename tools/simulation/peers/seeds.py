@@ -24,7 +24,8 @@ from tools.simulation.peers.children import Children
 from tools.simulation.peers.disks import Disks
 from tools.simulation.peers.interception import Interception, collected
 from tools.simulation.peers.kernel import BEGIN_S, Kernel
-from tools.simulation.peers.kinds import Fault
+from tools.simulation.peers.kinds import OF_LONG_STORIES, Fault
+from tools.simulation.peers.long.stories import STORM, draw_weather, story_of, tell
 from tools.simulation.peers.machines import Machine, install
 from tools.simulation.peers.network import Network
 from tools.simulation.peers.story import Story
@@ -39,6 +40,7 @@ class Outcome:
     """How a seed ended; `violation` is "" where every promise was kept."""
 
     seed: int
+    story: str = STORM
     title: str = ""
     violation: str = ""
     digest: str = ""
@@ -50,25 +52,28 @@ class Outcome:
     history: list[str] = field(default_factory=list)
 
 
-def run_seed(seed: int, *, patch: Callable[[Interception], None] = lambda _: None) -> Outcome:
+def run_seed(
+    seed: int, *, story: str = "", patch: Callable[[Interception], None] = lambda _: None
+) -> Outcome:
     """Run a seed; never raises for what the product does.
 
     Args:
         seed: which.
+        story: a name in `long.stories.NAMES`; default: the seed's own.
         patch: plants a mistake, for the simulator's own tests.
     """
     prepare()
     began_s = process_time()
     with collected():
-        outcome = _run(seed, patch)
+        outcome = _run(seed, story or story_of(seed), patch)
     outcome.cpu_s = process_time() - began_s
     return outcome
 
 
-def _run(seed: int, patch: Callable[[Interception], None]) -> Outcome:
+def _run(seed: int, story: str, patch: Callable[[Interception], None]) -> Outcome:
     directory = tempfile.mkdtemp(prefix="seed-", dir=scratch())
-    world = PeersWorld(seed, directory)
-    outcome = Outcome(seed, title=world.title, enabled=tuple(sorted(world.misfortunes.enabled)))
+    world = PeersWorld(seed, directory, None if story == STORM else draw_weather(seed))
+    outcome = Outcome(seed, story)
     with Interception(world.kernel, child_random(seed, "entropy"), world.on_failpoint) as interception:
         install(interception, world.kernel, world.network)
         install_threads(interception, world.kernel)
@@ -78,7 +83,10 @@ def _run(seed: int, patch: Callable[[Interception], None]) -> Outcome:
         _watch_names(interception, world)
         patch(interception)
         try:
-            Story(world).run()
+            if story == STORM:
+                Story(world).run()
+            else:
+                tell(story, world, interception)
         except Violation as broken:
             outcome.violation = str(broken)
         finally:
@@ -86,9 +94,11 @@ def _run(seed: int, patch: Callable[[Interception], None]) -> Outcome:
                 machine.kill()
     shutil.rmtree(directory, ignore_errors=True)
     logs = [line for machine in world.machines.values() for line in machine.log]
-    outcome.history = sorted([*world.history, *logs], key=lambda line: float(line[:10]))
+    outcome.history = sorted([*world.history, *logs], key=lambda line: float(line.split(maxsplit=1)[0]))
+    outcome.title = f"{story}, {world.title}"
+    outcome.enabled = tuple(sorted(world.misfortunes.enabled | (OF_LONG_STORIES & world.fired.keys())))
     outcome.digest, outcome.fired = world.digest, world.fired
-    outcome.virtual_s, outcome.turns = world.kernel.now - BEGIN_S, world.kernel.turns
+    outcome.virtual_s, outcome.turns = world.kernel.now - BEGIN_S - world.kernel.skipped_s, world.kernel.turns
     return outcome
 
 
@@ -113,7 +123,7 @@ def _watch_registers(interception: Interception, world: PeersWorld) -> None:
             event = effect.event
             machine = world.here()
             if event.key.startswith(JOB_KEY) and machine is not None and machine.engine is not None:
-                world.winners.committed(promises.record_in(machine.engine, event.record))
+                world.winners.committed(promises.record_in(machine.engine, event.record), machine.name)
         real(self, effect, now)
 
     interception.replace(JobRegisters, "perform", perform)

@@ -33,13 +33,15 @@ class PeersWorld:
     Args:
         seed: decides everything.
         directory: for all disks.
+        faults: for a world that begins without machines, the faults that it has; default: all is drawn.
 
     Attributes:
         is_slow: tasks take seconds, and jobs have few of them, so that most peers are idle.
     """
 
-    def __init__(self, seed: int, directory: str) -> None:
+    def __init__(self, seed: int, directory: str, faults: frozenset[Fault] | None = None) -> None:
         self.seed = seed
+        self._directory = directory
         self.kernel = Kernel()
         self.fired: Counter[Fault] = Counter()
         self.history: list[str] = []
@@ -50,17 +52,17 @@ class PeersWorld:
         self.network = Network(self.kernel, child_random(seed, "network"), self._count_frame, self._on_frame)
         self.disks = Disks(child_random(seed, "disks"), self._disk_of, self.kernel.sleep, self._count_frame)
         work = child_random(seed, "work")
-        self.replicas = random.choice((2, 2, 2, 2, 2, 3))
-        enabled = draw_faults(random)
-        self.is_slow = random.random() < (0.7 if Fault.TWO_SHUTDOWNS in enabled else 0.2)
+        if faults is None:
+            self.replicas = random.choice((2, 2, 2, 2, 2, 3))
+            enabled = draw_faults(random)
+            self.is_slow = random.random() < (0.7 if Fault.TWO_SHUTDOWNS in enabled else 0.2)
+        else:
+            self.replicas, enabled, self.is_slow = 2, faults, False
         paces = (0.01, 3.0, 6.0) if self.is_slow else (0.002, 0.01, 0.05, 0.4)
         self.children = Children(self.kernel, lambda: work.choice(paces) * work.random())
         leavers = 2 if enabled & {Fault.SHUTDOWN, Fault.TWO_SHUTDOWNS} else 0
-        count = 2 * self.replicas - 1 + random.randint(leavers, 2)
-        for number in range(1, count + 1):
-            name = f"10.0.0.{number}"
-            path = os.path.join(directory, f"disk-{number}")
-            self.machines[name] = Machine(self.kernel, self.network, name, path, self.machines)
+        for _ in range(2 * self.replicas - 1 + random.randint(leavers, 2) if faults is None else 0):
+            self.add_machine()
         self.home = Machine(
             self.kernel, self.network, "10.0.1.1", os.path.join(directory, "home"), self.machines
         )
@@ -120,9 +122,16 @@ class PeersWorld:
 
     # ---- machines come and go ------------------------------------------------------------------------------
 
+    def add_machine(self) -> Machine:
+        """Return a new machine with an empty disk; its peer is not started."""
+        number = len(self.machines) + 1
+        name, path = f"10.0.0.{number}", os.path.join(self._directory, f"disk-{number}")
+        machine = self.machines[name] = Machine(self.kernel, self.network, name, path, self.machines)
+        return machine
+
     def present(self) -> list[Machine]:
-        """Return all machines that were not taken away."""
-        return [machine for machine in self.machines.values() if not machine.is_retired]
+        """Return all machines that were neither taken away nor switched off."""
+        return [machine for machine in self.machines.values() if not (machine.is_retired or machine.is_off)]
 
     def start(self, machine: Machine, seed: Machine | None = None) -> None:
         """Start a peer, unless it runs.
@@ -130,7 +139,7 @@ class PeersWorld:
         Args:
             seed: the only other one whose address it is told; default: it knows all.
         """
-        if not machine.is_up and not machine.is_retired:
+        if not machine.is_up and machine in self.present():
             machine.on_ready = self.on_ready
             machine.knows_one = seed is not None
             others = [seed] if seed is not None else [one for one in self.present() if one is not machine]
@@ -188,7 +197,7 @@ class PeersWorld:
             self.start_later(machine, away_s * (0.8 + 0.4 * self._random.random()))
 
     def retire(self, machine: Machine) -> None:
-        """A peer has left in good order, and its machine is taken away with its disk."""
+        """Take a machine away, with its disk."""
         self.note(f"{machine.name} is taken away")
         machine.is_retired = True
         machine.disk.forget()

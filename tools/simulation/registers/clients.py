@@ -4,7 +4,7 @@ A client asks any node that is up, and goes to the leader if that node knows one
 and one that has found none for long proposes by itself, and so learns why. It knows a register by its
 founder's handle, which it brings along. What takes too long it gives up: that may have happened or not.
 
-An operation that was acknowledged is handed back to who judges it (`register`, `register_history`), with what
+An operation that was acknowledged is handed back to who judges it (`register`, `history`), with what
 had been acknowledged before it began.
 """
 

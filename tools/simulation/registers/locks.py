@@ -1,6 +1,6 @@
 """Named locks in a faulty world: peers with tasks, keepers that come and go, one register between them.
 
-The register here is the ideal one: it chooses one change after another, as `register_history` shows of the
+The register here is the ideal one: it chooses one change after another, as `history` shows of the
 real one. What it keeps of the real one is the doubt: a keeper may never hear what became of its change, and
 such a change may be applied later, or twice. Messages are lost, doubled and late; peers crash, are cut off,
 and are held for dead while they live; a deposed leader goes on keeping for a while.

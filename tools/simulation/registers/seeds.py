@@ -1,6 +1,6 @@
 """Registers in the deterministic world, with clients, a founder, and a surgeon that replaces members.
 
-What is checked, while it happens: each register's history is linearizable (``register_history`` says how that
+What is checked, while it happens: each register's history is linearizable (``history`` says how that
 is decided exactly); a closed log stays closed; an epoch has one group only; and after healing nobody is
 reported missing who is there.
 

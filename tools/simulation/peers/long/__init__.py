@@ -1,0 +1,15 @@
+"""Long stories: rings that grow, shrink and live for weeks, with reads that are checked all the while.
+
+`tools.simulation.peers.story` throws many faults at a fixed ring for some seconds. A story here has few
+faults, in an order that chance would hardly find. The seed decides sizes, victims and timing.
+
+================  ======================================================================================
+`name_history`    what a read of a name may return, given all calls so far
+`ring`            what an operator does: add, stop, lose and restore machines, let days pass
+`users`           what users do, and the checks of what they are told
+`names`           stories about names: peers that are behind, absences, outages, repeats, conflicts
+`results`         stories about results and inputs on a ring that changes; backups
+`pairs`           stories about a ring of two
+`stories`         which seed has which story
+================  ======================================================================================
+"""

@@ -1,0 +1,212 @@
+"""Stories about names. `name_history` judges every read and every put in them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from p2p.messages import files as file_messages
+from tools.simulation.peers.clients import Done
+from tools.simulation.peers.kinds import Fault
+from tools.simulation.peers.long.ring import Ring
+from tools.simulation.peers.long.users import Users, content, file_client
+from tools.simulation.peers.machines import Machine
+
+__all__ = ["absence", "behind", "conflict", "outage", "repeat"]
+
+LOGS = tuple(f"logs/{number}" for number in range(6))
+
+
+def behind(ring: Ring, users: Users) -> None:
+    """Names change while a peer is off. It returns, or a new one joins, and is asked at once."""
+    random = ring.random
+    ring.interception.replace(file_messages, "NAMES_AT_A_TIME", 2)  # a comparison takes several round trips
+    ring.found(random.randint(3, 4))
+    for name in LOGS[:4]:
+        users.put(name, must=True)
+    users.finish()
+    is_new = random.random() < 0.3
+    if not is_new:
+        late = ring.some()
+        ring.heal()
+        ring.switch_off(late, gracefully=random.random() < 0.5)
+        ring.settle()
+    users.put(LOGS[1], force=True, must=True)
+    users.remove(LOGS[2], must=True)
+    for name in LOGS[4:]:
+        users.put(name, must=True)
+    users.finish()
+    ring.wait(users.lag_s)
+    if is_new:
+        late = ring.add()
+    else:
+        ring.switch_on(late)
+    match random.choice(("fast", "cut", "slow")):
+        case "cut":  # the network comes up after the peer
+            ring.cut([late])
+            ring.world.kernel.after(random.choice((2.0, 5.0, 15.0)), ring.mend)
+        case "slow":  # its comparison of catalogues takes longer than any fixed wait
+            ring.slow_down(late, delay_s=0.2, seconds=20.0)
+    for pause_s in (0.0, random.random(), 3.0, 8.0):
+        ring.wait(pause_s)
+        users.get(random.choice(LOGS), [late])
+        users.ls("logs/", [late])
+        if random.random() < 0.25:
+            users.submit("logs/", [late], must=False)
+    ring.until(lambda: "the cut lasts" if ring.world.network.blocked else "")
+    users.read_everything()
+
+
+def absence(ring: Ring, users: Users) -> None:
+    """A peer is off for days or weeks, while names are removed, expire and are given again."""
+    random = ring.random
+    ring.found(random.randint(3, 4))
+    names = ("removed", "given again", "replaced", "kept")
+    for force in (False, True):
+        for name in names:
+            users.put(name, force=force, must=True)
+        users.put("expired", force=force, ttl_s=3_600.0, must=True)
+        users.finish()
+        for name in (*names, "expired"):
+            users.get(name, must=True)
+        users.finish()
+    ring.settle()
+    away = ring.some()
+    ring.switch_off(away, gracefully=random.random() < 0.5)
+    ring.settle()
+    users.remove("removed", must=True)
+    users.remove("given again", must=True)
+    users.put("replaced", force=True, must=True)
+    users.finish()
+    ring.settle()
+    days = random.choice((3, 8, 8, 15, 22))
+    if random.random() < 0.3:
+        _all_off_for(ring, days)
+    else:
+        ring.pass_days(days)
+    for name in ("given again", "expired"):
+        users.put(name, force=True, must=True)
+    users.finish()
+    ring.wait(users.lag_s)
+    ring.switch_on(away)
+    for pause_s in (0.0, 2.0):
+        ring.wait(pause_s)
+        users.get(random.choice(names), [away])
+    users.read_everything()
+    ring.wait(random.choice((0.0, 70.0)))  # blocks without a name are deleted after a minute
+    users.read_everything()
+
+
+def _all_off_for(ring: Ring, days: int) -> None:
+    peers = ring.peers
+    for machine in peers:
+        ring.switch_off(machine)
+    ring.pass_days(days)
+    for machine in peers:
+        ring.switch_on(machine)
+    ring.settle()
+    ring.wait(40.0)  # without the clock of the absent peer, ring time takes half a minute
+
+
+def outage(ring: Ring, users: Users) -> None:
+    """All peers lose power. The first one up had missed the latest writes."""
+    random = ring.random
+    first = random.choice(ring.found(random.randint(3, 5)))
+    users.finish(users.put("old", must=True))
+    ring.heal()
+    ring.switch_off(first)
+    ring.settle()
+    users.put("new", must=True)
+    users.put("old", force=True, must=True)
+    users.finish()
+    ring.wait(users.lag_s)
+    others = ring.peers
+    for machine in others:
+        ring.switch_off(machine)
+    ring.wait(1.0)
+    ring.world.count(Fault.FIRST_UP, first.name)
+    ring.switch_on(first)
+    ring.wait(random.choice((1.0, 12.0, 40.0)))
+    if random.random() < 0.3:  # it must remember the others through another restart
+        ring.restart([first])
+        ring.wait(12.0)
+    if random.random() < 0.5:
+        users.put("new")
+        users.put("old", force=True)
+    else:
+        users.get("new")
+        users.get("old")
+    ring.wait(random.choice((1.0, 20.0)))
+    for machine in random.sample(others, len(others)):
+        ring.switch_on(machine)
+        ring.wait(random.choice((0.0, 3.0)))
+    users.read_everything()
+
+
+def repeat(ring: Ring, users: Users) -> None:
+    """A peer loses power when it has written a name. Its client repeats the call after later writes."""
+    random = ring.random
+    first, *others = random.sample(ring.found(count := random.randint(3, 5)), count)
+    users.finish(users.put("name", must=True))
+    ring.heal()
+    before = _known(others[0])
+    is_removal = random.random() < 0.3
+    at = [first, *others]
+    call = users.remove("name", at) if is_removal else users.put("name", at, force=True)
+    ring.wait(30.0, lambda: call.is_over or any(_known(one) != before for one in others))
+    ring.world.count(Fault.FAILOVER, first.name)
+    ring.switch_off(first)
+    ring.wait(random.uniform(3.0, 11.0))
+    for _ in range(random.randint(1, 3)):
+        users.finish(users.get("name"))
+        removes = users.reads[-1].size is not None and random.random() < 0.4 if users.reads else False
+        users.finish(users.remove("name") if removes else users.put("name", force=True))
+    users.finish()
+    if random.random() < 0.5:
+        ring.switch_on(first)
+    ring.wait(users.lag_s)
+    users.read_everything()
+
+
+def _known(machine: Machine) -> str:
+    entry = machine.engine.parts.ring_files.catalogue.known("name")
+    return "" if entry is None else str(entry.file)
+
+
+def conflict(ring: Ring, users: Users) -> None:
+    """A ring of two is cut, and both sides put one name. No file that was reported as done may vanish."""
+    random = ring.random
+    peers = ring.found(2)
+    exists = random.random() < 0.5
+    users.finish(users.put("name" if exists else "other", must=True))
+    ring.heal()
+    ring.world.count(Fault.PAIR_CUT)
+    ring.cut(peers[:1])
+    ring.wait(random.choice((15.0, 40.0)))
+    users.unchecked.add("name")
+    began = len(users.writes)
+    for machine in peers:
+        users.finish(users.put("name", [machine], force=exists))
+    done = [write.size for write in users.writes[began:] if write.outcome is Done.YES and write.size]
+    if random.random() < 0.3:
+        ring.restart([ring.some()])
+    ring.mend()
+    ring.settle()
+    ring.wait(80.0)  # blocks without a name are deleted after a minute
+    users.finish(users.call("get of all files", lambda addresses: _find(ring, addresses, done), must=True))
+    if len(done) > 1 and not any("conflict" in line.lower() for one in peers for line in one.log):
+        ring.world.fail("two files were given one name, and no peer has logged a conflict")
+    users.read_everything()
+
+
+def _find(ring: Ring, addresses: Sequence[str], sizes: Sequence[int]) -> list[str]:
+    """Check that each of some files is on the ring, under any name."""
+    found = {}
+    with file_client(addresses) as client:
+        for row in client.files():
+            chunks: list[bytes] = []
+            client.get(client.file(row.name), chunks.append)
+            found[row.name] = b"".join(chunks)
+    for size in sizes:
+        if content(size) not in found.values():
+            ring.world.fail(f"file {size} was reported as put, and is under no name after a conflict")
+    return list(found)

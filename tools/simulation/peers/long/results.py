@@ -1,0 +1,125 @@
+"""Stories about what jobs need and leave on a ring that changes: results, inputs and records."""
+
+from __future__ import annotations
+
+from math import inf
+
+from p2p.jobs import admission, result_keeper
+from tools.simulation.peers.long.ring import Ring
+from tools.simulation.peers.long.users import LINE_BYTES, TASKS, Users
+
+__all__ = ["backup", "changes", "inputs", "succession"]
+
+
+def _finish_jobs(ring: Ring, users: Users, count: int) -> None:
+    users.finish(users.put("input", must=True))
+    ring.wait(users.lag_s)
+    for _ in range(count):
+        users.finish(users.result(users.submit("input"), must=True))
+    ring.heal()
+
+
+def succession(ring: Ring, users: Users) -> None:
+    """Jobs end. Then every peer that saw them is replaced, one after another."""
+    random = ring.random
+    first = ring.found(random.choice((1, 2, 3, 3)))
+    are_many = random.random() < 0.4
+    if are_many:
+        ring.interception.replace(result_keeper, "MAX_RESULTS", 2)
+    _finish_jobs(ring, users, 5 if are_many else 1)
+    gracefully = random.random() < 0.4
+    for machine in random.sample(first, len(first)):
+        ring.replace(machine, gracefully=gracefully)
+        users.result(random.choice(users.jobs))
+        ring.heal()
+    users.read_everything()
+
+
+def changes(ring: Ring, users: Users) -> None:
+    """A job ends. Then the ring grows, shrinks, restarts and ages, while users read and write."""
+    random = ring.random
+    ring.found(random.randint(1, 4))
+    _finish_jobs(ring, users, 1)
+    for _ in range(3):
+        ring.change()
+        ring.wait(random.choice((0.0, 0.5, 3.0)))
+        users.result(users.jobs[0])
+        users.get("input")
+        ring.heal()
+        users.finish()
+        if random.random() < 0.3:
+            users.finish(users.put("input", force=True, must=True))
+            ring.settle()
+        elif random.random() < 0.15:
+            ring.pass_days(4)
+            ring.settle()
+    users.read_everything()
+
+
+def inputs(ring: Ring, users: Users) -> None:
+    """The inputs of a queued or running job lose their names. Time passes, or peers are replaced."""
+    random = ring.random
+    first = ring.found(random.choice((1, 2, 3, 3)))
+    fate = random.choice(("replaced", "removed", "expired"))
+    names = ("logs/a", "logs/b")
+    users.put("other", must=True)
+    for name in names:
+        users.put(name, ttl_s=users.lag_s + 30.0 if fate == "expired" else inf, must=True)
+    users.finish()
+    ring.wait(users.lag_s)
+    TASKS.gate = 0
+    if random.random() < 0.5:  # the job is queued: each peer has one place, and other jobs take them
+        ring.interception.replace(admission, "PLACES", 1)
+        for _ in first:
+            users.submit("other", partitions=1)
+        ring.wait(4.0)
+    # One split holds both files, or each file has several.
+    users.submit("logs/", split_bytes=random.choice((2 * LINE_BYTES, 1 << 20)))
+    ring.wait(random.choice((0.0, 3.0)))
+    for name in names if fate != "expired" else ():
+        if fate == "removed":
+            users.remove(name, must=True)
+        else:
+            users.put(name, force=True, must=True)
+    users.finish()
+    ring.wait(35.0 if fate == "expired" else 2.0)
+    if random.random() < 0.3:
+        if random.random() < 0.5:
+            ring.restart(first)
+        ring.wait(130.0)  # blocks without a name are deleted two minutes after their last use
+    else:
+        ring.heal()
+        gracefully = random.random() < 0.5
+        for machine in first[:2]:
+            ring.replace(machine, gracefully=gracefully)
+            ring.heal()
+    TASKS.gate = inf
+    users.read_everything()
+
+
+def backup(ring: Ring, users: Users) -> None:
+    """One peer misses a cancel and a put. Another is restored from a backup, and those two are up first."""
+    random = ring.random
+    knowing, missing, restored = random.sample(ring.found(3), 3)
+    users.finish(users.put("input", must=True))
+    ring.wait(users.lag_s)
+    TASKS.gate = 0
+    job = users.submit("input")
+    ring.heal()
+    copy = ring.back_up(restored)
+    ring.switch_off(missing)
+    ring.settle()
+    users.cancel(job)
+    users.put("new", must=True)
+    users.finish()
+    TASKS.gate = inf
+    ring.heal()
+    ring.switch_off(knowing)
+    ring.switch_off(restored)
+    ring.restore(restored, copy)
+    ring.switch_on(restored)
+    ring.switch_on(missing)
+    ring.wait(random.choice((5.0, 25.0)))
+    ring.switch_on(knowing)
+    ring.heal()
+    users.read_everything()
