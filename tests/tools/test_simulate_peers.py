@@ -125,3 +125,13 @@ def test_an_event_that_repeats_without_time_passing_fails_instead_of_hanging() -
     again()
     with pytest.raises(AssertionError, match="time stands still"):
         kernel.run(kernel.now + 1.0)
+
+
+def test_skipped_time_leaves_the_order_and_the_distances_of_events() -> None:
+    kernel = Kernel(0.0)
+    seen: list[float] = []
+    for seconds in (2.0, 1.0):
+        kernel.after(seconds, lambda: seen.append(kernel.now))
+    kernel.skip(100.0)
+    kernel.run(200.0)
+    assert seen == [101.0, 102.0]

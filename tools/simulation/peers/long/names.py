@@ -92,7 +92,7 @@ def absence(ring: Ring, users: Users) -> None:
         ring.wait(pause_s)
         users.get(random.choice(names), [away])
     users.read_everything()
-    ring.wait(random.choice((0.0, 70.0)))  # blocks without a name are deleted after a minute
+    ring.skip(700.0)  # blocks without a name are deleted within ten minutes
     users.read_everything()
 
 
@@ -191,7 +191,8 @@ def conflict(ring: Ring, users: Users) -> None:
         ring.restart([ring.some()])
     ring.mend()
     ring.settle()
-    ring.wait(80.0)  # blocks without a name are deleted after a minute
+    ring.wait(6.0)
+    ring.skip(700.0)  # blocks without a name are deleted within ten minutes
     users.finish(users.call("get of all files", lambda addresses: _find(ring, addresses, done), must=True))
     if len(done) > 1 and not any("conflict" in line.lower() for one in peers for line in one.log):
         ring.world.fail("two files were given one name, and no peer has logged a conflict")

@@ -62,17 +62,14 @@ def inputs(ring: Ring, users: Users) -> None:
     first = ring.found(random.choice((1, 2, 3, 3)))
     fate = random.choice(("replaced", "removed", "expired"))
     names = ("logs/a", "logs/b")
-    users.put("other", must=True)
     for name in names:
-        users.put(name, ttl_s=users.lag_s + 30.0 if fate == "expired" else inf, must=True)
+        users.put(name, ttl_s=200.0 if fate == "expired" else inf, must=True)
     users.finish()
     ring.wait(users.lag_s)
     TASKS.gate = 0
-    if random.random() < 0.5:  # the job is queued: each peer has one place, and other jobs take them
-        ring.interception.replace(admission, "PLACES", 1)
-        for _ in first:
-            users.submit("other", partitions=1)
-        ring.wait(4.0)
+    places = admission.PLACES
+    if random.random() < 0.6:  # the job stays queued, as if other jobs had all places
+        ring.interception.replace(admission, "PLACES", 0)
     # One split holds both files, or each file has several.
     users.submit("logs/", split_bytes=random.choice((2 * LINE_BYTES, 1 << 20)))
     ring.wait(random.choice((0.0, 3.0)))
@@ -82,18 +79,21 @@ def inputs(ring: Ring, users: Users) -> None:
         else:
             users.put(name, force=True, must=True)
     users.finish()
-    ring.wait(35.0 if fate == "expired" else 2.0)
+    ring.skip(240.0 if fate == "expired" else 0.0)
     if random.random() < 0.3:
         if random.random() < 0.5:
             ring.restart(first)
-        ring.wait(130.0)  # blocks without a name are deleted two minutes after their last use
+            ring.settle()
+        for _ in range(2):  # blocks without a name are deleted within ten minutes
+            ring.skip(700.0)
     else:
-        ring.heal()
+        ring.settle()
         gracefully = random.random() < 0.5
         for machine in first[:2]:
             ring.replace(machine, gracefully=gracefully)
             ring.heal()
     TASKS.gate = inf
+    ring.interception.replace(admission, "PLACES", places)
     users.read_everything()
 
 

@@ -95,9 +95,13 @@ class Ring:
         """Let days pass while the peers run: the clocks jump by a day or two, with some seconds between."""
         self.world.count(Fault.DAYS, f"{days}")
         while days > 0:
-            self.world.kernel.skip(min(days, 2) * DAY_S)
+            self.skip(min(days, 2) * DAY_S)
             days -= 2
-            self.wait(6.0)
+
+    def skip(self, seconds: float) -> None:
+        """Let all clocks jump ahead, and give the peers time for what is due then."""
+        self.world.kernel.skip(seconds)
+        self.wait(6.0)
 
     # ---- machines ------------------------------------------------------------------------------------------
 
