@@ -23,8 +23,9 @@ from itertools import count
 from typing import Any, BinaryIO
 
 from mapreduce.context import task
+from mapreduce.inputs.compression import HEAD_BYTES, decompressed
+from mapreduce.inputs.names import is_url
 from mapreduce.inputs.sniffing import Packed, sniff
-from mapreduce.inputs.streams import HEAD_BYTES, is_url, unpacked
 
 __all__ = ["cached_archive"]
 
@@ -89,7 +90,8 @@ def _plain_copy(archive: str, directory: str, open_archive: Callable[[], Any]) -
         try:
             with open_archive() as stored, open(f"{path}.part", "wb") as copy:
                 found = sniff(stored.peek(HEAD_BYTES)[:HEAD_BYTES])
-                with unpacked(stored, found.codec, archive) if isinstance(found, Packed) else stored as plain:
+                plain = decompressed(stored, found.codec, archive) if isinstance(found, Packed) else stored
+                with plain:
                     shutil.copyfileobj(plain, copy, 1 << 20)
         except OSError:
             with suppress(OSError):

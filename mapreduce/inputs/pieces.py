@@ -4,11 +4,11 @@ Theory
 ------
 A block of a file that lies on a ring of peers is a range of some local file.  A task reads the input as if
 it were one file, by the offsets of the whole: `Pieces` finds the piece in which a byte lies.  A byte that
-lies in none of them is `BlockNotHere`, by which whoever gave the task learns what to fetch before it is run
+lies in none of them is `BlockNotHere`, which tells the peer what to fetch before it runs the task
 again.
 
 Pieces lie in *bodies*, each with a digest.  A body is checked when it is first touched by this process,
-whole, because nobody may compute with damaged bytes; the same body is not read twice for that.
+whole, because damaged bytes must never be used; the same body is not read twice for that.
 
 A path says all of it (`pieces_path`), so that readers need not know: it ends as the file's name does, by
 which they tell how it is compressed.
@@ -31,7 +31,7 @@ import msgpack
 import xxhash
 
 from mapreduce.errors import EnvironmentFailed, JobError
-from mapreduce.inputs.streams import PIECES
+from mapreduce.inputs.names import PIECES
 
 __all__ = ["BlockDamaged", "BlockNotHere", "Piece", "Pieces", "pieces_path"]
 

@@ -35,8 +35,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.errors import InputError, UsageError
 from mapreduce.inputs.local_files import local_files
+from mapreduce.inputs.names import codec_of, is_url, shown, without_secrets
 from mapreduce.inputs.remarks import Remarks
-from mapreduce.inputs.streams import codec_of, is_url, open_source, shown, without_secrets
+from mapreduce.inputs.streams import open_source
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
 
 if TYPE_CHECKING:
@@ -187,7 +188,7 @@ def _local(path: str, prefix: str, hidden: bool, remarks: Remarks) -> list[Sourc
 
 
 def _remote(url: str, hidden: bool, remarks: Remarks) -> list[Source]:
-    from mapreduce.inputs.remote import remote_files
+    from mapreduce.inputs.remote_files import remote_files
 
     return [
         Source(

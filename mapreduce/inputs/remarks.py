@@ -8,7 +8,7 @@ from enum import Enum
 __all__ = ["Remark", "Remarks", "is_bookkeeping", "is_hidden"]
 
 # Files that Hadoop, Spark and this program write beside data, and macOS beside everything.  They hold no
-# records, so nobody misses them.
+# records, so skipping them is not reported.
 _BOOKKEEPING = re.compile(
     r"_SUCCESS|_temporary|_started_.*|_committed_.*|_spark_metadata|\..*\.crc|\.DS_Store|\._.*"
 )
@@ -55,7 +55,7 @@ class Remarks:
         """Count one; of several the first in order is the example.
 
         Args:
-            kind: why it is told.
+            kind: why it is reported.
             name: as messages may hold it.
         """
         self.counts[kind] = self.counts.get(kind, 0) + 1

@@ -1,65 +1,58 @@
-"""Files behind URLs: on web servers (`mapreduce.inputs.web`), and on whatever fsspec knows.
+"""Opening files behind URLs: on web servers (`mapreduce.inputs.web`), and on whatever fsspec knows.
 
-fsspec keeps one file system object a process, with the listings that it has seen: so listings are refreshed
-whenever inputs are looked up, and a connection that fails is not taken up again, but made anew.
+Planning records each file's version, and a task checks it whenever it opens the file
+(`mapreduce.inputs.planned`).  So a job never combines the splits of two versions.
+
+fsspec keeps one file system object per process, with its listings and connections.  Listings are dropped
+where a stale one could hide a change, and a connection that has failed is replaced.
 
 Shell: opens files of servers and archives.
 """
 
 from __future__ import annotations
 
-import http.client
 import io
 import os
-import urllib.error
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime
 from typing import Any, BinaryIO, cast
 from urllib.parse import urlsplit
 
-from mapreduce.errors import EnvironmentFailed, InputError, JobError
+from mapreduce.errors import InputError
 from mapreduce.inputs.archives import cached_archive
-from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
-from mapreduce.inputs.retries import may_pass, patiently
-from mapreduce.inputs.streams import (
-    HEAD_BYTES,
-    READ_BYTES,
-    codec_of,
-    one_line,
-    shown,
-    unpacked,
-)
-from mapreduce.inputs.web import WebFile, codec_of_encoding, is_web, look
+from mapreduce.inputs.compression import HEAD_BYTES, READ_BYTES, decompressed
+from mapreduce.inputs.failures import file_changed, reading
+from mapreduce.inputs.names import codec_of, is_web, links_of, shown
+from mapreduce.inputs.planned import planned_split
+from mapreduce.inputs.read_ahead import ReadAhead
+from mapreduce.inputs.retries import is_transient, with_retries
+from mapreduce.inputs.sniffing import Packed, sniff
+from mapreduce.inputs.web import MAX_VERSION_CHARS, WebFile, codec_of_encoding, probe
 
-__all__ = ["RemoteFile", "can_be_reached", "failure_of", "file_system", "open_remote", "remote_files"]
+__all__ = ["can_be_reached", "file_system", "open_remote", "version_of"]
 
 # A peer has to answer within ten seconds whether it can read a job's inputs.
-GLANCE_S = 4.0
+CHECK_RETRY_LIMIT_S = 4.0
 # Their paths do not say which host they are on.
 _NEED_HOST = ("ftp", "sftp", "ssh", "smb", "webhdfs", "webHDFS")
+# What fsspec's file systems call the detail that changes with a file's content, best first.
+_VERSION_DETAILS = ("generation", "ETag", "etag", "CRC", "mtime", "modificationTime", "modify", "created")
 
-
-class RemoteFile:
-    """A file that was found: its URL, its size if that is known, whether it can be read from its midst."""
-
-    __slots__ = ("can_seek", "size_bytes", "url", "version")
-
-    def __init__(self, url: str, size_bytes: int | None, can_seek: bool, version: str = "") -> None:
-        self.version = version
-        self.url = url
-        self.size_bytes = size_bytes
-        self.can_seek = can_seek
+# The start of the file that was read last, by URL and version.  Every task of a file reads it, to detect the
+# format or to find the header.
+_last_head: tuple[tuple[str, str], bytes] = (("", ""), b"")
 
 
 def open_remote(url: str, name: str) -> BinaryIO:
     """Open a file for its bytes as they are stored.
 
     Raises:
-        Exception: whatever the file system's client library raises; see `mapreduce.inputs.streams.reading`.
+        Exception: whatever the file system's client library raises; see `mapreduce.inputs.failures.reading`.
     """
     if not is_web(url):
         return io.BufferedReader(_Remote(url, name), READ_BYTES)
-    file = WebFile(url, name)
+    file = WebFile(url, name, planned_split(url))
     try:
         file.begin()
         codec = codec_of_encoding(file.encoding)
@@ -72,18 +65,16 @@ def open_remote(url: str, name: str) -> BinaryIO:
     stored = io.BufferedReader(file, READ_BYTES)
     if codec is None:
         return stored
-    content = unpacked(stored, codec, name)
+    content = decompressed(stored, codec, name)
     named = codec_of(url)
     if named is None or _is_packed(content, named):
         return content
     # A file that is stored packed is sent as it is, and some servers name that an encoding.
     content.close()
-    return io.BufferedReader(WebFile(url, name), READ_BYTES)
+    return io.BufferedReader(WebFile(url, name, planned_split(url)), READ_BYTES)
 
 
 def _is_packed(file: BinaryIO, codec: str) -> bool:
-    from mapreduce.inputs.sniffing import Packed, sniff
-
     found = sniff(file.peek(HEAD_BYTES)[:HEAD_BYTES])  # type: ignore[attr-defined]
     return isinstance(found, Packed) and found.codec == codec
 
@@ -99,7 +90,9 @@ def file_system(url: str, *, fresh: bool = False) -> tuple[Any, str]:
     """
     import fsspec
 
-    outer, _, archive = url.partition("::")
+    url = "::".join(_with_known_protocol(link) for link in links_of(url))
+    outer, *inner = links_of(url)
+    archive = "::".join(inner)
     options: dict[str, Any] = {"skip_instance_cache": True} if fresh else {}
     protocol = outer.partition("://")[0]
     if archive and protocol in ("tar", "zip"):
@@ -114,7 +107,7 @@ def file_system(url: str, *, fresh: bool = False) -> tuple[Any, str]:
         return cast(tuple[Any, str], fsspec.core.url_to_fs(url, **{protocol: options}))
     if protocol in _NEED_HOST and not urlsplit(outer).hostname:
         raise InputError(f"{shown(url)}: the URL has no host")
-    if "http://" in url or "https://" in url:
+    if any(map(is_web, links_of(url))):
         import aiohttp
 
         # aiohttp ends each request after five minutes, however much is still being sent.
@@ -124,12 +117,35 @@ def file_system(url: str, *, fresh: bool = False) -> tuple[Any, str]:
             options.update(web)
         else:
             options.update({name: web for name in ("http", "https") if f"{name}://" in url})
+    if "::" in outer:  # fsspec would take it for a chain
+        kind = fsspec.get_filesystem_class(protocol)
+        return kind(**kind._get_kwargs_from_urls(url), **options), kind._strip_protocol(url)
     return cast(tuple[Any, str], fsspec.core.url_to_fs(url, **options))
 
 
-def _compression_of(archive: str) -> str | None:
-    from mapreduce.inputs.sniffing import Packed, sniff
+def _with_known_protocol(url: str) -> str:
+    return f"s3://{url.removeprefix('s3n://')}" if url.startswith("s3n://") else url  # Hadoop's old name
 
+
+def version_of(info: Mapping[str, Any]) -> str:
+    """Return a file's version, as "SIZE DETAIL VALUE", from what its file system's `info` or `ls` gives."""
+    detail = next((name for name in _VERSION_DETAILS if info.get(name)), "")
+    value = info.get(detail, "")
+    # A listing and `info` may differ in form: a time or its number, an ETag with or without quotes.
+    value = value.timestamp() if isinstance(value, datetime) else str(value).strip('"')
+    return f"{info.get('size')} {detail} {value}"[:MAX_VERSION_CHARS]
+
+
+def _differ(version: str, other: str) -> bool:
+    """Tell whether two versions are known to differ; a listing may lack details that `info` has."""
+    (size, detail, value), (other_size, other_detail, other_value) = (
+        version.split(" ", 2),
+        other.split(" ", 2),
+    )
+    return size != other_size or (detail == other_detail and value != other_value)
+
+
+def _compression_of(archive: str) -> str | None:
     if is_web(archive):
         with open_remote(archive, archive) as file:
             found = sniff(file.read(HEAD_BYTES))
@@ -142,15 +158,23 @@ def _compression_of(archive: str) -> str | None:
 
 
 class _Remote(io.RawIOBase):
-    """A file of an fsspec file system.  It is opened again where a connection is lost."""
+    """A file of an fsspec file system.  It is reopened after a lost connection.
+
+    Raises:
+        InputError: the file is not the version that was planned, or that was opened first.
+    """
 
     def __init__(self, url: str, name: str) -> None:
         self._url = url
         self._name = name
+        self._split = planned_split(url)
+        self._version = self._split.version if self._split is not None else ""
         self._position = 0
         self._system: Any = None  # kept alive: some close their files when they go
+        self._path = ""
         self._file: Any = None
-        patiently(self._open)
+        self._read_ahead: ReadAhead | None = None  # for files that are read by requests for ranges
+        with_retries(self._open)
 
     def readable(self) -> bool:
         return True
@@ -167,37 +191,58 @@ class _Remote(io.RawIOBase):
             file.seek(offset, whence)
             return int(file.tell())  # not every library's `seek` returns it
 
-        self._position = patiently(move)
+        self._position = with_retries(move)
         return self._position
 
     def tell(self) -> int:
         return self._position
 
     def close(self) -> None:
+        global _last_head
         if not self.closed:
             self._drop()
+            if self._read_ahead is not None:
+                _last_head, self._read_ahead = ((self._url, self._version), self._read_ahead.head()), None
         super().close()
 
     def readinto(self, target: Any) -> int:
-        """Fill the target, if there is enough: whoever peeks at the beginning wants more than a packet."""
+        """Read at least the head that format detection needs, unless the file ends."""
         filled = 0
-        with _named(self._name):
+        with reading(self._name):
             while filled < len(target):
-                data = patiently(lambda: self._read(len(target) - filled))  # noqa: B023 - called at once
-                if not data:
-                    break
+                data = self._read(len(target) - filled)
                 target[filled : filled + len(data)] = data
                 filled += len(data)
                 self._position += len(data)
+                # The caller may only be filling a buffer, which is not worth another request.
+                if not data or (self._read_ahead is not None and filled >= HEAD_BYTES):
+                    break
         return filled
 
     def _read(self, size_bytes: int) -> bytes:
-        try:
-            return bytes(self._opened().read(size_bytes))
-        except Exception as error:
-            if may_pass(error):
-                self._drop()
-            raise
+        if self._read_ahead is None:
+            return self._fetch(self._position, size_bytes)
+        return self._read_ahead.read(self._position, size_bytes, self._fetch)
+
+    def _fetch(self, position: int, size_bytes: int) -> bytes:
+        def request() -> bytes:
+            try:
+                file = self._opened()
+                if self._read_ahead is None:
+                    return bytes(file.read(size_bytes))
+                file.seek(position)
+                data = bytes(file.read(size_bytes))
+                # S3 checks the version with each request.  Other servers must be asked.
+                if position and "IfMatch" not in getattr(file, "read_kw", ()):
+                    self._system.invalidate_cache()
+                    self._check_version(self._system.info(self._path))
+                return data
+            except Exception as error:
+                if is_transient(error):
+                    self._drop()
+                raise
+
+        return with_retries(request)
 
     def _opened(self) -> Any:
         if self._file is not None:
@@ -212,155 +257,60 @@ class _Remote(io.RawIOBase):
         return file
 
     def _open(self) -> Any:
+        from fsspec.caching import BaseCache
+        from fsspec.spec import AbstractBufferedFile
+
         # What failed once is not used again: fsspec keeps broken connections.
-        self._system, inner = file_system(self._url, fresh=self._system is not None)
-        self._file = self._system.open(inner, "rb")
-        return self._file
+        self._system, self._path = file_system(self._url, fresh=self._system is not None)
+        # A listing from an earlier job must not be taken for a change.  One from this job stays in use for
+        # small files, because FTP would list the directory again for each of them.
+        if not self._is_listed_as_planned():
+            self._system.invalidate_cache()
+        file = self._file = self._system.open(self._path, "rb")
+        has_ranges = isinstance(file, AbstractBufferedFile) and file.size is not None and file.seekable()
+        if has_ranges and not any(map(is_web, links_of(self._url))):
+            self._check_version(file.details)
+            file.cache = BaseCache(0, file._fetch_range, file.size)  # s3fs would read 50 MiB ahead
+            if self._read_ahead is None:
+                key, head = _last_head
+                is_same = self._split is not None and key == (self._url, self._version)
+                self._read_ahead = ReadAhead(file.size, self._split, head if is_same else b"")
+        elif self._version:
+            self._check_version(self._system.info(self._path))
+        return file
+
+    def _is_listed_as_planned(self) -> bool:
+        """Tell whether the task reads the whole file, and a cached listing has its planned version."""
+        split = self._split
+        if split is None or split.start or not split.version.startswith(f"{split.size_bytes} "):
+            return False
+        with suppress(FileNotFoundError, AttributeError):
+            for info in self._system._ls_from_cache(self._path) or ():
+                if info["name"] == self._path:
+                    return not _differ(split.version, version_of(info))
+        return False
+
+    def _check_version(self, info: Mapping[str, Any]) -> None:
+        version = version_of(info)
+        if self._version and _differ(self._version, version):
+            raise file_changed(self._name)
+        self._version = self._version or version
 
     def _drop(self) -> None:
         file, self._file = self._file, None
         if file is not None:
-            try:
+            with suppress(Exception):  # its connection is lost
                 file.close()
-            except Exception:
-                pass  # its connection is lost
-
-
-@contextmanager
-def _named(name: str) -> Iterator[None]:
-    """Turn what a client library raises into an error that names the file."""
-    from mapreduce.inputs.streams import reading
-
-    with reading(name):
-        yield
-
-
-# ---- what there is -----------------------------------------------------------------------------------------
-
-
-def remote_files(url: str, hidden: bool, remarks: Remarks) -> list[RemoteFile]:
-    """Return the files that a URL stands for, in the order of their names, as they are now.
-
-    Args:
-        url: of a file, or of a directory, or a glob.
-        hidden: whether names in directories that begin with "." or "_" are read too.
-        remarks: told of what is left out.
-
-    Raises:
-        InputError: there are none, or nobody can say.
-    """
-    from mapreduce.inputs.streams import reading
-
-    try:
-        with reading(url):
-            if is_web(url) and not any(character in urlsplit(url).path for character in "*["):
-                return [_web_file(url, remarks)]
-            return patiently(lambda: _found(url, hidden, remarks))
-    except EnvironmentFailed as error:
-        raise InputError(str(error)) from error
-
-
-def _web_file(url: str, remarks: Remarks) -> RemoteFile:
-    info = look(url)
-    if info.media_type == "text/html" and urlsplit(url).path.endswith("/"):
-        remarks.add(Remark.PAGE, shown(url))
-    return RemoteFile(url, info.size_bytes, info.has_ranges and info.size_bytes is not None)
-
-
-def _found(url: str, hidden: bool, remarks: Remarks) -> list[RemoteFile]:
-    try:
-        system, path = file_system(url)
-    except ImportError as error:
-        raise InputError(f"{shown(url)}: a package is missing: {one_line(error)}") from None
-    system.invalidate_cache()
-    if any(character in path for character in "*?[") and not system.exists(path):
-        found = system.glob(path, detail=True)
-        files = {name: info for name, info in found.items() if info["type"] == "file"}
-        if not hidden and not is_hidden(path.rpartition("/")[2]):  # archives from macOS are full of them
-            files = {
-                name: info for name, info in files.items() if not is_bookkeeping(name.rpartition("/")[2])
-            }
-        nothing = "no file matches the pattern"
-    else:
-        info = system.info(path)
-        if info["type"] != "directory":
-            return [_file_of(url, info)]
-        found = system.find(path, detail=True)
-        files = {name: info for name, info in found.items() if hidden or not _is_hidden(name, path, remarks)}
-        nothing = 'the directory has no files to read (names that begin with "." or "_" need --hidden)'
-    if not files:
-        raise InputError(f"{shown(url)}: {nothing}")
-    urls = {name: _url_of(url, system, path, name) for name in sorted(files)}
-    return [
-        _web_file(found_url, remarks) if is_web(found_url) else _file_of(found_url, files[name])
-        for name, found_url in urls.items()
-    ]
-
-
-def _is_hidden(name: str, root: str, remarks: Remarks) -> bool:
-    inner = name[len(root) :] if name.startswith(root) else name
-    parts = [part for part in inner.split("/") if is_hidden(part) and part != "."]
-    if parts and not is_bookkeeping(parts[0]):
-        remarks.add(Remark.HIDDEN, shown(name))
-    return bool(parts)
-
-
-def _file_of(url: str, info: dict[str, Any]) -> RemoteFile:
-    size = info.get("size")
-    return RemoteFile(url, size, size is not None and "http://" not in url and "https://" not in url)
-
-
-def _url_of(url: str, system: Any, path: str, found: str) -> str:
-    """Return the URL of a file found below `url`, with host and chain kept as they were.
-
-    Args:
-        url: what was looked up.
-        system, path: as of `file_system`.
-        found: a path in it.
-    """
-    links = url.split("::")
-    place = next((number for number, link in enumerate(links) if "://" in link), 0)
-    protocol, _, rest = links[place].partition("://")
-    host, _, inner = rest.partition("/")
-    if len(links) == 1 and host and path.strip("/") == inner.strip("/") != rest.strip("/"):
-        # The path does not say on which host it is.
-        return f"{protocol}://{host}/{found.lstrip('/')}"
-    if len(links) == 1:
-        return str(system.unstrip_protocol(found))
-    links[place] = f"{protocol}://{found.removeprefix(f'{protocol}://')}"
-    return "::".join(links)
 
 
 def can_be_reached(url: str) -> bool:
-    """Tell soon whether this machine can read a URL; a server that is busy can be read later."""
+    """Tell quickly whether this machine can read a URL; a server that is busy can be read later."""
     try:
         if is_web(url):
-            look(url, GLANCE_S)
+            probe(url, CHECK_RETRY_LIMIT_S)
             return True
-        system, path = patiently(lambda: file_system(url), GLANCE_S)
-        return bool(patiently(lambda: system.exists(path), GLANCE_S))
+        system, path = with_retries(lambda: file_system(url), CHECK_RETRY_LIMIT_S)
+        return bool(with_retries(lambda: system.exists(path), CHECK_RETRY_LIMIT_S))
     except Exception as error:  # whatever a file system's client library raises
         reason = getattr(error, "reason", error)
-        return may_pass(error) and not isinstance(reason, ConnectionRefusedError)
-
-
-def failure_of(name: str, error: Exception) -> JobError:
-    """Return what to tell of a failure to open or read a URL."""
-    if isinstance(error, urllib.error.HTTPError):
-        error.close()
-        if error.code in (404, 410):
-            return InputError(f"{shown(name)}: no such file")
-        if error.code in (401, 403):
-            return InputError(f"{shown(name)}: no permission to read it (HTTP {error.code})")
-        return EnvironmentFailed(f"{shown(name)}: cannot be read: HTTP {error.code} {error.reason}")
-    if isinstance(error, ImportError):
-        return InputError(f"{shown(name)}: a package is missing: {one_line(error)}")
-    reason = getattr(error, "reason", None)
-    cause = reason if isinstance(reason, Exception) else error
-    if isinstance(cause, http.client.IncompleteRead):
-        return EnvironmentFailed(
-            f"{shown(name)}: cannot be read: the connection closed before the end of the file"
-        )
-    text = cause.strerror if isinstance(cause, OSError) else None
-    text = text or f"{type(cause).__name__}: {one_line(cause)}".removesuffix(": ")
-    return EnvironmentFailed(f"{shown(name)}: cannot be read: {text}")
+        return is_transient(error) and not isinstance(reason, ConnectionRefusedError)

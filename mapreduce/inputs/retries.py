@@ -1,8 +1,8 @@
-"""Asking a server again that is busy, or whose connection was lost.
+"""Retrying requests to a server that is busy, or whose connection was lost.
 
-Servers say 429 or 503 when they want to be asked later, perhaps with `Retry-After`; connections are lost at
-any time.  So a question is repeated after pauses that double, until `patience_s` have been waited in all.
-What asking again does not change (no such file, no permission, no such host) is raised at once.
+Servers answer 429 or 503 when they are overloaded, perhaps with `Retry-After`; connections can be lost at any
+time.  Such a request is retried after pauses that double, until the pauses add up to `limit_s`.  Permanent
+errors (no such file, no permission, no such host) are raised at once.
 
 Shell: sleeps.
 """
@@ -20,15 +20,17 @@ from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from typing import Any, TypeVar
 
-__all__ = ["PATIENCE_S", "may_pass", "patiently"]
+from mapreduce.errors import JobError
+
+__all__ = ["RETRY_LIMIT_S", "is_transient", "with_retries"]
 
 T = TypeVar("T")
 
 FIRST_PAUSE_S = 0.25
 LONGEST_PAUSE_S = 15.0
-PATIENCE_S = 90.0
-# Who refuses connections may be starting, but is mostly not there.
-REFUSED_PATIENCE_S = 3.0
+RETRY_LIMIT_S = 90.0
+# A refused connection usually means that no server runs, so retry only briefly.
+REFUSED_RETRY_LIMIT_S = 3.0
 
 _BUSY = frozenset({408, 425, 429, 500, 502, 503, 504})
 _LOST = frozenset(
@@ -57,26 +59,26 @@ _LOST_BY_NAME = frozenset(
         "SSHException",
     }
 )
-"""Of client libraries that are not imported here."""
+"""Errors of client libraries that are not imported here."""
 _FINAL_BY_NAME = frozenset({"AuthenticationException", "BadHostKeyException", "IncompatiblePeer"})
-"""Their kinds among them that stay: a wrong password, another host's key."""
+"""Their permanent subclasses: a wrong password, another host's key."""
 
 
-def patiently(ask: Callable[[], T], patience_s: float = PATIENCE_S) -> T:
-    """Return what `ask` returns, called again as long as its errors may pass.
+def with_retries(request: Callable[[], T], limit_s: float = RETRY_LIMIT_S) -> T:
+    """Call `request` and return its result; retry while it raises transient errors.
 
     Raises:
-        Exception: the last one that `ask` raised.
+        Exception: the last one that `request` raised.
     """
     waited_s, pause_s = 0.0, FIRST_PAUSE_S
     while True:
         try:
-            return ask()
+            return request()
         except Exception as error:
-            if not may_pass(error):
+            if not is_transient(error):
                 raise
-            wait_s = max(pause_s * random.uniform(0.8, 1.2), _asked_to_wait_s(error))
-            most_s = min(patience_s, REFUSED_PATIENCE_S) if _is_refused(error) else patience_s
+            wait_s = max(pause_s * random.uniform(0.8, 1.2), _retry_after_s(error))
+            most_s = min(limit_s, REFUSED_RETRY_LIMIT_S) if _is_refused(error) else limit_s
             if waited_s + wait_s > most_s:
                 raise
         time.sleep(wait_s)
@@ -84,12 +86,15 @@ def patiently(ask: Callable[[], T], patience_s: float = PATIENCE_S) -> T:
         pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
 
 
-def may_pass(error: BaseException) -> bool:
-    """Tell whether the same question may be answered a little later."""
+def is_transient(error: BaseException) -> bool:
+    """Tell whether the same request may succeed a little later."""
+    if isinstance(error, JobError):
+        return False  # the code that raised it has retried already
     reason = getattr(error, "reason", None)
     if isinstance(reason, BaseException):
-        return may_pass(reason)
-    status = _status(error)
+        return is_transient(reason)
+    # s3fs raises an OSError, and only its cause has the response.
+    status = _status(error) or _status(error.__cause__)
     if status is not None:
         return status in _BUSY
     if isinstance(error, socket.gaierror):
@@ -109,7 +114,7 @@ def _is_refused(error: BaseException) -> bool:
     return isinstance(reason, ConnectionRefusedError) or getattr(reason, "errno", None) == errno.ECONNREFUSED
 
 
-def _status(error: BaseException) -> int | None:
+def _status(error: BaseException | None) -> int | None:
     """The status of an HTTP response, where an error is one."""
     for name in ("code", "status"):
         status = getattr(error, name, None)
@@ -117,12 +122,14 @@ def _status(error: BaseException) -> int | None:
             return status
     response = getattr(error, "response", None)
     if isinstance(response, Mapping):  # of botocore
+        if response.get("Error", {}).get("Code") == "RequestTimeout":
+            return 408  # S3 sends it with status 400
         status = response.get("ResponseMetadata", {}).get("HTTPStatusCode")
         return status if isinstance(status, int) else None
     return None
 
 
-def _asked_to_wait_s(error: BaseException) -> float:
+def _retry_after_s(error: BaseException) -> float:
     """Return what `Retry-After` asks for: seconds, or until a date."""
     headers: Any = getattr(error, "headers", None)
     text = headers.get("Retry-After") if hasattr(headers, "get") else None

@@ -21,7 +21,7 @@ TAR_BLOCK_BYTES = 512
 
 @dataclass(frozen=True, slots=True)
 class Packed:
-    """A compressed stream; `codec` is a name that `mapreduce.inputs.streams` knows."""
+    """A compressed stream; `codec` is a name that `mapreduce.inputs.compression` knows."""
 
     codec: str
 
@@ -157,7 +157,7 @@ _ALSO_TEXT = frozenset(
 )
 _CONTROL = re.compile(rb"[\0-\x06\x0e-\x19\x1c-\x1f]")
 _BZ2 = re.compile(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)")
-# A zstd frame that is skipped; lz4 has the same, but nobody begins a file with it.
+# A zstd frame that is skipped; lz4 has the same, but its files do not begin with one.
 _SKIPPABLE = re.compile(rb"[\x50-\x5f]\x2a\x4d\x18")
 _ZLIB = re.compile(rb"\x78[\x01\x5e\x9c\xda]")
 # A line of single bytes, then one in UTF-16.  Either encoding would turn the other part into garbage.

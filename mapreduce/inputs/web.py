@@ -6,10 +6,13 @@ A file is one request, from where the reader stands to the end.  If the connecti
 asks for the rest (`Range`); a server that does not know ranges sends everything, and what was read is passed
 over.  A file that has changed in between is an error: its `ETag`, or else its date and length, tell.
 
+A task that reads one split of a file knows the version that was planned, and expects it in every response.
+Its requests end with the split (`mapreduce.inputs.read_ahead`).
+
 There is no limit to how long reading takes, only to how long the server may be silent.
 
 Servers are asked for the file as it is stored.  Some pack it nevertheless, and say so in `Content-Encoding`:
-`encoding` has that, and `mapreduce.inputs.streams` unpacks it.
+`encoding` has that, and `mapreduce.inputs.remote` unpacks it.
 
 Readers that jump (zip archives, Parquet) cause a request for each jump.  Without ranges the file is copied to
 the disk when a reader first goes back.
@@ -33,20 +36,19 @@ from typing import Any, BinaryIO
 from urllib.parse import quote, unquote, urlsplit, urlunsplit
 
 from mapreduce.errors import InputError
-from mapreduce.inputs.retries import PATIENCE_S, patiently
-from mapreduce.inputs.streams import shown
+from mapreduce.inputs.failures import file_changed
+from mapreduce.inputs.names import shown
+from mapreduce.inputs.read_ahead import request_end
+from mapreduce.inputs.retries import RETRY_LIMIT_S, with_retries
+from mapreduce.plan import Split
 
-__all__ = ["WebFile", "WebInfo", "is_web", "look"]
+__all__ = ["WebFile", "WebInfo", "codec_of_encoding", "probe"]
 
 SILENT_LIMIT_S = 60.0
+MAX_VERSION_CHARS = 256
 # Shorter jumps forward are read over: that is quicker than another request.
 SKIPPED_BYTES = 256 << 10
 _CODECS = {"gzip": "gzip", "x-gzip": "gzip", "deflate": "zlib", "zstd": "zstd"}
-
-
-def is_web(url: str) -> bool:
-    """Tell whether a URL is one of a web server, and of nothing in between."""
-    return url.startswith(("http://", "https://")) and "::" not in url
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,23 +60,25 @@ class WebInfo:
         has_ranges: it can be read from any place.
         encoding: how the server packs it on the way, as `Content-Encoding`; "" if not at all.
         media_type: as `Content-Type`, without parameters.
+        version: changes when the file does.
     """
 
     size_bytes: int | None
     has_ranges: bool
     encoding: str
     media_type: str
+    version: str
 
 
-def look(url: str, patience_s: float = PATIENCE_S) -> WebInfo:
-    """Ask a server about a file, by a request for its first byte.
+def probe(url: str, retry_limit_s: float = RETRY_LIMIT_S) -> WebInfo:
+    """Learn a file's size and version from a request for its first byte.
 
     Raises:
         OSError, http.client.HTTPException: as of `urllib.request`.
-        InputError: the URL is none.
+        InputError: the URL is invalid.
     """
     try:
-        with patiently(lambda: _request(url, {"Range": "bytes=0-0"}), patience_s) as response:
+        with with_retries(lambda: _request(url, {"Range": "bytes=0-0"}), retry_limit_s) as response:
             headers, status = response.headers, response.status
     except urllib.error.HTTPError as error:
         if error.code != 416:  # an empty file has no first byte
@@ -82,17 +86,28 @@ def look(url: str, patience_s: float = PATIENCE_S) -> WebInfo:
         headers, status = error.headers, 416
         error.close()
     encoding = headers.get("Content-Encoding", "").strip().lower().replace("identity", "")
-    size: int | None = None
-    if status == 200:
-        size = _number(headers.get("Content-Length"))
-    else:
-        size = _number(headers.get("Content-Range", "").rpartition("/")[2])
+    size = _file_bytes(status, headers)
     return WebInfo(
         size_bytes=size,
         has_ranges=status != 200 and not encoding,
         encoding=encoding,
         media_type=headers.get_content_type(),
+        version=_version(headers, size),
     )
+
+
+def _file_bytes(status: int, headers: Any) -> int | None:
+    """Return the length of the whole file, if a response states it."""
+    if status != 200:
+        return _number(headers.get("Content-Range", "").rpartition("/")[2])
+    is_chunked = "chunked" in headers.get("Transfer-Encoding", "").lower()
+    return None if is_chunked else _number(headers.get("Content-Length"))
+
+
+def _version(headers: Any, size_bytes: int | None) -> str:
+    if tag := headers.get("ETag"):
+        return str(tag).removeprefix("W/")[:MAX_VERSION_CHARS]
+    return f"{size_bytes} {headers.get('Last-Modified')}"[:MAX_VERSION_CHARS]
 
 
 class WebFile(io.RawIOBase):
@@ -101,13 +116,15 @@ class WebFile(io.RawIOBase):
     Args:
         url: its address; a name and a password in it are sent as basic authentication.
         name: for messages.
+        split: the task's share of the file; None: all of it, in any version.
 
     Raises:
-        OSError, http.client.HTTPException: the server does not give it, however patiently it is asked.
-        InputError: it has changed since it was opened.
+        OSError, http.client.HTTPException: the request has failed, also after retries.
+        InputError: it has changed since it was planned or opened.
     """
 
-    def __init__(self, url: str, name: str) -> None:
+    def __init__(self, url: str, name: str, split: Split | None = None) -> None:
+        self._split = split if split is not None and split.version else None
         self._url = url
         self._name = name
         self._position = 0  # of the reader
@@ -115,7 +132,7 @@ class WebFile(io.RawIOBase):
         self._at = 0  # of the response
         self._left: int | None = None  # of it; None: unknown
         self._size: int | None = None
-        self._identity: tuple[str | None, ...] | None = None
+        self._version = self._split.version if self._split else ""
         self._has_ranges = True
         self._copy: BinaryIO | None = None
         self.encoding = ""
@@ -138,23 +155,25 @@ class WebFile(io.RawIOBase):
         return self._position
 
     def readinto(self, target: Any) -> int:
-        """Fill the target, if there is enough: whoever peeks at the beginning wants more than a packet."""
+        """Fill the target, if there is enough: format detection needs more than one packet."""
         view, filled = memoryview(target), 0
         while filled < len(view):
-            data = patiently(lambda: self._read(len(view) - filled))  # noqa: B023 - called at once
+            data = with_retries(lambda: self._read(len(view) - filled))  # noqa: B023 - called at once
             if not data:
                 break
             view[filled : filled + len(data)] = data
             filled += len(data)
             self._position += len(data)
+            if self._split is not None and self._left == 0:
+                break  # the caller may only be filling a buffer
         return filled
 
     def begin(self) -> None:
         """Ask for the file, so that it is known how it is sent."""
-        patiently(self._reach)
+        with_retries(self._position_response)
 
     def close(self) -> None:
-        self._hang_up()
+        self._close_response()
         if self._copy is not None:
             self._copy.close()
         super().close()
@@ -166,7 +185,7 @@ class WebFile(io.RawIOBase):
             return self._copy.read(size_bytes)
         if self._size is not None and self._position >= self._size:
             return b""
-        self._reach()
+        self._position_response()
         if self._copy is not None:
             return self._read(size_bytes)
         data = self._receive(size_bytes)
@@ -175,35 +194,41 @@ class WebFile(io.RawIOBase):
         return data
 
     def _receive(self, size_bytes: int) -> bytes:
-        """Return more of the response; what ends too early is no response any more."""
+        """Return more of the response; a response that ends too early is closed."""
         try:
             data: bytes = self._response.read(size_bytes)
             if not data and self._left:
                 raise http.client.IncompleteRead(b"", self._left)
         except Exception:
-            self._hang_up()
+            self._close_response()
             raise
         self._at += len(data)
         if self._left is not None:
             self._left -= len(data)
         return data
 
-    def _reach(self) -> None:
-        """Have a response that stands where the reader does."""
-        if self._response is not None and 0 <= self._position - self._at <= SKIPPED_BYTES:
+    def _position_response(self) -> None:
+        """Make sure that the response's next byte is the one at the reader's position."""
+        ahead = self._position - self._at
+        is_exhausted = self._split is not None and self._left is not None and ahead >= self._left
+        if self._response is not None and 0 <= ahead <= SKIPPED_BYTES and not is_exhausted:
             self._skip()
             return
         if self._response is not None and self._position < self._at and not self._has_ranges:
             self._copy_all()
             return
-        self._hang_up()
+        self._close_response()
         headers = {"Range": f"bytes={self._position}-"} if self._position else {}
+        if self._split is not None and self._split.end > 0 and self._has_ranges:
+            headers = {"Range": f"bytes={self._position}-{request_end(self._split, self._position) - 1}"}
         try:
             self._response = _request(self._url, headers)
         except urllib.error.HTTPError as error:
             if error.code != 416:
                 raise
             error.close()  # nothing is there, behind the end
+            if self._split is not None and self._position < self._split.end:
+                raise file_changed(self._name) from None
             self._size = min(self._position, self._size if self._size is not None else self._position)
             self._response, self._at, self._left = io.BytesIO(), self._position, 0
             return
@@ -211,22 +236,23 @@ class WebFile(io.RawIOBase):
         self._skip()
 
     def _accept(self) -> None:
-        """Take up a response: where it begins, how long it is, and whether it is of the same file."""
+        """Check a new response: where it begins, how long it is, and whether it is of the same file."""
         response = self._response
         headers = response.headers
         self.encoding = headers.get("Content-Encoding", "").strip().lower().replace("identity", "")
         length = None if response.chunked else _number(headers.get("Content-Length"))
         self._at = self._position if response.status == 206 else 0
-        if self._position:
+        if self._position or self._split is not None:
             self._has_ranges = response.status == 206
         self._left = length
-        size = self._at + length if length is not None else None
-        identity = (
-            (headers.get("ETag"),) if headers.get("ETag") else (headers.get("Last-Modified"), str(size))
-        )
-        if self._identity not in (None, identity):
-            raise InputError(f"{shown(self._name)}: the file has changed on its server while it was read")
-        self._identity = identity
+        size = _file_bytes(response.status, headers)
+        if response.status == 206:  # a chunked range has no other length
+            last = _number(headers.get("Content-Range", "").partition("-")[2].partition("/")[0])
+            self._left = length if last is None else last + 1 - self._at
+        version = _version(headers, size)
+        if self._version not in ("", version):
+            raise file_changed(self._name)
+        self._version = version
         if size is not None:
             self._size = size
 
@@ -236,10 +262,11 @@ class WebFile(io.RawIOBase):
 
     def _copy_all(self) -> None:
         """Bring the whole file here, for a reader that goes back and a server that cannot."""
-        self._hang_up()
+        self._close_response()
         copy = tempfile.TemporaryFile(prefix="ringreduce-web-")  # noqa: SIM115 - closed with this file
         try:
             with _Whole(self._url, self._name) as whole:
+                whole._version = self._version
                 shutil.copyfileobj(whole, copy, 1 << 20)
         except BaseException:
             copy.close()
@@ -249,13 +276,13 @@ class WebFile(io.RawIOBase):
 
     def _whole_size(self) -> int:
         if self._size is None:
-            patiently(self._reach)
+            with_retries(self._position_response)
         if self._size is None:  # the server does not say
-            patiently(self._copy_all)
+            with_retries(self._copy_all)
         assert self._size is not None
         return self._size
 
-    def _hang_up(self) -> None:
+    def _close_response(self) -> None:
         if self._response is not None:
             self._response.close()
             self._response = None

@@ -6,6 +6,9 @@ see parts before it.  A job that fails removes what it has sent.
 
 Before any work a file `_temporary` is written, and removed at the end.  So a missing right to write is
 noticed at once, and a second job with this output is refused, but for two that begin in the same moment.
+Deleting is a separate right: without it the empty file stays beside `_SUCCESS`, and readers skip it.
+
+Requests are retried while the server is busy or the connection is lost, as for inputs.
 
 Shell: sends files to remote services.
 """
@@ -14,22 +17,23 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, Final
+from functools import partial
+from typing import Any, TypeVar
 
 from mapreduce.errors import EnvironmentFailed, JobError, OutputError
+from mapreduce.inputs.names import BUCKETS, one_line, shown
 from mapreduce.inputs.remote import file_system
-from mapreduce.inputs.streams import one_line, shown
+from mapreduce.inputs.remote_files import protocols_of
+from mapreduce.inputs.retries import is_transient, with_retries
 from mapreduce.outputs.publishing import SUCCESS, TEMPORARY, part_name
 from mapreduce.work_directory import WorkDirectory
 
 __all__ = ["UrlDirectory"]
 
-# Here the first directory is a bucket, others are only parts of names, and making one would make a bucket.
-_BUCKETS: Final = frozenset(
-    {"s3", "s3a", "gs", "gcs", "az", "abfs", "abfss", "adl", "oss", "cos", "cosn", "tos", "obs", "bos"}
-)
+T = TypeVar("T")
+
 _SECRET = re.compile(r"://[^/@]*@")
 
 
@@ -68,14 +72,14 @@ class UrlDirectory:
                 self._inner = self._inner.rstrip("/")
             self._system.invalidate_cache()
             try:
-                found = self._system.ls(self._inner, detail=False)
+                found = self._retried(lambda: self._system.ls(self._inner, detail=False))
             except FileNotFoundError:
                 return
         # Stores keep an empty object for a directory that was made by hand.
         names = {str(path).rstrip("/").rsplit("/", 1)[-1] for path in found if self._is_below(path)}
         if found and not names and self._system.isfile(self._inner):
             raise OutputError(f"{self._name}: is a file; choose a directory")
-        if TEMPORARY in names:
+        if TEMPORARY in names and SUCCESS not in names:
             raise OutputError(
                 f"{self._name}: another job writes here, or was killed while writing; remove its files "
                 "or choose another URL"
@@ -87,14 +91,14 @@ class UrlDirectory:
         """Write a first file there.
 
         Raises:
-            OutputError: it cannot be written, or somebody has been faster.
+            OutputError: it cannot be written, or another job has been faster.
         """
         self.check()
         self._work = WorkDirectory(self._temp_dir)
         try:
             with self._asking():
-                if self._system.protocol not in _BUCKETS and not _BUCKETS.intersection(self._system.protocol):
-                    self._system.makedirs(self._inner, exist_ok=True)
+                if not protocols_of(self._system) & BUCKETS:  # there it would create a bucket
+                    self._retried(lambda: self._system.makedirs(self._inner, exist_ok=True))
                 self._send(TEMPORARY, b"")
         except BaseException:
             self.abort()
@@ -124,10 +128,9 @@ class UrlDirectory:
         """
         with self._sending():
             if self._ready:
-                targets = [f"{self._inner}/{name}" for name in self._ready]
-                self._sent += targets  # before: an interruption must find them
-                self._system.put(list(self._ready.values()), targets)
-            self._system.rm_file(f"{self._inner}/{TEMPORARY}")
+                self._upload()
+            with suppress(Exception):  # the marker is not worth a finished job
+                self._retried(lambda: self._system.rm_file(f"{self._inner}/{TEMPORARY}"))
             self._send(SUCCESS, listing)
         self._let_go()
 
@@ -143,7 +146,39 @@ class UrlDirectory:
     def _send(self, name: str, data: bytes) -> None:
         path = f"{self._inner}/{name}"
         self._sent.append(path)
-        self._system.pipe_file(path, data)
+        self._retried(lambda: self._system.pipe_file(path, data))
+
+    def _upload(self) -> None:
+        """Send all files at once; after a transient error, send the missing ones singly, with retries."""
+        sources = {f"{self._inner}/{name}": source for name, source in self._ready.items()}
+        self._sent += sources  # before: an interruption must find them
+        try:
+            self._system.put(list(sources.values()), list(sources))
+        except Exception as error:
+            if not is_transient(error):
+                raise
+            for target, source in sources.items():
+                self._retried(partial(self._upload_if_missing, source, target))
+
+    def _upload_if_missing(self, source: str, target: str) -> None:
+        self._system.invalidate_cache()
+        with suppress(FileNotFoundError, PermissionError):
+            if self._system.size(target) == os.path.getsize(source):
+                return
+        self._system.put_file(source, target)
+
+    def _retried(self, request: Callable[[], T]) -> T:
+        has_failed = False
+
+        def attempt() -> T:
+            nonlocal has_failed
+            # fsspec keeps a broken connection; the clients of object stores replace theirs.
+            if has_failed and not protocols_of(self._system) & BUCKETS:
+                self._system = file_system(self.path, fresh=True)[0]
+            has_failed = True
+            return request()
+
+        return with_retries(attempt)
 
     def _let_go(self) -> None:
         if self._work is not None:

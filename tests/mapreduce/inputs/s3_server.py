@@ -28,12 +28,16 @@ class Store:
         page_keys: how many keys an answer lists at most.
         refused: a part of the keys whose upload is refused.
         asked: the requests, as "METHOD path".
+        failures: {part of "METHOD path": (how many such requests fail, status, code)}.
+        sent_bytes: how much of the objects was downloaded.
     """
 
     objects: dict[str, bytes] = field(default_factory=dict)
     page_keys: int = 1_000
     refused: str = ""
     asked: list[str] = field(default_factory=list)
+    failures: dict[str, tuple[int, int, str]] = field(default_factory=dict)
+    sent_bytes: int = 0
     uploads: dict[str, dict[int, bytes]] = field(default_factory=dict)
     url: str = ""
 
@@ -83,6 +87,14 @@ class _Handler(BaseHTTPRequestHandler):
     def _fail(self, status: int, code: str) -> None:
         self._say(status, f"<Error><Code>{code}</Code><Message>{code}</Message></Error>".encode())
 
+    def _fails_as_arranged(self) -> bool:
+        for part, (count, status, code) in self.held.failures.items():
+            if count and part in unquote(f"{self.command} {self.path}"):
+                self.held.failures[part] = (count - 1, status, code)
+                self._fail(status, code)
+                return True
+        return False
+
     def _body(self) -> bytes:
         if "chunked" not in self.headers.get("Transfer-Encoding", ""):
             data = self.rfile.read(int(self.headers.get("Content-Length") or 0))
@@ -111,6 +123,8 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         bucket, key, query = self._parts()
+        if self._fails_as_arranged():
+            return
         if not key:
             self._list(bucket, query)
             return
@@ -119,6 +133,9 @@ class _Handler(BaseHTTPRequestHandler):
             self._fail(404, "NoSuchKey")
             return
         headers = {"ETag": _tag(data), "Last_Modified": "Tue, 02 Jan 2024 03:04:05 GMT"}
+        if self.headers.get("If-Match", headers["ETag"]) != headers["ETag"]:
+            self._fail(412, "PreconditionFailed")
+            return
         wanted = re.fullmatch(r"bytes=(\d+)-(\d*)", self.headers.get("Range") or "")
         if wanted is None:
             self._say(200, data, Accept_Ranges="bytes", **headers)
@@ -127,6 +144,7 @@ class _Handler(BaseHTTPRequestHandler):
         if start >= len(data):
             self._fail(416, "InvalidRange")
             return
+        self.held.sent_bytes += end + 1 - start
         self._say(206, data[start : end + 1], Content_Range=f"bytes {start}-{end}/{len(data)}", **headers)
 
     def _list(self, bucket: str, query: dict[str, str]) -> None:
@@ -171,6 +189,8 @@ class _Handler(BaseHTTPRequestHandler):
     def do_PUT(self) -> None:
         bucket, key, query = self._parts()
         data = self._body()
+        if self._fails_as_arranged():
+            return
         if not key:
             self.held.objects.setdefault(bucket, b"")
             self._say(200)
@@ -210,6 +230,8 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_DELETE(self) -> None:
         bucket, key, query = self._parts()
+        if self._fails_as_arranged():
+            return
         if "uploadId" in query:
             self.held.uploads.pop(query["uploadId"], None)
         else:

@@ -73,7 +73,7 @@ def test_many_small_streams_do_not_depend_on_where_reads_end(
     pieces = [TEXT[i : i + 900] for i in range(0, 30_000, 900)]
     path.write_bytes(b"".join(map(COMPRESS[ending], pieces)))
     for size in (1, 7, 1000):
-        monkeypatch.setattr("mapreduce.inputs.streams.READ_BYTES", size)
+        monkeypatch.setattr("mapreduce.inputs.compression.READ_BYTES", size)
         assert read(path) == b"".join(pieces)
 
 

@@ -1,0 +1,284 @@
+"""Which files a URL stands for: a file, a directory or a glob.
+
+A directory that a glob matches is read, as on this machine.  fsspec's own `glob` and `find` skip a directory
+whose listing fails, which would drop its files silently; so servers are listed here, level by level.
+
+In an object store `data` can be both an object and the prefix of other objects.  The name means the directory
+if it ends in "/", or if the object is empty: some tools write such an object to mark a directory.
+
+Shell: lists directories of servers and archives.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from fnmatch import fnmatchcase
+from functools import partial
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+from mapreduce.errors import EnvironmentFailed, InputError
+from mapreduce.inputs.failures import reading
+from mapreduce.inputs.names import BUCKETS, is_web, links_of, one_line, shown
+from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
+from mapreduce.inputs.remote import file_system, version_of
+from mapreduce.inputs.retries import with_retries
+from mapreduce.inputs.web import probe
+
+__all__ = ["RemoteFile", "matching_urls", "protocols_of", "remote_files"]
+
+# fsspec's description of a file or directory: "name", "type", "size" and more.
+Info = dict[str, Any]
+
+_WILDCARD = re.compile(r"[*?[]")
+# An archive is listed from its index, which cannot fail halfway.  Web servers have no real directories.
+_LISTED_BY_FSSPEC = frozenset({"zip", "tar", "http", "https"})
+
+
+class RemoteFile(NamedTuple):
+    """A file that was found.
+
+    Attributes:
+        url: opens it.
+        size_bytes: None if the server does not say.
+        can_seek: it can be read from any position.
+        version: changes when the file does; "": it is not checked.
+    """
+
+    url: str
+    size_bytes: int | None
+    can_seek: bool
+    version: str
+
+
+def remote_files(url: str, hidden: bool, remarks: Remarks) -> list[RemoteFile]:
+    """Return the files that a URL stands for now, in the order of their names.
+
+    Args:
+        url: of a file, or of a directory, or a glob.
+        hidden: whether names in directories that begin with "." or "_" are read too.
+        remarks: counts what is left out.
+
+    Raises:
+        InputError: there are none, or the server cannot be asked.
+    """
+    try:
+        with reading(url):
+            if is_web(url) and not any(character in urlsplit(url).path for character in "*["):
+                return [_web_file(url, remarks)]
+            return _found(url, hidden, remarks)
+    except EnvironmentFailed as error:
+        raise InputError(str(error)) from error
+
+
+def matching_urls(url: str) -> list[str]:
+    """Return the files and directories that a glob matches, sorted; without wildcards, itself if it exists.
+
+    Raises:
+        InputError: the server cannot be asked.
+    """
+    try:
+        with reading(url):
+            system, path = _connect(url)
+            if with_retries(lambda: system.exists(path)):
+                return [url]
+            found = with_retries(lambda: _matches(system, path)) if _WILDCARD.search(path) else []
+            return sorted({_url_of(url, system, path, info["name"]) for info in found})
+    except EnvironmentFailed as error:
+        raise InputError(str(error)) from error
+
+
+def protocols_of(system: Any) -> set[str]:
+    """Return the protocols that name an fsspec file system."""
+    return {system.protocol} if isinstance(system.protocol, str) else set(system.protocol)
+
+
+def _connect(url: str) -> tuple[Any, str]:
+    try:
+        system, path = with_retries(lambda: file_system(url))
+    except ImportError as error:
+        raise InputError(f"{shown(url)}: a package is missing: {one_line(error)}") from None
+    system.invalidate_cache()
+    return system, path
+
+
+def _web_file(url: str, remarks: Remarks) -> RemoteFile:
+    info = probe(url)
+    if info.media_type == "text/html" and urlsplit(url).path.endswith("/"):
+        remarks.add(Remark.PAGE, shown(url))
+    can_seek = info.has_ranges and info.size_bytes is not None
+    # A page without ranges is read by one request, and may be generated with a new ETag each time.
+    return RemoteFile(url, info.size_bytes, can_seek, info.version if can_seek else "")
+
+
+def _found(url: str, hidden: bool, remarks: Remarks) -> list[RemoteFile]:
+    system, path = _connect(url)
+    wants_directory = next((link for link in links_of(url) if "://" in link), url).endswith("/")
+    if _WILDCARD.search(path) and not with_retries(lambda: system.exists(path)):
+        matches = with_retries(lambda: _matches(system, path.rstrip("/")))
+        matches = [info for info in matches if _is_directory(info) or not wants_directory]
+        files = _files_of_matches(system, path, matches, hidden, remarks)
+        nothing = "no file matches the pattern"
+    else:
+        info = with_retries(lambda: system.info(path))
+        may_be_marker = bool(protocols_of(system) & BUCKETS) and (wants_directory or info.get("size") == 0)
+        below = _files_below(system, path) if _is_directory(info) or may_be_marker else {}
+        if not below and not _is_directory(info):
+            return [_file_of(url, info)]
+        files = {name: info for name, info in below.items() if hidden or not _is_hidden(name, path, remarks)}
+        nothing = 'the directory has no files to read (names that begin with "." or "_" need --hidden)'
+    if not files:
+        raise InputError(f"{shown(url)}: {nothing}")
+    urls = {name: _url_of(url, system, path, name) for name in sorted(files)}
+    return [
+        _web_file(found_url, remarks) if is_web(found_url) else _file_of(found_url, files[name])
+        for name, found_url in urls.items()
+    ]
+
+
+def _files_of_matches(
+    system: Any, pattern: str, matches: list[Info], hidden: bool, remarks: Remarks
+) -> dict[str, Info]:
+    """Return the files that a glob matches, and those in the directories that it matches, by name."""
+    last = _base_name(pattern)
+    if not hidden and not is_hidden(last):  # archives from macOS are full of metadata files
+        matches = [info for info in matches if not is_bookkeeping(_base_name(info["name"]))]
+    files = {info["name"]: info for info in matches if not _is_directory(info)}
+    if last == "**" and files:  # it has matched the files of every directory itself
+        return files
+    outer = None
+    for directory in sorted(info["name"].rstrip("/") + "/" for info in matches if _is_directory(info)):
+        if outer is not None and directory.startswith(outer):
+            continue
+        outer = directory
+        if _base_name(directory).startswith(".") and not hidden and not last.startswith("."):
+            remarks.add(Remark.HIDDEN, shown(directory))
+            continue
+        for name, info in _files_below(system, directory.rstrip("/")).items():
+            if name not in files and (hidden or not _is_hidden(name, directory, remarks)):
+                files[name] = info
+    return files
+
+
+def _matches(system: Any, pattern: str) -> list[Info]:
+    """Return the files and directories that a glob matches."""
+    if protocols_of(system) & _LISTED_BY_FSSPEC:
+        return [{**info, "name": name} for name, info in system.glob(pattern, detail=True).items()]
+    parts = pattern.split("/")
+    first = next(index for index, part in enumerate(parts) if _WILDCARD.search(part))
+    found: list[Info] = [{"name": "/".join(parts[:first]) or "/" * min(first, 1), "type": "directory"}]
+    for index, part in enumerate(parts[first:], first):
+        directories = [info["name"] for info in found if _is_directory(info)]
+        if "**" in part:
+            rest = "/".join(parts[index:])
+            return [info for directory in directories for info in _deep_matches(system, directory, rest)]
+        found = [
+            info
+            for directory in directories
+            for info in _children(system, directory, _WILDCARD.split(part)[0])
+            if fnmatchcase(_base_name(info["name"]), part)
+        ]
+    return found
+
+
+def _deep_matches(system: Any, directory: str, pattern: str) -> Iterator[Info]:
+    """Yield what a pattern with `**` matches below a directory."""
+    from fsspec.utils import glob_translate
+
+    matches, start = re.compile(glob_translate(pattern)).match, len(directory.rstrip("/")) + 1
+    parents: set[str] = set()
+    for name, info in _files_below(system, directory).items():
+        if matches(name[start:]):
+            yield info
+        parents.update(name[:end] for end in range(start, len(name)) if name[end] == "/")
+    yield from ({"name": name, "type": "directory"} for name in sorted(parents) if matches(name[start:]))
+
+
+def _children(system: Any, directory: str, prefix: str = "") -> list[Info]:
+    """List a directory; entries whose names do not begin with `prefix` may be missing."""
+    listed = None
+    if prefix and "s3" in protocols_of(system):
+        try:
+            listed = system.find(directory, maxdepth=1, withdirs=True, detail=True, prefix=prefix).values()
+        except ValueError:
+            pass  # older releases of s3fs cannot filter one level
+    try:
+        listed = system.ls(directory, detail=True) if listed is None else listed
+    except FileNotFoundError:
+        return []
+    children = [info for info in listed if info["name"].strip("/") != directory.strip("/")]
+    return [_link_target(system, info) if info["type"] == "link" else info for info in children]
+
+
+def _link_target(system: Any, link: Info) -> Info:
+    target: Info = {**system.info(link["name"]), "name": link["name"], "islink": True}
+    return {**target, "size": None} if target["type"] == "link" else target  # FTP gives the link's own size
+
+
+def _files_below(system: Any, directory: str) -> dict[str, Info]:
+    """Return all files below a directory, by name."""
+    if protocols_of(system) & (BUCKETS | _LISTED_BY_FSSPEC):  # an object store lists all levels at once
+        found: dict[str, Info] = with_retries(lambda: system.find(directory, detail=True))
+        return {
+            name: {**info, "name": name}
+            for name, info in found.items()
+            # Index pages link to themselves in other orders, as in "?C=N".
+            if name.strip("/") != directory.strip("/") and not (is_web(name) and "/?" in name)
+        }
+    files, waiting = {}, [directory]
+    while waiting:
+        for info in with_retries(partial(_children, system, waiting.pop())):
+            # A link to a directory may lead in a circle.  It counts as a file, and opening it fails.
+            if _is_directory(info) and not info.get("islink"):
+                waiting.append(info["name"])
+            else:
+                files[info["name"]] = info
+    return files
+
+
+def _is_directory(info: Info) -> bool:
+    return bool(info["type"] == "directory")
+
+
+def _base_name(path: str) -> str:
+    return path.rstrip("/").rpartition("/")[2]
+
+
+def _is_hidden(name: str, root: str, remarks: Remarks) -> bool:
+    inner = name[len(root) :] if name.startswith(root) else name
+    parts = [part for part in inner.split("/") if is_hidden(part) and part != "."]
+    if parts and not is_bookkeeping(parts[0]):
+        remarks.add(Remark.HIDDEN, shown(name))
+    return bool(parts)
+
+
+def _file_of(url: str, info: Info) -> RemoteFile:
+    size = info.get("size")
+    if size is None:
+        return RemoteFile(url, None, False, "")
+    is_on_web = any(map(is_web, links_of(url)))
+    # The index of an archive has versions of its members; a cache in front of a web server has none.
+    has_version = not is_on_web or url.startswith(("zip://", "tar://"))
+    return RemoteFile(url, size, not is_on_web, version_of(info) if has_version else "")
+
+
+def _url_of(url: str, system: Any, path: str, found: str) -> str:
+    """Return the URL of a file found below `url`, with host and chain kept as they were.
+
+    Args:
+        url: what was looked up.
+        system, path: as of `file_system`.
+        found: a path in it.
+    """
+    links = links_of(url)
+    place = next((number for number, link in enumerate(links) if "://" in link), 0)
+    protocol, _, rest = links[place].partition("://")
+    host, _, inner = rest.partition("/")
+    if len(links) == 1 and host and path.strip("/") == inner.strip("/") != rest.strip("/"):
+        # The path does not say on which host it is.
+        return f"{protocol}://{host}/{found.lstrip('/')}"
+    if len(links) == 1:
+        return str(system.unstrip_protocol(found))
+    links[place] = f"{protocol}://{found.removeprefix(f'{protocol}://')}"
+    return "::".join(links)
