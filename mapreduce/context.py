@@ -48,6 +48,8 @@ class TaskContext:
         self.attempt = 1
         self._side_files: Mapping[str, str] = {}
         self._directory = ""  # for temporary files, which go with the job
+        self._map_tasks = 0  # of the step; 0: unknown
+        self._step_is_empty = False  # in a reduce task: no partition has any input
         self._lock: Callable[[str], AbstractContextManager[int]] | None = None
         self._status: Callable[[str], None] | None = None
         self._report_skipped: Callable[[str], None] | None = None

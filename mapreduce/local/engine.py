@@ -220,6 +220,7 @@ class Engine:
             out_format=str(output_style(self._options)) if last and self._target is not None else None,
             split_bytes=self._options["split_bytes"],
             memory_bytes=self._memory_bytes,
+            map_tasks=len(splits),
         )
         if isinstance(step.partitioner, TotalOrder):
             setup = self._with_borders(setup, step, step.partitioner, splits)
@@ -237,7 +238,11 @@ class Engine:
             for partition, run in done.ranges:
                 runs[partition].append(run)
                 self._totals.shuffle_bytes += run.length
-        orders = [ReduceOrder(task=i, attempt=0, runs=tuple(of), out_path="") for i, of in enumerate(runs)]
+        is_empty = not any(runs)
+        orders = [
+            ReduceOrder(task=i, attempt=0, runs=tuple(of), out_path="", step_is_empty=is_empty)
+            for i, of in enumerate(runs)
+        ]
         reduced = self._run_stage(setup, orders)
         self._totals.reduce_tasks += len(orders)
         for path in {done.path for done in mapped}:

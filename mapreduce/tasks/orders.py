@@ -35,6 +35,7 @@ class StepSetup:
         head_bytes: left free at the beginning of each file that holds the output of one attempt alone.
         reports_imports: tasks report the installed modules that they import, for other children to preload.
         omits_empty_parts: nobody opens a part without pairs, so its file need not be made.
+        map_tasks: how many the step has; 0: unknown.
     """
 
     step: str
@@ -50,6 +51,7 @@ class StepSetup:
     head_bytes: int = 0
     reports_imports: bool = False
     omits_empty_parts: bool = False
+    map_tasks: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +82,7 @@ class ReduceOrder:
     runs: tuple[RunRange, ...]
     out_path: str
     number: int = 0
+    step_is_empty: bool = False  # no partition has any input
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

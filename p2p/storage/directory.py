@@ -91,7 +91,7 @@ class DataDirectory:
                 path = Path(tempfile.mkdtemp(prefix=TEMPORARY_PREFIX))
             else:
                 path.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self.path = path
+            self.path = path.absolute()  # tasks change their working directory
             self._lock = _locked(path)
             self._locks = lock_against_cleaners(path)
         except OSError as error:

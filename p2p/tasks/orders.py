@@ -114,6 +114,7 @@ class TaskOrders:
             head_bytes=HEAD_BYTES,
             reports_imports=True,
             omits_empty_parts=True,
+            map_tasks=len(opened.plan.steps[setup.step].splits),
         )
         plan = opened.plan
         load = Load(
@@ -127,7 +128,14 @@ class TaskOrders:
         out_path = os.path.join(load.work_dir, f"part-{task:05d}.{attempt}")
         if effect.setup.kind is StageKind.REDUCE:
             runs = self._runs(effect)
-            return ReduceOrder(task=task, attempt=attempt, number=number, runs=runs, out_path=out_path)
+            return ReduceOrder(
+                task=task,
+                attempt=attempt,
+                number=number,
+                runs=runs,
+                out_path=out_path,
+                step_is_empty=not any(effect.reads),
+            )
         split = self._split(effect, more_blocks)
         if effect.setup.kind is StageKind.SAMPLE:
             return SampleOrder(

@@ -386,6 +386,8 @@ class Attempt(AttemptInput):
         context._side_files = setup.side_files
         context._report_skipped = self._report_skipped
         context._directory = setup.work_dir
+        context._map_tasks = setup.map_tasks
+        context._step_is_empty = isinstance(order, ReduceOrder) and order.step_is_empty
         ask = self._ask_lock if setup.asks_for_locks else None
         context._lock = ask or (lambda name: file_lock(setup.work_dir, name))
         context._status = lambda text: self._tell(
