@@ -15,3 +15,8 @@ os.environ["RINGREDUCE_HISTORY"] = "off"
 for number, handler in ((signal.SIGINT, signal.default_int_handler), (signal.SIGHUP, signal.SIG_DFL)):
     if signal.getsignal(number) is signal.SIG_IGN:
         signal.signal(number, handler)
+
+
+def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
+    """Name bytes by their argument: gzip data holds the time, and all workers must collect the same ids."""
+    return argname if isinstance(val, bytes) else None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from itertools import chain, groupby, islice
+from itertools import chain, groupby
 from typing import Any
 
 import pyarrow as pa
@@ -19,6 +19,7 @@ from mapreduce.errors import BadValue
 from mapreduce.values.columns import short_repr
 from mapreduce.values.json_text import plain_of, text_of
 from mapreduce.values.keeping import keep
+from mapreduce.values.sizes import chunks
 
 CHUNK_ROWS = 4096
 MAX_COLUMNS = 4096
@@ -106,8 +107,7 @@ def tables_among(results: Iterable[Any], key: Names = ()) -> Iterator[pa.Table]:
         if are_tables:
             yield from map(imported, some)
         else:
-            kept = map(keep, some)
-            while chunk := list(islice(kept, CHUNK_ROWS)):
+            for chunk in chunks(map(keep, some), CHUNK_ROWS):
                 yield table_of_values(columns_of(chunk), key)
 
 

@@ -195,6 +195,8 @@ Function core_group_strings;                                                   /
 Function core_sort, core_rank_strings;                                         /* sorting.c */
 Function core_take_strings, core_join_strings, core_split_fields;              /* strings.c */
 Function core_encode_text, core_encode_jsonl, core_lines;                      /* text.c */
+Function core_large_bytes;                                                     /* sizes.c */
+extern PyType_Spec chunk_spec;                                                 /* sizes.c */
 extern PyType_Spec table_spec;                                                 /* table.c */
 
 #pragma GCC visibility pop

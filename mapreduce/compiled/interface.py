@@ -48,6 +48,22 @@ class Core(Protocol):
 
     Table: Callable[[], Table]
 
+    def Chunk(  # noqa: N802 - it is a class
+        self,
+        items: Iterator[Any],
+        max_items: int,
+        max_bytes: int,
+        atoms: set[type],
+        weigh: Callable[[Any], int],
+        /,
+    ) -> Any:
+        """See `mapreduce.values.sizes.next_chunk`; `weigh` takes the items that are not plain."""
+
+    def large_bytes(
+        self, items: Column, max_bytes: int, atoms: set[type], weigh: Callable[[Any], int], /
+    ) -> int:
+        """See `mapreduce.values.sizes.large_bytes`."""
+
     def pile(
         self, pairs: Iterator[Any], atoms: set[type], keep: Keep, keys: Column, values: Column, /
     ) -> tuple[Any, ...]:

@@ -14,7 +14,8 @@
 /* Every C file of this folder, in alphabetical order. */
 __asm__(".pushsection " READ_ONLY_SECTION "\n" LABEL("ringreduce_sources")
         EMBED("buffer.c") EMBED("core.h") EMBED("grouping.c") EMBED("module.c") EMBED("packing.c")
-        EMBED("pairs.c") EMBED("sorting.c") EMBED("strings.c") EMBED("table.c") EMBED("text.c")
+        EMBED("pairs.c") EMBED("sizes.c") EMBED("sorting.c") EMBED("strings.c") EMBED("table.c")
+        EMBED("text.c")
         ".byte 0\n.popsection\n");
 extern const char sources[] __asm__("ringreduce_sources") __attribute__((visibility("hidden")));
 
@@ -34,6 +35,7 @@ static PyMethodDef functions[] = {
     FUNCTION(join_strings),
     FUNCTION(kept_lists),
     FUNCTION(kept_pairs),
+    FUNCTION(large_bytes),
     FUNCTION(lines),
     FUNCTION(pack_column),
     FUNCTION(partitions),
@@ -47,11 +49,15 @@ static PyMethodDef functions[] = {
     {0},
 };
 
-static int add_types(PyObject *module) {
-    PyObject *table = PyType_FromSpec(&table_spec);
-    int status = PyModule_AddObjectRef(module, "Table", table);
-    Py_XDECREF(table);
+static int add_type(PyObject *module, const char *name, PyType_Spec *spec) {
+    PyObject *type = PyType_FromSpec(spec);
+    int status = PyModule_AddObjectRef(module, name, type);
+    Py_XDECREF(type);
     return status;
+}
+
+static int add_types(PyObject *module) {
+    return add_type(module, "Table", &table_spec) < 0 ? -1 : add_type(module, "Chunk", &chunk_spec);
 }
 
 static PyModuleDef_Slot slots[] = {{Py_mod_exec, add_types}, {0}};

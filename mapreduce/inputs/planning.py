@@ -51,6 +51,9 @@ STANDARD_INPUT = "-"
 SPLIT_SLOP = 1.1
 # So many tasks keep hundreds of cores busy, and cost less than a second.
 SMALL_FILE_TASKS = 256
+# More splits below this size are a slip, such as a forgotten unit: tasks would cost more than their work.
+TINY_SPLIT_BYTES = 1 << 20
+MAX_TINY_SPLITS = 100_000
 
 
 class Reader(Protocol):
@@ -214,29 +217,24 @@ def plan_splits(
         split_bytes: how long a range should be.
 
     Raises:
-        UsageError: `split_bytes` is less than 1.
+        UsageError: `split_bytes` is less than 1, or would give more than `MAX_TINY_SPLITS` tiny splits.
     """
     if split_bytes < 1:
         raise UsageError(f"a split of {split_bytes} bytes is too small: choose at least 1 byte")
+    can_be_entered = reader.splittable
+    steps = [
+        (source, _range_bytes(source, reader, split_bytes) if can_be_entered else 0) for source in sources
+    ]
+    _refuse_tiny_splits(steps, split_bytes)
     splits: list[Split] = []
     whole: list[int] = []  # the numbers of splits that are whole files
-    can_be_entered = reader.splittable
-    for source in sources:
-        path, size = source.path, source.size_bytes
-        split_of = partial(Split, path=path, name=source.name, version=source.version)
-        step = split_bytes
-        # Files of one split are not asked for their alignment: that may mean to open them.
-        if not (source.splittable and can_be_entered):
+    for source, step in steps:
+        size = source.size_bytes
+        split_of = partial(Split, path=source.path, name=source.name, version=source.version)
+        if not step:
             whole.append(len(splits))
             splits.append(split_of(size_bytes=size))
             continue
-        if size > step:
-            alignment = reader.alignment_bytes(path)
-            if alignment == 0:
-                whole.append(len(splits))
-                splits.append(split_of(size_bytes=size))
-                continue
-            step = max(1, round(step / alignment)) * alignment
         start = 0
         if size <= step * SPLIT_SLOP:
             whole.append(len(splits))
@@ -246,6 +244,29 @@ def plan_splits(
         splits.append(split_of(start=start, end=size, size_bytes=size - start))
     most = -(-len(whole) // SMALL_FILE_TASKS)
     return splits if most <= 1 else list(_shared(splits, frozenset(whole), most, split_bytes))
+
+
+def _range_bytes(source: Source, reader: Reader, split_bytes: int) -> int:
+    """Return the length of a file's ranges, 0 if it can be read from its start only."""
+    if not source.splittable:
+        return 0
+    if source.size_bytes <= split_bytes:
+        return split_bytes  # asking for its alignment may mean to open it
+    alignment = reader.alignment_bytes(source.path)
+    return alignment and max(1, round(split_bytes / alignment)) * alignment
+
+
+def _refuse_tiny_splits(steps: Sequence[tuple[Source, int]], split_bytes: int) -> None:
+    """Count the splits from the sizes, before any is built."""
+    if split_bytes >= TINY_SPLIT_BYTES:
+        return
+    count = sum(-(-source.size_bytes // step) for source, step in steps if 0 < step < source.size_bytes)
+    if count > MAX_TINY_SPLITS:
+        advice = f"did you mean {split_bytes}M?" if split_bytes <= 4096 else "choose 1M or more"
+        raise UsageError(
+            f"splits of {split_bytes:,} bytes would make {count:,} map tasks, and below 1M at most "
+            f"{MAX_TINY_SPLITS:,} are allowed: --split-size is in bytes; {advice}"
+        )
 
 
 def _shared(splits: Sequence[Split], whole: frozenset[int], most: int, split_bytes: int) -> Iterator[Split]:

@@ -25,7 +25,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache, partial
-from itertools import chain, islice
+from itertools import chain
 from operator import itemgetter
 from typing import Any, Final, NoReturn
 
@@ -33,6 +33,7 @@ from mapreduce import compiled
 from mapreduce.errors import BadValue
 from mapreduce.values.columns import short_repr
 from mapreduce.values.kinds import PLAIN_KINDS
+from mapreduce.values.sizes import next_chunk
 
 Pair = tuple[Any, Any]
 # From which pairs can be read again.
@@ -66,7 +67,7 @@ def encoded(out_format: str, pairs: Iterable[Pair]) -> Iterator[bytes]:
     encode = encoder(out_format)
     remaining = iter(pairs)
     count = CHUNK_PAIRS
-    while chunk := list(islice(remaining, count)):
+    while chunk := list(next_chunk(remaining, count)):
         data = encode(chunk)
         # Where pairs are large, fewer of them are held at a time.
         count = max(1, min(CHUNK_PAIRS, 2 * count, count * CHUNK_BYTES // (len(data) or 1)))

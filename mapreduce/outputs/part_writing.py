@@ -12,7 +12,6 @@ from __future__ import annotations
 import errno
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from itertools import islice
 from typing import Any, BinaryIO, Protocol
 
 from mapreduce.errors import EnvironmentFailed
@@ -44,6 +43,7 @@ def write_part(out_format: str, file: BinaryIO, pairs: Iterable[tuple[Any, Any]]
     """
     from mapreduce.outputs.formats import encoded  # whoever only moves parts needs none of it
     from mapreduce.outputs.styles import PARQUET, style_of
+    from mapreduce.values.sizes import chunks
 
     style = style_of(out_format)
     if style.by_key:
@@ -53,9 +53,8 @@ def write_part(out_format: str, file: BinaryIO, pairs: Iterable[tuple[Any, Any]]
         writer.write_stream(iter(pairs))
         return writer.finish()
     if style.format == PARQUET:
-        before, rest = file.tell(), iter(pairs)
-        chunks = iter(lambda: list(islice(rest, PARQUET_CHUNK_PAIRS)), [])
-        columns = ({"key": [key for key, _ in some], "value": [one for _, one in some]} for some in chunks)
+        before, lists = file.tell(), chunks(pairs, PARQUET_CHUNK_PAIRS)
+        columns = ({"key": [key for key, _ in some], "value": [one for _, one in some]} for some in lists)
         write_columns(columns, style.compress, file)
         return file.tell() - before
     return write_encoded(encoded(style.format, pairs), style.compress, file)

@@ -13,7 +13,6 @@ import pickle
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from itertools import islice
 from typing import Any, ClassVar
 
 from mapreduce.errors import InputError
@@ -23,6 +22,7 @@ from mapreduce.loading.code import packed_value, unpacked_value
 from mapreduce.plan import Split
 from mapreduce.readers.batches import ListBatch
 from mapreduce.stored_by_name import stored_by_name
+from mapreduce.values.sizes import next_chunk
 
 __all__ = ["Records", "from_memory"]
 
@@ -89,7 +89,7 @@ def _written_records(
     records: Iterable[Any], directory: str, split_bytes: int, pack: Callable[[Any], bytes]
 ) -> Iterator[Source]:
     left, count = iter(records), 0
-    group = list(islice(left, GROUP_RECORDS))
+    group = list(next_chunk(left, GROUP_RECORDS))
     for number in range(1 << 30):
         path = os.path.join(directory, f"records-{number:05d}")
         with open(path, "wb") as file:
@@ -100,7 +100,7 @@ def _written_records(
                     raise InputError(f"the records cannot be sent to another process: {error}") from None
                 file.write(_HEAD.pack(len(data), count) + data)
                 count += len(group)
-                group = list(islice(left, GROUP_RECORDS))
+                group = list(next_chunk(left, GROUP_RECORDS))
         yield Source(path=path, name="records", size_bytes=os.path.getsize(path), splittable=False)
         if not group:
             return

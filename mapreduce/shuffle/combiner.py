@@ -8,7 +8,7 @@ key is made.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, islice
 from operator import is_, itemgetter
 from typing import Any
 
@@ -50,9 +50,10 @@ def recombined(
         (key, its values); none for a key of which the combiner leaves nothing.
     """
     for key, values in groups:
-        held = list(values)
-        several = [0] if len(held) > 1 else []
-        keys, rows, is_single, _ = _combined(combine, [key], held[:1], several, [held] if several else [])
+        rest = iter(values)
+        head = list(islice(rest, 2))
+        several, streams = ([0], [chain(head, rest)]) if len(head) > 1 else ([], [])
+        keys, rows, is_single, _ = _combined(combine, [key], head[:1], several, streams)
         columns = [[row] for row in rows] if is_single else rows
         if value_order is not None:
             sort_values(keys, columns, value_order)

@@ -17,7 +17,6 @@ spilled cannot be seen in its output; only this makes it right to let memory dec
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from itertools import islice
 from typing import Any, BinaryIO
 
 from mapreduce.shuffle.combiner import Combine, combined, recombined
@@ -35,15 +34,19 @@ from mapreduce.shuffle.run_ranges import (
 )
 from mapreduce.values.columns import encoded_size
 from mapreduce.values.keys import Pair, in_key_order
+from mapreduce.values.sizes import large_bytes, next_chunk
 from mapreduce.values.value_order import ValueOrder, sort_values
 
 __all__ = ["MapOutput"]
 
 # Estimated bytes of pairs in one combiner round.  A constant: see above.
 ROUND_BYTES = 96 << 20
+# Of large pairs a round holds less, since a combiner may copy all of them at once.
+ROUND_LARGE_BYTES = 32 << 20
 CHUNK_PAIRS = 16_384
 # Between two looks at the memory there are no more pairs than this, to begin with, and then no more than
 # take about so many bytes: a reader of documents gives pairs a thousand times as large as one of words.
+# Large pairs are weighed one by one (`mapreduce.values.sizes`); small ones are estimated from a sample.
 FIRST_CHUNK_PAIRS = 256
 CHUNK_BYTES = 8 << 20
 SMALL_BYTES = 4 << 20
@@ -108,6 +111,8 @@ class MapOutput:
         self._pairs = 0
         self._fresh_bytes = 0
         self._value_bytes = 0
+        self._large_bytes = 0
+        self._combined_large_bytes = 0
         self._last_size = 0
         self._key_bytes = KEY_OVERHEAD_BYTES
         self._spills: list[list[RunRange | None]] = []
@@ -120,32 +125,40 @@ class MapOutput:
             check_first(first)
             # Apart from the others, which then come through one iterator less.
             groups.add_pairs(iter((first,)))
-            groups.add_pairs(islice(pairs, self._chunk_pairs - 1))
-            self._after_chunk(*first, self._chunk_pairs)
+            first_bytes = large_bytes([first])
+            rest = next_chunk(pairs, self._chunk_pairs - 1, CHUNK_BYTES)
+            groups.add_pairs(iter(rest))
+            self._large_bytes += first_bytes + rest.large_bytes
+            # A large pair is counted already, and says nothing about the small ones.
+            key, value = (None, None) if first_bytes else first
+            self._after_chunk(key, value, 1 + rest.count if rest.large_bytes else self._chunk_pairs)
 
     def add_items(self, keys: list[Any], values: list[Any]) -> None:
         """Collect the items of one dict, whose keys need not be compared with each other."""
         if keys:
             self._fresh.add_items(keys, values)
-            self._after_chunk(keys[0], values[0], len(keys))
+            self._large_bytes += large_bytes(keys) + large_bytes(values)
+            key, value = (None, None) if large_bytes([keys[0], values[0]]) else (keys[0], values[0])
+            self._after_chunk(key, value, len(keys))
 
     def _after_chunk(self, key: Any, value: Any, count: int) -> None:
         self._pairs += count
         self._account(key, value, count)
         if self._combine is not None:
-            if self._fresh_bytes > self._round_bytes:
+            if self._fresh_bytes > self._round_bytes or self._large_bytes > ROUND_LARGE_BYTES:
                 self._end_round()
         elif self._fresh_bytes > self._spill_bytes or (
             self._memory_is_short() and self._fresh_bytes > self._spill_bytes // 8
         ):
             self._show_fresh()
             self._spill(self._fresh)
-            self._fresh_bytes = self._value_bytes = 0
+            self._fresh_bytes = self._value_bytes = self._large_bytes = 0
 
     @property
     def is_small(self) -> bool:
         """True when there are few keys, all in memory."""
-        return self._pairs <= 2 * CHUNK_PAIRS and len(self._fresh) * self._key_bytes < SMALL_BYTES
+        held_bytes = len(self._fresh) * self._key_bytes + self._large_bytes + self._combined_large_bytes
+        return self._pairs <= 2 * CHUNK_PAIRS and held_bytes < SMALL_BYTES and not self._spills
 
     def finish(self, file: BinaryIO, path: str) -> list[RunRange | None]:
         """Write everything.
@@ -177,7 +190,7 @@ class MapOutput:
         size, self._last_size = min(size, self._last_size), size
         self._value_bytes += count * (8 + size)
         self._key_bytes = max(self._key_bytes, KEY_OVERHEAD_BYTES + encoded_size(key))
-        self._fresh_bytes = len(self._fresh) * self._key_bytes + self._value_bytes
+        self._fresh_bytes = len(self._fresh) * self._key_bytes + self._value_bytes + self._large_bytes
 
     def _show_fresh(self) -> None:
         if self._observe is not None and len(self._fresh):
@@ -189,10 +202,13 @@ class MapOutput:
         keys, rows, is_single, _ = combined(self._combine, self._fresh)
         self._combined.add_column(keys, None if is_single else rows, rows)
         self._rounds += 1
-        self._fresh_bytes = self._value_bytes = 0
+        self._combined_large_bytes += large_bytes(keys) + large_bytes(rows)
+        self._fresh_bytes = self._value_bytes = self._large_bytes = 0
         held = len(self._combined) * (self._key_bytes + self._rounds * VALUE_OVERHEAD_BYTES)
+        held += 2 * self._combined_large_bytes  # leaves room for the next round
         if held > self._spill_bytes or (self._memory_is_short() and held > self._spill_bytes // 8):
             self._spill(self._combined)
+            self._combined_large_bytes = 0
 
     def _spill(self, groups: Groups | GroupsOrPile | Pile) -> None:
         path, file = self._files.create()

@@ -17,7 +17,7 @@ from operator import itemgetter
 from typing import Any
 
 from mapreduce.shuffle.groups import Groups, Rows
-from mapreduce.shuffle.run_format import BLOCK_BYTES, columns_of, read_blocks
+from mapreduce.shuffle.run_format import BLOCK_BYTES, columns_of, largest_block, read_blocks
 from mapreduce.shuffle.run_ranges import OpenFiles, RunRange, write_merged, write_rows
 from mapreduce.values.keys import in_key_order, order_key
 from mapreduce.values.value_order import FailedAtKey, ValueOrder, sort_values
@@ -26,6 +26,8 @@ __all__ = ["MAX_FAN_IN", "MIN_FAN_IN", "fan_in_for", "gather", "gather_sorted", 
 
 # A decoded block takes about so many times its encoded size.
 DECODED_FACTOR = 8
+# A run of large values holds so many times its largest block: as read, decoded, and the value before.
+LARGE_BLOCK_FACTOR = 3
 MIN_FAN_IN, MAX_FAN_IN = 4, 128
 
 
@@ -71,12 +73,13 @@ def merge_runs(
         runs: in map task order.
         files: opens them, and holds intermediate runs where there are more than `fan_in`.
         value_order: how each key's values are sorted, or None.
-        fan_in: how many runs are open at once.
+        fan_in: how many runs are open at once; fewer if their blocks are unusually large.
 
     Yields:
         (key, its values): the values are an iterator that is good until the next group is asked for.
     """
     runs = [run if run.is_sorted else _sorted_run(run, files, value_order) for run in runs]
+    fan_in = _fitting_fan_in(runs, files, fan_in)
     while len(runs) > fan_in:
         # Neighbours are merged with neighbours, so that map task order survives.
         runs = [
@@ -85,6 +88,16 @@ def merge_runs(
             if (merged := _merge_some(runs[start : start + fan_in], files, value_order)) is not None
         ]
     yield from _merge_groups(runs, files, value_order)
+
+
+def _fitting_fan_in(runs: Sequence[RunRange], files: OpenFiles, fan_in: int) -> int:
+    """Return how many of these runs fit into the memory that `fan_in` runs of usual blocks take."""
+    usual_bytes = DECODED_FACTOR * BLOCK_BYTES
+    long_runs = (run for run in runs if LARGE_BLOCK_FACTOR * run.length > usual_bytes)
+    largest = max(
+        (largest_block(files.open(run.path), run.offset, run.length) for run in long_runs), default=0
+    )
+    return max(2, fan_in * usual_bytes // max(usual_bytes, LARGE_BLOCK_FACTOR * largest))
 
 
 def _sorted_run(run: RunRange, files: OpenFiles, value_order: ValueOrder | None) -> RunRange:

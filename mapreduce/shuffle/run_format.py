@@ -28,8 +28,9 @@ import msgpack
 from xxhash import xxh3_128_digest
 
 from mapreduce.errors import BadValue
-from mapreduce.values.columns import TUPLES, pack_column, short_repr, unpack_column
+from mapreduce.values.columns import TUPLES, is_constant, pack_column, short_repr, unpack_column
 from mapreduce.values.keys import Pair
+from mapreduce.values.sizes import chunks, large_bytes
 
 MAGIC: Final = b"RRUN"
 VERSION: Final = 1
@@ -121,7 +122,7 @@ class RunWriter:
 
     def write_stream(self, pairs: Iterator[Pair]) -> None:
         """Write pairs as they come."""
-        while chunk := list(islice(pairs, FIRST_BLOCK_VALUES)):
+        for chunk in chunks(pairs, FIRST_BLOCK_VALUES):
             keys, values = zip(*chunk, strict=True)
             self.write_pairs(keys, values)
 
@@ -150,6 +151,9 @@ class RunWriter:
         return xxh3_128_digest(b"".join(self._digested))
 
     def _write_block(self, keys: list[Any], counts: list[int] | None, values: list[Any]) -> None:
+        if len(values) > 1 and (_is_too_large(values) or _is_too_large(keys)):
+            self._write_halves(keys, counts, values)  # before anything is encoded, which copies it
+            return
         key_form, key_bytes = pack_column(keys)
         count_bytes = b"" if counts is None else msgpack.packb(counts)
         try:
@@ -157,7 +161,9 @@ class RunWriter:
         except BadValue:
             _refuse_value(keys, counts, values)
         size = len(key_bytes) + len(count_bytes) + len(value_bytes)
-        if size > 4 * BLOCK_BYTES and len(values) > 1:
+        # Each half of a block with one key would repeat that key.
+        divisible_bytes = size if len(keys) > 1 else len(value_bytes)
+        if divisible_bytes > 4 * BLOCK_BYTES and len(values) > 1:
             # Values grew: halve the block until it is of a good size.
             self._block_values = max(1, len(values) // 2)
             self._write_halves(keys, counts, values)
@@ -177,7 +183,7 @@ class RunWriter:
             payload, codec = self._compress(payload), ZSTD_CODEC
         self.write_payload(codec, payload, len(values))
         self.keys_written += len(keys)
-        wanted = len(values) * BLOCK_BYTES // max(1, size)
+        wanted = len(values) * BLOCK_BYTES // max(1, divisible_bytes)
         self._block_values = max(16, min(MAX_BLOCK_VALUES, wanted))
 
     def _write_halves(self, keys: list[Any], counts: list[int] | None, values: list[Any]) -> None:
@@ -195,6 +201,12 @@ class RunWriter:
         head_counts = counts[:left] + ([cut] if cut else [])
         self._write_block(head_keys, head_counts, values[:middle])
         self._write_block(keys[left:], [counts[left] - cut, *counts[left + 1 :]], values[middle:])
+
+
+def _is_too_large(column: list[Any]) -> bool:
+    """Whether a column has so many large items that it should be cut. Equal items are written only once."""
+    limit_bytes = 2 * BLOCK_BYTES
+    return len(column) > 1 and large_bytes(column, limit_bytes) >= limit_bytes and not is_constant(column)
 
 
 def _listed(items: Sequence[Any]) -> list[Any]:
@@ -275,6 +287,23 @@ def read_payloads(
         yield codec, payload
     if whole:
         raise DamagedRun("the run has no footer")
+
+
+def largest_block(file: BinaryIO, offset: int, length: int) -> int:
+    """Return the bytes of a run's largest block, from the heads of its blocks. Nothing is verified.
+
+    Raises:
+        DamagedRun, UnknownRun: as `read_blocks` does, for the run's header.
+    """
+    end, largest = offset + length, 0
+    offset += len(_read_header(file, offset, end))
+    while offset + _BLOCK.size < end:
+        file.seek(offset)
+        size = int.from_bytes(file.read(4), "little")
+        largest, offset = max(largest, size), offset + _BLOCK.size + size
+        if not size:
+            break
+    return largest
 
 
 def _read_header(file: BinaryIO, offset: int, end: int) -> bytes:

@@ -8,11 +8,11 @@ choose between gathering it in memory and merging before a byte is read.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import islice
 from typing import Any, BinaryIO, NamedTuple, Protocol
 
 from mapreduce.shuffle.groups import Rows
 from mapreduce.shuffle.run_format import RunWriter
+from mapreduce.values.sizes import CHUNK_BYTES, large_bytes, next_chunk
 
 __all__ = ["OpenFiles", "RunRange", "memory_needed", "write_merged", "write_rows"]
 
@@ -101,16 +101,18 @@ def write_merged(
     writer = RunWriter(file, label)
     keys: list[Any] = []
     columns: list[list[Any]] = []
-    held = 0
+    held = held_bytes = 0
     for key, values in groups:
         rest = iter(values)
-        while some := list(islice(rest, HELD_VALUES)):
+        held_bytes += large_bytes([key])
+        while some := list(chunk := next_chunk(rest, HELD_VALUES)):
             keys.append(key)
             columns.append(some)
             held += len(some)
-            if held >= HELD_VALUES:
+            held_bytes += chunk.large_bytes
+            if held >= HELD_VALUES or held_bytes >= CHUNK_BYTES:
                 writer.write_groups(keys, columns)
-                keys, columns, held = [], [], 0
+                keys, columns, held, held_bytes = [], [], 0, 0
     if keys:
         writer.write_groups(keys, columns)
     length = writer.finish()

@@ -34,6 +34,7 @@ from mapreduce.steps.operations import (
 from mapreduce.steps.sums import not_numbers, shortened, too_large, total
 from mapreduce.values.keys import Pair, Partitions, normal_key, order_key
 from mapreduce.values.keys import plain_form as plain_key
+from mapreduce.values.sizes import chunks
 
 CHUNK_VALUES = 4096
 Cells = tuple[Any, ...]
@@ -129,7 +130,7 @@ class _Aggregate(PlainForm[Aggregate]):
     def _combined(self, values: Iterable[Any]) -> list[Any]:
         rest, results = iter(values), self.operation.results
         merged = list(islice(rest, 1))
-        while some := list(islice(rest, CHUNK_VALUES)):
+        for some in chunks(rest, CHUNK_VALUES):
             states = zip(results, zip(*merged, *some, strict=True), strict=True)
             merged = [tuple([_merged(function, column, of) for (_, function, column), of in states])]
         return merged

@@ -95,7 +95,7 @@ def pack_column(values: list[Any]) -> tuple[int, bytes]:
     Raises:
         BadValue: a value is of a type that cannot be sent, or nested too deeply.
     """
-    if _is_constant(values):
+    if is_constant(values):
         form, packed = pack_column(values[:1])
         return form | CONSTANT, msgpack.packb(len(values)) + packed
     if compiled.core and (column := compiled.core.pack_column(values)):
@@ -117,7 +117,7 @@ def pack_column(values: list[Any]) -> tuple[int, bytes]:
         _refuse_value(values, error)
 
 
-def _is_constant(values: list[Any]) -> bool:
+def is_constant(values: list[Any]) -> bool:
     """True for a column of several values that have the same encoding.
 
     Whether they are one object makes no difference: that depends on which process has made them.

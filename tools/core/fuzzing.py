@@ -30,6 +30,7 @@ from mapreduce.shuffle.run_ranges import write_rows
 from mapreduce.values.columns import pack_column, unpack_column
 from mapreduce.values.keeping import ATOMS, kept_lists
 from mapreduce.values.keys import in_key_order
+from mapreduce.values.sizes import large_bytes, next_chunk
 from tools.core import strings
 from tools.core.data import Data
 
@@ -103,6 +104,15 @@ def keeping(pairs: list[Any]) -> Any:
     return kept_lists([reused(pairs), ()])
 
 
+def weighing(pairs: list[Any]) -> Any:
+    """Weigh pairs and cut them into chunks; every second value is made large."""
+    items = [(pair, "x" * 900) if number % 2 else pair for number, pair in enumerate(pairs)]
+    rest, found = iter(items), []
+    while some := list(chunk := next_chunk(rest, 5, 2_000)):
+        found.append((len(some), chunk.count, chunk.large_bytes))
+    return found, large_bytes(items), large_bytes(items, 3_000)
+
+
 def writing(pairs: list[Any]) -> Any:
     """Write each output format."""
     valid = list(zip(*_piled(pairs), strict=True))
@@ -118,7 +128,7 @@ def reading(pairs: list[Any]) -> Any:
     return LineBatch(Split(path="", name="input"), 0, data, stop, "utf-8", errors).records
 
 
-CHECKS: tuple[Check, ...] = (shuffling, combining, sorting, packing, keeping, writing, reading)
+CHECKS: tuple[Check, ...] = (shuffling, combining, sorting, packing, keeping, weighing, writing, reading)
 
 
 def outcome(function: Callable[[Any], Any], argument: Any) -> str:

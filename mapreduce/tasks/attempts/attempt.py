@@ -53,6 +53,7 @@ from mapreduce.values import classes
 from mapreduce.values.columns import pack_column, short_repr
 from mapreduce.values.keeping import kept_lists, kept_pairs
 from mapreduce.values.keys import Pair, are_normal_pairs, normal_key, place_if_special
+from mapreduce.values.sizes import chunks, next_chunk
 from mapreduce.values.value_order import FailedAtKey
 
 if TYPE_CHECKING:
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
 
 CHUNK_PAIRS = 4096
 MAX_SAMPLE_BYTES = 512 << 10
+MAX_SAMPLED_BYTES = 32 << 20
 
 # Formats in which a part without pairs has nothing to keep, unlike a gzip or Parquet file.
 _WITHOUT_FRAME = (None, "text", "jsonl", "msgpack")
@@ -229,11 +231,8 @@ class Attempt(AttemptInput):
         return split_by_function(partitioner, self._setup.partitions)
 
     def _sample(self, order: SampleOrder) -> None:
-        keys: list[Any] = []
         pairs = chain.from_iterable(self._streams(order.split))
-        for pair in islice(pairs, order.keys):
-            self._check_pair(pair)
-            keys.append(place_if_special(normal_key(pair[0])))
+        keys = list(next_chunk(map(self._sampled_key, pairs), order.keys, MAX_SAMPLED_BYTES))
         self._done.sample = packed = pack_column(keys)
         while len(packed[1]) > MAX_SAMPLE_BYTES and len(keys) > 1:
             # Long keys: every second one of them says nearly as much, in a report of a size that can be sent.
@@ -242,6 +241,10 @@ class Attempt(AttemptInput):
         # The same records are mapped, and counted, again.
         context.counters.clear()
         self._done.bad_records = 0
+
+    def _sampled_key(self, pair: Any) -> Any:
+        self._check_pair(pair)
+        return place_if_special(normal_key(pair[0]))
 
     # -- reduce ----------------------------------------------------------------------------------------
 
@@ -262,16 +265,16 @@ class Attempt(AttemptInput):
             keys, columns = gather(order.runs, self._files, value_order)
             self._meter.input_read()
             self._done.records_in = len(keys)
-            chunks = ranges.in_memory(keys, columns)
+            reduced = ranges.in_memory(keys, columns)
         else:
             fan_in = fan_in_for(self._setup.memory_bytes // 3)
             groups = merge_runs(order.runs, self._files, value_order, fan_in)
-            chunks = chain(
+            reduced = chain(
                 self._checked(self._reduced_stream(ranges.while_fast(groups))),
                 ranges.in_windows(self._told(groups), self._setup.memory_bytes),
             )
         try:
-            self._write_part(chain.from_iterable(chunks), order.out_path)
+            self._write_part(chain.from_iterable(reduced), order.out_path)
         finally:
             ranges.finish(self._done)
 
@@ -324,11 +327,11 @@ class Attempt(AttemptInput):
     def _checked(self, pairs: Iterator[Pair]) -> Iterator[list[Pair]]:
         role = "mapper" if isinstance(self._order, MapOrder) else "reducer"
         if self._step.reducer is identity:  # the pairs are ours
-            while chunk := list(islice(pairs, CHUNK_PAIRS)):
+            for chunk in chunks(pairs, CHUNK_PAIRS):
                 self._done.records_out += len(chunk)
                 yield chunk
             return
-        while chunk := kept_pairs(islice(pairs, CHUNK_PAIRS)):
+        for chunk in chunks(pairs, CHUNK_PAIRS, kept_pairs):
             # The chunk's last record or key is not where a mistake in it was made.
             mapping, self._batch = self._batch, None
             keys, self._keys = self._keys, []

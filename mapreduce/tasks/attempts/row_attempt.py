@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from itertools import chain, groupby, islice
+from itertools import chain, groupby
 from operator import itemgetter
 from typing import Any, BinaryIO
 
@@ -27,6 +27,7 @@ from mapreduce.tasks.attempts.attempt import CHUNK_PAIRS, Attempt, cuts_of
 from mapreduce.values.columns import short_repr
 from mapreduce.values.keeping import keep
 from mapreduce.values.keys import Pair
+from mapreduce.values.sizes import chunks, next_chunk
 
 
 def attempt_class(job: Job, name: str) -> type[Attempt]:
@@ -171,28 +172,28 @@ class PlainAttempt(RowAttempt):
         from mapreduce.outputs.part_writing import write_columns, write_encoded
         from mapreduce.values.json_text import text_of
 
-        chunks = self._output_rows(pairs)
+        output = self._output_rows(pairs)
         style = style_of(self._setup.out_format) if self._setup.out_format else None
         if style is None or style.by_key:
             writer = RunWriter(file, f"{self._setup.step}/{self._name}")
-            for rows in chunks:
+            for rows in output:
                 writer.write_payload(ROWS_CODEC, rows.packed(), rows.num_rows)
             self._finish_run(writer)
         elif style.format == PARQUET:
-            write_columns((rows.columns for rows in chunks), style.compress, file)
+            write_columns((rows.columns for rows in output), style.compress, file)
         elif style.format == "csv":
-            cells = chain.from_iterable(zip(*rows.columns.values(), strict=True) for rows in chunks)
+            cells = chain.from_iterable(zip(*rows.columns.values(), strict=True) for rows in output)
             lines = ((None, ",".join([cell_of(value, text_of) for value in row])) for row in cells)
             write_encoded(encoded("lines", lines), style.compress, file)
         else:
             write_encoded(
-                encoded(style.format, chain.from_iterable(map(Rows.pairs, chunks))), style.compress, file
+                encoded(style.format, chain.from_iterable(map(Rows.pairs, output))), style.compress, file
             )
 
     def _output_rows(self, pairs: Iterator[Pair]) -> Iterator[Rows]:
         """Yield at least one chunk, which has the column names even if there is no row."""
         is_first = True
-        while (rows := [cells for _, cells in islice(pairs, CHUNK_PAIRS)]) or is_first:
+        while (rows := [cells for _, cells in next_chunk(pairs, CHUNK_PAIRS)]) or is_first:
             names, is_first = self._form.names, False
             columns = {name: [row[at] for row in rows] for at, name in enumerate(names)}
             yield Rows(columns, self._form.operation.output_key(names))
@@ -217,9 +218,8 @@ def _row(record: Any) -> Row:
 def _rows_among(items: Iterable[Any]) -> Iterator[tuple[Names | None, list[Row]]]:
     for are_tables, some in groupby(items, is_table):
         if not are_tables:
-            kept = map(keep, some)
-            while rows := list(map(_row, islice(kept, CHUNK_PAIRS))):
-                yield None, rows
+            for chunk in chunks(map(keep, some), CHUNK_PAIRS):
+                yield None, list(map(_row, chunk))
             continue
         require_arrow("a mapper that returns tables")
         from mapreduce.columns.conversion import rows_in_chunks, tables_among

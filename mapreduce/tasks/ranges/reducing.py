@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.job import Pair, Step, batch_kind, identity
 from mapreduce.shuffle.run_ranges import RunRange, memory_needed
 from mapreduce.tasks.task_files import resident_bytes
+from mapreduce.values.sizes import next_chunk
 
 if TYPE_CHECKING:
     from mapreduce.tasks.orders import TaskDone
@@ -214,10 +215,10 @@ def _window(
     for key, values in groups:
         column: list[Any] = []
         rest = iter(values)
-        while some := list(islice(rest, WINDOW_STEP_VALUES)):
+        while some := list(chunk := next_chunk(rest, WINDOW_STEP_VALUES)):
             column += some
             held += len(some)
-            if held - checked >= min(WINDOW_STEP_VALUES, most_values):
+            if chunk.large_bytes or held - checked >= min(WINDOW_STEP_VALUES, most_values):
                 checked = held
                 if held >= most_values or resident_bytes() > limit_bytes:
                     return keys, columns, (key, chain(column, rest))
