@@ -17,8 +17,9 @@ from mapreduce.engines.messages import HEARTBEAT, WorkerFacts
 from mapreduce.engines.store import Store, open_store, unique_name
 from mapreduce.engines.worker import fingerprint
 from mapreduce.errors import EnvironmentFailed, UsageError
+from mapreduce.inputs.identities import local_file
 from mapreduce.inputs.planning import Source
-from mapreduce.inputs.streams import is_url, shown
+from mapreduce.inputs.streams import shown
 from mapreduce.loading.code import Code, is_installed
 from mapreduce.machine import MIN_MEMORY_BYTES
 
@@ -54,17 +55,6 @@ def await_workers(backend: Backend, tell: Callable[[str], None]) -> dict[str, in
     finally:
         demand.cancel()
     return cores
-
-
-def local_file(path: str) -> tuple[str, str]:
-    """Split an input into a prefix such as "zip://a.txt::" and the driver's file ("" if it has none)."""
-    if not is_url(path):
-        return "", path
-    outer, separator, last = path.rpartition("::")
-    last = last.removeprefix("file://").removeprefix("local://")
-    if is_url(last):
-        return path, ""
-    return outer + separator, os.path.abspath(os.path.expanduser(last))
 
 
 def working_directory() -> str:

@@ -54,16 +54,17 @@ def serve(request: bytes) -> bytes:
     return pickle.dumps(functions[name](*arguments))
 
 
-def fingerprint(path: str) -> tuple[int, int] | None:
-    """Return a file's size and modification time, or None if it cannot be read."""
+def fingerprint(path: str) -> tuple[int, ...] | None:
+    """Return what tells a file from a copy of it, or None if it cannot be read."""
     try:
         found = os.stat(path)
     except OSError:
         return None
-    return (found.st_size, int(found.st_mtime)) if os.access(path, os.R_OK) else None
+    stamp = found.st_size, found.st_ino, found.st_mtime_ns, found.st_ctime_ns
+    return stamp if os.access(path, os.R_OK) else None
 
 
-def inspect(root: str, inputs: Mapping[str, tuple[int, int] | None]) -> WorkerFacts:
+def inspect(root: str, inputs: Mapping[str, tuple[int, ...] | None]) -> WorkerFacts:
     """Check the store and the driver's local inputs, given as {path: fingerprint}."""
     store, problem = open_store(root), ""
     try:

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from mapreduce.copies.keeper import Keeper
 from mapreduce.leader.counts import Numbers
-from mapreduce.leader.offers import local_homes, offer_of, ring_homes, workers_of
+from mapreduce.leader.offers import able_to_read, local_homes, offer_of, ring_homes, workers_of
 from mapreduce.leader.stage_run import StageRun
 from mapreduce.leader.workers import Seats
 from mapreduce.protocol.config import JobsConfig
@@ -92,7 +92,7 @@ class CurrentStage:
             config=self._config,
             now=now,
         )
-        self.run.workers = workers_of(view)
+        self.run.workers = able_to_read(inputs, view)
         return None
 
     def describe(self) -> str:
@@ -110,7 +110,7 @@ class CurrentStage:
         """Update the workers and the tasks' homes after a membership change."""
         if self.run is None:
             return
-        self.run.workers = workers_of(view)
+        self.run.workers = able_to_read(self._inputs, view)
         self.run.places_gone()
         if anyone_gone and (local := self._local_homes(self.run.stage, record, view)):
             self.run.pool.rehome(local)

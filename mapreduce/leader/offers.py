@@ -11,19 +11,29 @@ from collections.abc import Callable, Sequence
 
 from mapreduce.copies.keeper import Keeper
 from mapreduce.copies.placement import can_work, workers_ring
+from mapreduce.plan import IDENTIFIED
 from mapreduce.protocol.claims import homes
 from mapreduce.protocol.messages import Offer, Piece
 from mapreduce.protocol.record import NOBODY, JobRecord, StageKind
 from mapreduce.protocol.stages import Stage, TaskInput
 from mapreduce.specs.spec import InputSplit, JobPlan
+from membership.features import LEVELS, level_of
 from membership.view import NodeId, View
 
-__all__ = ["local_homes", "offer_of", "ring_homes", "workers_of"]
+__all__ = ["able_to_read", "local_homes", "offer_of", "ring_homes", "workers_of"]
 
 
 def workers_of(view: View) -> frozenset[NodeId]:
     """Return the peers that take tasks."""
     return frozenset(member.id for member in view if can_work(member))
+
+
+def able_to_read(inputs: Sequence[TaskInput], view: View) -> frozenset[NodeId]:
+    """Return the workers for a stage; peers of earlier releases cannot open files that are read in place."""
+    older = {member.id for member in view if level_of(member) < LEVELS["input_checks"]}
+    paths = (file.path for split in inputs if isinstance(split, InputSplit) for file in split.each)
+    is_in_place = bool(older) and any(path.startswith(IDENTIFIED) for path in paths)
+    return workers_of(view) - older if is_in_place else workers_of(view)
 
 
 def local_homes(

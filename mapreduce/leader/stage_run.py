@@ -21,12 +21,13 @@ from msgspec.structs import replace
 
 from mapreduce.copies.keeper import Keeper
 from mapreduce.leader.counts import Numbers
+from mapreduce.leader.missing_inputs import MissingInputs
 from mapreduce.leader.stragglers import Stragglers
 from mapreduce.leader.workers import Seat, Seats
 from mapreduce.plan import task_name
 from mapreduce.protocol.changes import Commit
 from mapreduce.protocol.config import JobsConfig
-from mapreduce.protocol.failures import INPUT_GONE, final_failure, is_innocent, may_retry
+from mapreduce.protocol.failures import final_failure, is_innocent, may_retry
 from mapreduce.protocol.messages import (
     Claim,
     Done,
@@ -92,7 +93,8 @@ class StageRun:
         self.ready: dict[int, Commit] = {}
         self.samples: dict[int, PackedColumn] = {}
         self.status = ""
-        self.workers: frozenset[NodeId] = frozenset()
+        self._workers: frozenset[NodeId] = frozenset()
+        self._missing = MissingInputs()
         self._inputs = inputs
         self._seats = seats
         self._keeper = keeper
@@ -106,6 +108,15 @@ class StageRun:
         self.begin([], now)
         self._can: dict[tuple[NodeId, int], bool] = {}
         self._can_generation = -1
+
+    @property
+    def workers(self) -> frozenset[NodeId]:
+        """The peers that get tasks: of those that were set, not the ones that lack the job's input files."""
+        return self._missing.usable(self._workers)
+
+    @workers.setter
+    def workers(self, workers: frozenset[NodeId]) -> None:
+        self._workers = workers
 
     @property
     def is_finished(self) -> bool:
@@ -307,13 +318,18 @@ class StageRun:
         failure = replace(said.failure, node=seat.node, measures=b"")
         self._journal.failed(said.attempt, said.task, seat.node, said.failure)
         counts = not is_innocent(failure)
+        missing = self._missing.failed(said.task, failure, self._workers)
         # What was not there a moment ago is not there now: without a pause the task would spin.
-        resume_at = now + self._config.retry_s if failure.kind == INPUT_GONE else 0.0
+        resume_at = now + self._config.retry_s if missing.pauses else 0.0
+        if missing.moves:
+            self.pool.avoid(said.attempt)
         tried = self.pool.failed(said.attempt, seat.node, counts=counts, resume_at=resume_at)
         seat.attempts.pop(said.attempt, None)
         if counts:
             self._numbers.unsaved_failures += 1
-        if may_retry(failure) and tried < self._plan.max_attempts:
+        if missing.final is not None:
+            failure = missing.final
+        elif may_retry(failure) and tried < self._plan.max_attempts:
             return None
         step = self._plan.steps[self.stage.step].name
         return final_failure(failure, step, self.stage.kind, said.task, tried, self._plan.max_attempts)

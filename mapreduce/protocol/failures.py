@@ -17,7 +17,7 @@ _RETRIED = (FailureKind.USER_CODE, FailureKind.DIED, FailureKind.ENVIRONMENT_FAI
 
 def is_innocent(failure: Failure) -> bool:
     """Whether a failure is nobody's fault and does not count as an attempt."""
-    return failure.kind in (INPUT_GONE, NOT_BEGUN)
+    return failure.kind in (INPUT_GONE, FailureKind.INPUT_NOT_HERE, NOT_BEGUN)
 
 
 def may_retry(failure: Failure) -> bool:

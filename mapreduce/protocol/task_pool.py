@@ -223,6 +223,12 @@ class TaskPool:
         self._rest(task, resume_at)
         return self.failures.get(task, 0)
 
+    def avoid(self, number: int) -> None:
+        """An attempt could not read its input: the next gets its number, and prefers other workers."""
+        attempt = self.attempts[number]
+        self.granted[attempt.task] -= 1
+        self._avoid.setdefault(attempt.task, set()).add(attempt.worker)
+
     def lost(self, number: int) -> None:
         """An attempt was given back, or is gone with its worker; it does not count."""
         attempt = self._end(number)

@@ -29,9 +29,13 @@ from mapreduce.specs.bounds import MAX_PARTITIONS, MAX_RUNS, MAX_STEPS, MAX_TASK
 from membership.bounds import Finite, Most, Text, UInt
 
 __all__ = [
+    "MAX_CODE_BYTES",
+    "MAX_COLUMN_BYTES",
+    "MAX_PARAMS",
     "MAX_PARTITIONS",
     "MAX_REPLICAS",
     "MAX_SIDE_BYTES",
+    "MAX_SIDE_FILES",
     "MAX_STEPS",
     "MAX_TASKS",
     "InputFile",
@@ -50,13 +54,17 @@ MAX_REPLICAS = 8
 MAX_ATTEMPTS = 100
 MAX_PRIORITY = 10
 MAX_SIDE_BYTES = 64 << 20
+MAX_SIDE_FILES = 4_096
+MAX_CODE_BYTES = 64 << 20  # of the pickled job
+MAX_COLUMN_BYTES = 16 << 20
+MAX_PARAMS = 10_000
 MAX_FILES = 1 << 20  # of one map task
 MAX_TTL_S = 30 * 24 * 3600.0
 MIN_ID_CHARS = 4
 
 _Files = Annotated[
     Mapping[Annotated[str, Meta(max_length=4_096)], Annotated[bytes, Meta(max_length=64 << 20)]],
-    Meta(max_length=4_096),
+    Meta(max_length=MAX_SIDE_FILES),
 ]
 
 
@@ -79,7 +87,8 @@ class InputSplit(Struct, frozen=True, kw_only=True, array_like=True):
     """A map task's share of the job's inputs; as `mapreduce.plan.Split`, with its place on the ring.
 
     Attributes:
-        path: what to open on the peer that runs the task: an absolute path, a URL, or `ring:NAME`.
+        path: what to open on the peer that runs the task: a URL, a file of the ring, or an absolute path,
+            with its identity since 0.3.0 (`mapreduce.inputs.identities`).
         name: the input as the user knows it.
         start: first byte; a record belongs to the split in which it starts.
         end: first byte behind, -1: to the end, for streams that cannot be entered midway.
@@ -177,7 +186,7 @@ class PackedColumn(Struct, frozen=True, kw_only=True, array_like=True):
     """A column of keys or values as `mapreduce.values.columns.pack_column` encodes it."""
 
     form: UInt
-    data: Annotated[bytes, Meta(max_length=16 << 20)]
+    data: Annotated[bytes, Meta(max_length=MAX_COLUMN_BYTES)]
 
 
 class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
@@ -244,7 +253,7 @@ class JobCode(Struct, frozen=True, kw_only=True, array_like=True):
         root: the files' directory on the user's machine, for error messages; "" if unknown.
     """
 
-    job: Annotated[bytes, Meta(max_length=64 << 20)]
+    job: Annotated[bytes, Meta(max_length=MAX_CODE_BYTES)]
     files: _Files
     file: Text | None
     digest: Hex
@@ -261,7 +270,7 @@ class JobSpec(Struct, frozen=True, kw_only=True, array_like=True):
 
     plan: JobPlan
     code: JobCode
-    param_names: Annotated[tuple[Text, ...], Meta(max_length=10_000)] = ()
+    param_names: Annotated[tuple[Text, ...], Meta(max_length=MAX_PARAMS)] = ()
     params: PackedColumn = field(default_factory=lambda: PackedColumn(form=0, data=b"\x90"))
     side_files: _Files = field(default_factory=dict)
 

@@ -31,7 +31,6 @@ import mapreduce.outputs.formats
 import mapreduce.outputs.styles  # noqa: F401  # nearly every job needs both, and a child that starts has time
 from mapreduce import compiled
 from mapreduce.errors import EnvironmentFailed, JobError, told
-from mapreduce.inputs.streams import is_url, shown
 from mapreduce.job import Job
 from mapreduce.loading.code import Code, unpack
 from mapreduce.tasks.attempts.running import run_order
@@ -44,6 +43,7 @@ from mapreduce.tasks.orders import (
     AnyOrder,
     CheckOrder,
     Order,
+    ReduceOrder,
     Report,
     StepSetup,
     TaskDone,
@@ -237,29 +237,19 @@ def _report_imports(channel: socket.socket, place: _Place, order: AnyOrder) -> N
 def _check(job: Job | JobError | None, order: CheckOrder) -> Report:
     if isinstance(job, JobError):
         return TaskError(task=order.task, attempt=order.attempt, kind=type(job).__name__, message=str(job))
-    missing = [path for path, size_bytes in order.inputs if not _is_there(path, size_bytes)]
-    if missing:
-        message, paths = (
-            f"{shown(missing[0])}: it cannot be read here, or is another file",
-            "\n".join(missing),
-        )
-        kind = "InputNotHere"
-        return TaskError(task=order.task, attempt=order.attempt, kind=kind, message=message, traceback=paths)
-    return TaskDone(task=order.task, attempt=order.attempt)
+    from mapreduce.tasks.input_checks import refusal_of_job
+
+    return refusal_of_job(order) or TaskDone(task=order.task, attempt=order.attempt)
 
 
-def _is_there(path: str, size_bytes: int) -> bool:
-    if is_url(path):
-        from mapreduce.inputs.remote import can_be_reached
+def _refusal(order: Order) -> bytes:
+    """Return a packed error if a task's files are not the submitter's, else nothing."""
+    if isinstance(order, ReduceOrder) or order.in_place is None:
+        return b""
+    from mapreduce.tasks.input_checks import refusal_of_task
 
-        return can_be_reached(path)
-    try:
-        found = os.stat(path)
-        # What everybody may read needs no further look.
-        may_read = found.st_mode & 0o444 == 0o444 or os.access(path, os.R_OK)
-        return found.st_size == size_bytes and may_read
-    except (OSError, ValueError):
-        return False
+    error = refusal_of_task(order, order.in_place)
+    return pack_report(error) if error else b""
 
 
 def _load(code: Code) -> Job | JobError:
@@ -290,6 +280,9 @@ def _run(
     setup = place.setup
     assert setup is not None, "an order belongs to a step"
 
+    if refusal := _refusal(order):
+        return refusal
+
     def tell(progress: TaskProgress) -> None:
         send(channel, pack_report(progress))
 
@@ -297,7 +290,7 @@ def _run(
     if place.imports is not None:
         cores = Cores(partial(orders.ask_for_cores, order), has_foreign_threads=place.has_foreign_threads)
     try:
-        return run_order(
+        report = run_order(
             job,
             setup,
             order,
@@ -306,6 +299,7 @@ def _run(
             ask_lock=partial(orders.lock, order),
             cores=cores,
         )
+        return _refusal(order) or report  # a file may have changed while it was read
     finally:
         flush_streams()
         drain_output()

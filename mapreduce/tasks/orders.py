@@ -9,11 +9,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from operator import attrgetter
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from mapreduce.plan import Split
 from mapreduce.shuffle.run_ranges import RunRange
 from mapreduce.shuffle.run_table import NO_RUNS, RunTable
+
+if TYPE_CHECKING:
+    from mapreduce.inputs.identities import Identity
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,6 +57,14 @@ class StepSetup:
     map_tasks: int = 0
 
 
+class InPlaceFiles(NamedTuple):
+    """The files of a task that must be the submitter's; see `mapreduce.inputs.identities.compare`."""
+
+    files: tuple[tuple[str, Identity], ...]
+    proofs: str
+    may_grow: bool
+
+
 @dataclass(frozen=True, slots=True)
 class MapOrder:
     """Run one attempt of a map task; `out_path` is where the part of a map-only step goes.
@@ -68,9 +79,11 @@ class MapOrder:
     out_path: str = ""
     number: int = 0
     limit: int = 0
+    in_place: InPlaceFiles | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:  # see `Split.__reduce__`
-        return MapOrder, (self.task, self.attempt, self.split, self.out_path, self.number, self.limit)
+        fields = self.task, self.attempt, self.split, self.out_path, self.number, self.limit, self.in_place
+        return MapOrder, fields
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,6 +108,7 @@ class SampleOrder:
     keys: int
     number: int = 0
     limit: int = 0
+    in_place: InPlaceFiles | None = None
 
 
 class CheckOrder(NamedTuple):
@@ -102,12 +116,14 @@ class CheckOrder(NamedTuple):
 
     Attributes:
         inputs: files that must be here, and their sizes in bytes.
+        proofs: as of `mapreduce.inputs.identities.compare`.
         preload: installed modules to import instead; such an order belongs to no job.
     """
 
     task: int = 0
     attempt: int = 0
     inputs: tuple[tuple[str, int], ...] = ()
+    proofs: str = ""
     preload: tuple[str, ...] = ()
 
 

@@ -7,9 +7,9 @@ An input is one of three kinds, and which it is shows at submission:
 * ``ring:NAME`` is a file of the ring; ``ring:NAME/`` all files below it, ``ring:…*`` those that match, as a
   shell would.  Its splits are those that the same file would have on this machine: they depend on its size
   alone.
-* What all peers see is read in place.  Each peer looks for it before the job is born
-  (`p2p.jobs.submissions`).
-* What some peer does not see is put on the ring first, under a name that `ls` does not show, and the job is
+* A local file is read in place if every peer has the same file, or the same content, at its path
+  (`mapreduce.inputs.identities`).  Each peer checks that before the job is born (`p2p.jobs.submissions`).
+* What some peer does not have is put on the ring first, under a name that `ls` does not show, and the job is
   submitted again with that.  It is removed when the job has been followed to its end, else after
   `p2p.client.inputs.INPUTS_TTL_S`.  Names that people see (`task.input_path`, messages) stay those that the
   user gave; of a file of the ring that is ``ring:NAME``.
@@ -63,12 +63,14 @@ from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job
 from mapreduce.specs.building import DEFAULTS, SubmitOptions, spec_of
+from mapreduce.specs.size_limits import check_job, check_whole
 from mapreduce.specs.spec import JobCode, JobSpec, job_id_of
 from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
+from p2p.client.in_place import InPlace
 from p2p.client.jobs import JobClient, JobHandle
 from p2p.errors import NoPeerReached, PeerError
 from p2p.messages import jobs as q
-from p2p.messages.specs import pack_spec, spec_digest
+from p2p.messages.specs import MAX_SPEC_BYTES, pack_spec, spec_digest
 from p2p.reasons import SubmitReason
 
 if TYPE_CHECKING:
@@ -88,6 +90,9 @@ _JOB_ID = re.compile(r"[0-9a-f]{32}")
 LONGEST_PAUSE_S = 2.0
 SUBMIT_LIMIT_S = 3600.0
 AT_ONCE = 8
+# Digests, an upload, and two more for peers that answered late or joined meanwhile.
+MAX_INPUT_ROUNDS = 4
+MAX_UPLOAD_SETBACKS = 20
 EARLY_LINK_S = 0.1
 _OF_ONE_PEER = (SubmitReason.QUORUM, SubmitReason.DISK)
 
@@ -173,6 +178,7 @@ def submit_job(
         raise UsageError(
             f"{job_id!r} is not a job id: choose 32 hexadecimal digits, such as uuid.uuid4().hex"
         )
+    check_job(job, code, options.params)
     ring: RingSources | None = None
     with contextlib.ExitStack() as stack:
 
@@ -202,13 +208,20 @@ def submit_job(
         submit = partial(client.submit, nonce=os.urandom(16).hex(), on_move=on_move, job=job_id)
         client.submitting = ""
         try:
-            try:
-                answer = submit(pack_spec(_spec(job, code, sources, ring, options)))
-            except InputsNotThere as error:
-                ring = ring or of_ring()
-                if not ring.bring_lacking(sources, error.paths, str(error)):
-                    raise
-                answer = submit(pack_spec(_spec(job, code, sources, ring, options)))
+            on_the_way = {stdin_path if brings_stdin else None, *(file.path for file in files)}
+            local = InPlace([source for source in sources if source.path not in on_the_way])
+            for rounds_left in reversed(range(MAX_INPUT_ROUNDS + 1)):
+                try:
+                    answer = submit(_packed(local.identified(_spec(job, code, sources, ring, options))))
+                    break
+                except InputsNotThere as error:
+                    lacking, unproven = local.sort_out(error.paths)
+                    if not rounds_left:
+                        raise
+                    ring = ring or of_ring()
+                    if not ring.bring_lacking(sources, lacking, local.plain(str(error))) and not unproven:
+                        raise
+                    local.add_digests(unproven, tell)
         except BaseException:
             if ring is not None and not client.submitting:  # a job that may exist needs its inputs
                 ring.take_back()
@@ -235,6 +248,12 @@ def _spec(
     if ring is None:
         return spec_of(job, code, sources, options)
     return ring.anchored(spec_of(job, code, ring.planned(sources), options))
+
+
+def _packed(spec: JobSpec) -> bytes:
+    packed = pack_spec(spec)
+    check_whole(spec, len(packed), MAX_SPEC_BYTES)
+    return packed
 
 
 def _where(in_place: int, on_ring: int, brought: int) -> str:
@@ -384,12 +403,18 @@ class SubmitClient(JobClient):
 
     def _uploaded(self, packed: bytes, question: q.Submit) -> q.Submit:
         name = os.urandom(16).hex()
-        offset = 0
+        offset = setbacks = 0
         while offset < len(packed):
             chunk = packed[offset : offset + q.CHUNK_BYTES]
             upload = q.Upload(number=0, upload=name, offset=offset, size_bytes=len(packed), data=chunk)
             answer = self.ask(upload, q.Uploaded)
             # Another peer than before has nothing of it: it is sent from the beginning.
+            setbacks += answer.received <= offset
+            if setbacks > MAX_UPLOAD_SETBACKS:
+                raise SubmissionRefused(
+                    f"not submitted: peer {self._addresses[0]} does not accept the upload of {len(packed):,} "
+                    "bytes: try again when fewer large jobs are being submitted"
+                )
             offset = answer.received
         return replace(question, spec=b"", upload=name)
 

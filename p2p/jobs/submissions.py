@@ -47,7 +47,7 @@ from p2p.errors import MalformedFrame
 from p2p.jobs.groups import first_group
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.uploads import Uploads
-from p2p.jobs.vetting import CONTESTED, VET_LIMIT_S, JobVetting, id_taken
+from p2p.jobs.vetting import CONTESTED, VET_LIMIT_S, JobVetting, extra_time_s, id_taken, sendable
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.inquiries import Vetted
@@ -105,15 +105,20 @@ class JobSubmissions(JobPart):
         def refuse(job: str, reason: SubmitReason, text: str) -> None:
             self._tell_client(client, Submitted(number=0, job=job, reason=reason, text=text))
 
-        packed = self.uploads.whole(submit.upload) if submit.upload else submit.spec
+        packed = self.uploads.whole(submit.upload, now) if submit.upload else submit.spec
         if packed is None:
             refuse("", SubmitReason.UPLOAD, "the upload is missing: submit it again")
             return
-        digest = spec_digest(packed)
+        digest = self.uploads.digest(submit.upload) if submit.upload else spec_digest(packed)
         job = submit.job or job_id_of(digest, submit.nonce)
         under_way = self._submissions.get(job)
         if under_way is None and self._submissions.is_full:
             refuse(job, SubmitReason.BUSY, "this peer has too many submissions in progress: try again")
+            return
+        # A client repeats its request every second, so this comes before the spec is decoded.
+        if under_way is not None and under_way.digest == digest and (under_way.is_being_born or not chosen):
+            self._submissions.join(job, client)
+            self._tell_client(client, Submitted(number=0, job=job, reason=SubmitReason.PENDING))
             return
         try:
             spec = unpack_spec(packed)
@@ -125,10 +130,6 @@ class JobSubmissions(JobPart):
             return
         if under_way is not None and under_way.digest != digest:
             refuse(job, SubmitReason.BUSY, CONTESTED)
-            return
-        if under_way is not None and (under_way.is_being_born or not chosen):
-            self._submissions.join(job, client)
-            self._tell_client(client, Submitted(number=0, job=job, reason=SubmitReason.PENDING))
             return
         if self._table.is_gone(job):
             refuse(
@@ -166,7 +167,9 @@ class JobSubmissions(JobPart):
             self._submissions.begin_birth(job, digest, spec.plan, client, now)
             self._give_birth(job, digest, chosen, now)
             return
-        self._submissions.begin(job, digest, spec.plan, client, here, now)
+        self._submissions.begin(
+            job, digest, spec.plan, client, here, now, extra_time_s(spec.plan, len(packed))
+        )
         for node in here:
             if node not in early:
                 self._context.say(node, vet)
@@ -268,9 +271,11 @@ class OpenSubmissions:
         client: tuple[Connection, int],
         peers: Sequence[NodeId],
         now: float,
+        extra_s: float = 0.0,
     ) -> None:
         """Take a submission and wait for the peers to vet it. The caller has checked `is_full`."""
-        self._open[job] = Submission(job, digest, plan, [client], set(peers), len(peers), now + VET_LIMIT_S)
+        until = now + VET_LIMIT_S + extra_s
+        self._open[job] = Submission(job, digest, plan, [client], set(peers), len(peers), until)
 
     def begin_birth(
         self, job: str, digest: str, plan: JobPlan, client: tuple[Connection, int], now: float
@@ -312,7 +317,7 @@ class OpenSubmissions:
                 job=message.job,
                 reason=message.reason,
                 text=f"{message.text} (on peer {sender})",
-                paths=tuple(dict.fromkeys((*before, *message.paths))),
+                paths=sendable(list(dict.fromkeys((*before, *message.paths)))),
             )
 
     def peer_is_gone(self, node: NodeId) -> None:

@@ -10,19 +10,21 @@ from collections import OrderedDict
 from dataclasses import dataclass
 
 from p2p.messages import jobs as q
+from p2p.messages.specs import MAX_SPEC_BYTES, spec_digest
 
 __all__ = ["Uploads"]
 
 MAX_UPLOADS = 16
-MAX_UPLOAD_BYTES = 128 << 20
+MAX_UPLOAD_BYTES = MAX_SPEC_BYTES
 UPLOAD_IDLE_S = 60.0
 
 
 @dataclass(slots=True)
 class _Upload:
-    data: bytearray
+    data: bytearray | bytes  # bytes once it is complete
     size_bytes: int
     heard_at: float
+    digest: str = ""
 
 
 class Uploads:
@@ -48,12 +50,20 @@ class Uploads:
             received = len(upload.data)
         return q.Uploaded(number=chunk.number, upload=chunk.upload, received=received)
 
-    def whole(self, name: str) -> bytes | None:
-        """Return what was uploaded, None while something of it is missing."""
+    def whole(self, name: str, now: float) -> bytes | None:
+        """Return a complete upload, or None. A client that waits for its job asks again, which keeps it."""
         upload = self._uploads.get(name)
         if upload is None or len(upload.data) != upload.size_bytes:
             return None
-        return bytes(upload.data)
+        upload.heard_at = now
+        upload.data = bytes(upload.data)
+        return upload.data
+
+    def digest(self, name: str) -> str:
+        """Return the digest of an upload that `whole` has returned."""
+        upload = self._uploads[name]
+        upload.digest = upload.digest or spec_digest(bytes(upload.data))
+        return upload.digest
 
     def tick(self, now: float) -> None:
         """Drop abandoned uploads."""

@@ -2,6 +2,9 @@
 
 It stores and unpacks the spec, and has a child load the job's code and look for its inputs.
 
+Peers have `VET_LIMIT_S` to answer, and more for a job with many files, much code, or digests of large inputs
+(`extra_time_s`). Reservations and the lifetime of the spec grow by the same amount.
+
 Clients may choose job ids, so two different specs can compete for one.  A peer that vets a spec reserves the
 id for that submission for `RESERVED_S` and answers BUSY to others; one such answer stops a submission.  The
 reservation is not renewed, so two submissions that block each other can try again.  The loser's spec may
@@ -19,6 +22,7 @@ from typing import NamedTuple
 
 from mapreduce.errors import JobError
 from mapreduce.failpoints import failpoint
+from mapreduce.inputs.identities import Identified
 from mapreduce.inputs.streams import is_url
 from mapreduce.protocol.outcome import FailureKind
 from mapreduce.protocol.record import Failure
@@ -43,12 +47,17 @@ from p2p.storage.segments import SPEC_STAGE, DamagedSegment, Located
 from p2p.storage.store import Store
 from p2p.tasks.runner import TaskRunner
 
-__all__ = ["CONTESTED", "VET_LIMIT_S", "JobVetting", "id_taken"]
+__all__ = ["CONTESTED", "VET_LIMIT_S", "JobVetting", "extra_time_s", "id_taken", "sendable"]
 
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 VET_LIMIT_S = 10.0
 UNBORN_S = 60.0
 RESERVED_S = VET_LIMIT_S + 2.0
+# What a busy peer is expected to manage.
+FILES_PER_S = 500
+SPEC_BYTES_PER_S = 1 << 20
+DIGEST_BYTES_PER_S = 20 << 20
+MAX_EXTRA_S = 1800
 MAX_ASKERS = 16
 MAX_PATHS_BYTES = 600 << 10
 CONTESTED = "another submission with this id is in progress: try again"
@@ -57,7 +66,7 @@ CONTESTED = "another submission with this id is in progress: try again"
 class _Reservation(NamedTuple):
     digest: str
     nonce: str  # the same client may change its spec, to read inputs from the ring
-    until: float
+    since: float
 
 
 class JobVetting(JobPart):
@@ -98,6 +107,7 @@ class JobVetting(JobPart):
         self._submitted_here = submitted_here
         self._vets: dict[str, list[tuple[NodeId, int]]] = {}
         self._reserved: dict[str, _Reservation] = {}
+        self._extra_s: dict[str, float] = {}
         self._digests: dict[str, tuple[Located | None, str]] = {}  # spares reading a spec for its digest
 
     def take_spec(self, job: str, packed: bytes, digest: str, plan: JobPlan, now: float) -> None:
@@ -108,6 +118,7 @@ class JobVetting(JobPart):
             self._store.put(job, SPEC_STAGE, 0, SPEC_ATTEMPT, packed)
             self._digests[job] = self._store.find(job, SPEC_STAGE, SPEC_ATTEMPT), digest
         self._table.take_plan(job, plan)
+        self._extra_s[job] = extra_time_s(plan, len(packed))
         self._expect_birth(job, now)
 
     def keep_only(self, job: str, digest: str) -> None:
@@ -151,8 +162,9 @@ class JobVetting(JobPart):
         if self._submitted_here(job) not in ("", digest):
             return False
         held = self._reserved.get(job)
-        if held is None or held.until <= now or (held.nonce == nonce and held.digest != digest):
-            held = self._reserved[job] = _Reservation(digest, nonce, now + RESERVED_S)
+        lasts_s = RESERVED_S + self._extra_s.get(job, 0.0)
+        if held is None or held.since + lasts_s <= now or (held.nonce == nonce and held.digest != digest):
+            held = self._reserved[job] = _Reservation(digest, nonce, now)
         return held.digest == digest
 
     def release(self, job: str) -> None:
@@ -187,12 +199,13 @@ class JobVetting(JobPart):
     def _expect_birth(self, job: str, now: float) -> None:
         """Keep what lies here of a job that may never be born no longer than that may take."""
         if job not in self._table.heard and self._registers.group(JOB_KEY + job) is None:
-            self._lifetimes.expires(job, now + UNBORN_S)
+            self._lifetimes.expires(job, now + UNBORN_S + self._extra_s.get(job, 0.0))
 
     def forget_job(self, job: str) -> None:
         """Nobody waits to hear any more whether it can run."""
         self._vets.pop(job, None)
         self._digests.pop(job, None)
+        self._extra_s.pop(job, None)
         self._reserved.pop(job, None)
 
     def vet(self, message: iq.Vet, sender: NodeId, now: float) -> None:
@@ -237,8 +250,10 @@ class JobVetting(JobPart):
 
     def look_at(self, job: str, now: float) -> None:
         """Have a child look whether a job can run here, whose spec has come."""
+        plan, spec = self._table.plan(job), self._store.find(job, SPEC_STAGE, SPEC_ATTEMPT)
+        if plan is not None and spec is not None:
+            self._extra_s[job] = extra_time_s(plan, spec.length)
         self._expect_birth(job, now)
-        plan = self._table.plan(job)
         if plan is None:
             self.answer(job, SubmitReason.UNABLE, "the spec cannot be read")
             return
@@ -257,14 +272,17 @@ class JobVetting(JobPart):
         opened = self._files.get(job)
         assert opened is not None
         failpoint("vet.begin")
-        self._runner.check(opened, job, _local_inputs(plan))
+        try:
+            self._runner.check(opened, job, _local_inputs(plan), self._extra_s.get(job, 0.0))
+        except OSError as error:
+            self.answer(job, SubmitReason.UNABLE, f"the job cannot be checked: {error.strerror or error}")
 
     def checked(self, job: str, error: TaskError | None) -> None:
         """A child has looked whether a job can run here."""
         if error is None:
             self.answer(job)
         elif error.kind == FailureKind.INPUT_NOT_HERE:
-            self.answer(job, SubmitReason.INPUTS, error.message, _sendable(error.traceback.split("\n")))
+            self.answer(job, SubmitReason.INPUTS, error.message, sendable(error.traceback.split("\0")))
         else:
             self.answer(job, SubmitReason.CODE, error.message)
 
@@ -287,7 +305,16 @@ def id_taken(job: str) -> str:
     return f"another job has the id {job}: 'ringreduce attach' follows it; a new job needs a new id"
 
 
-def _sendable(paths: Sequence[str]) -> tuple[str, ...]:
+def extra_time_s(plan: JobPlan, spec_bytes: int) -> float:
+    """Return how much longer than `VET_LIMIT_S` a peer may take to vet a job, in whole seconds."""
+    paths = {file.path for step in plan.steps for split in step.splits for file in split.files or (split,)}
+    identities = {known.identity for path in paths if (known := Identified.parse(path)) is not None}
+    digest_bytes = sum(identity.size_bytes for identity in identities if identity.digest)
+    needed_s = len(paths) // FILES_PER_S + spec_bytes // SPEC_BYTES_PER_S + digest_bytes // DIGEST_BYTES_PER_S
+    return min(needed_s, MAX_EXTRA_S)
+
+
+def sendable(paths: Sequence[str]) -> tuple[str, ...]:
     """Return as many paths as fit one message; an answer that cannot be sent would be waited for in vain."""
     ends = accumulate(len(os.fsencode(path)) + 5 for path in paths)
     return tuple([path for path, end in zip(paths, ends, strict=True) if end <= MAX_PATHS_BYTES])

@@ -61,6 +61,8 @@ def with_known_kind(error: TaskError, task: RunTask) -> TaskError:
     """
     if error.kind in _BY_THE_PEER:
         return error
+    if error.kind == FailureKind.INPUT_NOT_HERE and task.split is not None:
+        return error
     if error.kind in (BlockNotHere.__name__, BlockDamaged.__name__):
         split = task.split
         path = RingPath.parse(split.path) if split is not None else None

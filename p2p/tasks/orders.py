@@ -18,6 +18,7 @@ import os
 import pickle
 from collections.abc import Collection, Sequence
 
+from mapreduce.inputs.identities import Identified
 from mapreduce.inputs.pieces import pieces_path
 from mapreduce.plan import Split
 from mapreduce.protocol.effects import RunTask, StageSetup
@@ -25,7 +26,16 @@ from mapreduce.protocol.failures import INPUT_GONE, NOT_BEGUN
 from mapreduce.protocol.record import StageKind
 from mapreduce.shuffle.run_ranges import RunRange
 from mapreduce.tasks.loads import Load
-from mapreduce.tasks.orders import AnyOrder, CheckOrder, MapOrder, Order, ReduceOrder, SampleOrder, StepSetup
+from mapreduce.tasks.orders import (
+    AnyOrder,
+    CheckOrder,
+    InPlaceFiles,
+    MapOrder,
+    Order,
+    ReduceOrder,
+    SampleOrder,
+    StepSetup,
+)
 from mapreduce.values.columns import unpack_column
 from p2p.blocks import RingPath
 from p2p.storage.job_files import JobFiles, OpenedJob
@@ -64,6 +74,7 @@ class TaskOrders:
         self._files = files
         self._store = store
         self._loads: dict[tuple[str, int], tuple[StageSetup, Load]] = {}
+        self._vetted: set[str] = set()
 
     def make(self, effect: RunTask, more_blocks: Collection[int] = ()) -> tuple[Order, Load]:
         """Make the order of an attempt.
@@ -82,6 +93,15 @@ class TaskOrders:
         load = self._load(effect.setup, opened)
         return self._order(effect, load, more_blocks), load
 
+    def check_order(self, job: str, inputs: tuple[tuple[str, int], ...]) -> CheckOrder:
+        """Make the order that vets a job; raises `OSError`."""
+        work_dir = self._files.work_directory(job, 0) if inputs else ""
+        return CheckOrder(inputs=inputs, proofs=os.path.dirname(work_dir))
+
+    def vetted(self, job: str) -> None:
+        """This peer had all inputs of a job when it was submitted."""
+        self._vetted.add(job)
+
     def forget(self, job: str, stages: Sequence[int]) -> None:
         """No task of these stages will be run again."""
         for stage in stages:
@@ -89,6 +109,7 @@ class TaskOrders:
 
     def forget_job(self, job: str) -> None:
         """No task of this job will be run again."""
+        self._vetted.discard(job)
         for key in [key for key in self._loads if key[0] == job]:
             del self._loads[key]
 
@@ -137,11 +158,27 @@ class TaskOrders:
                 step_is_empty=not any(effect.reads),
             )
         split = self._split(effect, more_blocks)
+        in_place = self._in_place(effect, load)
         if effect.setup.kind is StageKind.SAMPLE:
             return SampleOrder(
-                task=task, attempt=attempt, number=number, split=split, keys=effect.sample_keys
+                task=task,
+                attempt=attempt,
+                number=number,
+                split=split,
+                keys=effect.sample_keys,
+                in_place=in_place,
             )
-        return MapOrder(task=task, attempt=attempt, number=number, split=split, out_path=out_path)
+        return MapOrder(
+            task=task, attempt=attempt, number=number, split=split, out_path=out_path, in_place=in_place
+        )
+
+    def _in_place(self, effect: RunTask, load: Load) -> InPlaceFiles | None:
+        parsed = (Identified.parse(file.path) for file in effect.split.each) if effect.split else ()
+        files = {known.file: known.identity for known in parsed if known is not None}
+        if not files:
+            return None
+        may_grow = effect.setup.job in self._vetted
+        return InPlaceFiles(tuple(files.items()), os.path.dirname(load.work_dir), may_grow)
 
     def _split(self, effect: RunTask, more_blocks: Collection[int]) -> Split:
         if effect.split is not None:
@@ -183,6 +220,8 @@ class TaskOrders:
 
     def _path(self, path: str, start: int, end: int, more_blocks: Collection[int] = ()) -> str:
         """Return where an input is opened: a file of the ring as the pieces of it that lie here."""
+        if (known := Identified.parse(path)) is not None:
+            return known.path
         ring_path = RingPath.parse(path)
         if ring_path is None:
             return path

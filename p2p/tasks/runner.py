@@ -53,7 +53,6 @@ from mapreduce.tasks.fresh_globals import NeedsNewProcess
 from mapreduce.tasks.loads import Load
 from mapreduce.tasks.orders import (
     AnyOrder,
-    CheckOrder,
     LockAnswer,
     Report,
     TaskDone,
@@ -208,14 +207,22 @@ class TaskRunner:
 
     # -- orders ----------------------------------------------------------------------------------------
 
-    def check(self, opened: OpenedJob, job: str, inputs: tuple[tuple[str, int], ...]) -> None:
+    def check(
+        self, opened: OpenedJob, job: str, inputs: tuple[tuple[str, int], ...], more_s: float = 0.0
+    ) -> None:
         """Have a child load a job's code and look for its inputs; `Checked` tells the end of it.
 
         It does not wait for tasks of other jobs.  Of more than `MAX_CHECKS` that wait for a child nothing is
         told of the oldest.
+
+        Args:
+            more_s: added to the check's time limit.
+
+        Raises:
+            OSError: the job's directory cannot be made.
         """
-        order = CheckOrder(inputs=inputs)
-        load = Load(opened.code, task_timeout_s=CHECK_TIMEOUT_S)
+        order = self._orders.check_order(job, inputs)
+        load = Load(opened.code, task_timeout_s=CHECK_TIMEOUT_S + more_s)
         self._unchecked.append(_Run(job, order, load, None))
         self._hand_out()
 
@@ -447,6 +454,7 @@ class TaskRunner:
 
     def _done(self, run: _Run, done: TaskDone, took_s: float) -> None:
         if run.task is None:
+            self._orders.vetted(run.job)
             self._events.append(Checked(run.job, None))
             return
         failpoint("task.done")

@@ -46,7 +46,7 @@ def test_an_error_of_the_jobs_code_can_be_told(peer: Talking, text: str) -> None
 
 def test_of_very_many_missing_inputs_as_many_are_told_as_fit(peer: Talking) -> None:
     paths = [f"/{'long/' * 20}{number}.txt" for number in range(16_000)]
-    error = TaskError(task=0, attempt=0, kind="InputNotHere", message="gone", traceback="\n".join(paths))
+    error = TaskError(task=0, attempt=0, kind="InputNotHere", message="gone", traceback="\0".join(paths))
     told = answer_to(peer, error).paths
     assert 4_000 < len(told) < 16_000
     assert list(told) == paths[: len(told)]
