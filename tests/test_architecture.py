@@ -11,8 +11,9 @@ from __future__ import annotations
 import ast
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -121,10 +122,14 @@ MODULES = {
     if "__pycache__" not in path.parts
 }
 SOURCES = {name: path.read_text(encoding="utf-8") for name, path in MODULES.items()}
-_LAST_LINES = {
-    name: ((ast.get_docstring(ast.parse(source)) or "").splitlines() or [""])[-1]
-    for name, source in SOURCES.items()
-}
+parsed = cache(ast.parse)
+
+
+def last_line_of_docstring(source: str) -> str:
+    return source.split('"""')[1].strip().rpartition("\n")[2] if source.startswith(('"""', 'r"""')) else ""
+
+
+_LAST_LINES = {name: last_line_of_docstring(source) for name, source in SOURCES.items()}
 SHELL = frozenset(name for name, line in _LAST_LINES.items() if line.startswith("Shell: "))
 PURE = [
     name
@@ -164,10 +169,11 @@ def imports_of(source: str, module: str = "", is_package: bool = False) -> list[
         for child in ast.iter_child_nodes(node):
             visit(child, at_import, for_types)
 
-    visit(ast.parse(source), True, False)
+    visit(parsed(source), True, False)
     return found
 
 
+@cache
 def imports(module: str) -> list[Import]:
     return imports_of(SOURCES[module], module, MODULES[module].name == "__init__.py")
 
@@ -184,7 +190,7 @@ def dotted(tree: ast.AST) -> Iterator[str]:
 
 def impurities(source: str) -> Iterator[str]:
     """Yield what a source does that pure code must not do."""
-    tree = ast.parse(source)
+    tree = parsed(source)
     impure_parts = {d.partition(".")[0] for d in dotted(tree) if d not in PURE_PARTS}
     for found in imports_of(source):
         if found.module.partition(".")[0] in IMPURE and not found.for_types:
@@ -242,15 +248,25 @@ def peers_modules() -> list[str]:
 # -- the rules ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("module", MODULES)
-def test_imports_point_downwards(module: str) -> None:
-    package = module.partition(".")[0]
-    for found in imports(module):
-        target = found.module.partition(".")[0]
-        if target in (*PACKAGES, "tools", "tests"):
-            assert target in (package, *BELOW[package]), (
-                f"{module}, line {found.line}: imports {found.module}"
-            )
+def offenders(modules: Iterable[str], breaks_rule: Callable[[str, Import], bool]) -> list[str]:
+    return [
+        f"{module}, line {found.line}: imports {found.module}"
+        for module in modules
+        for found in imports(module)
+        if breaks_rule(module, found)
+    ]
+
+
+def package_of(module: str) -> str:
+    return module.partition(".")[0]
+
+
+def test_imports_point_downwards() -> None:
+    def points_up(module: str, found: Import) -> bool:
+        package, target = package_of(module), package_of(found.module)
+        return target in (*PACKAGES, "tools", "tests") and target not in (package, *BELOW[package])
+
+    assert offenders(MODULES, points_up) == []
 
 
 def layer_of(module: str) -> int:
@@ -261,33 +277,35 @@ def layer_of(module: str) -> int:
     return LAYERS[package].index(folders[0]) if folders else -1
 
 
-@pytest.mark.parametrize("module", [name for name in MODULES if not name.startswith(EXAMPLES)])
-def test_folders_import_only_those_below_them(module: str) -> None:
-    for found in imports(module):
-        is_near = found.module in MODULES and found.module.partition(".")[0] == module.partition(".")[0]
-        if is_near and found.at_import and not found.for_types:
-            assert layer_of(found.module) <= layer_of(module), f"line {found.line}: imports {found.module}"
+def is_upward(module: str, found: Import) -> bool:
+    is_near = found.module in MODULES and package_of(found.module) == package_of(module)
+    is_product = not module.startswith(EXAMPLES) and not found.module.startswith(EXAMPLES)
+    return is_near and is_product and not found.for_types and layer_of(found.module) > layer_of(module)
 
 
-@pytest.mark.parametrize("module", PURE)
-def test_pure_modules_touch_nothing_but_their_arguments(module: str) -> None:
-    assert list(impurities(SOURCES[module])) == []
+def test_folders_import_only_those_below_them() -> None:
+    assert offenders(MODULES, lambda module, found: is_upward(module, found) and found.at_import) == []
 
 
-@pytest.mark.parametrize("module", PURE)
-def test_pure_modules_do_not_import_the_shell(module: str) -> None:
-    for found in imports(module):
+def test_pure_modules_touch_nothing_but_their_arguments() -> None:
+    assert [f"{module}, {found}" for module in PURE for found in impurities(SOURCES[module])] == []
+
+
+def test_pure_modules_do_not_import_the_shell() -> None:
+    def enters_shell(module: str, found: Import) -> bool:
         # Which of two equivalent implementations is loaded changes no result.
-        if found.module in SHELL - {"mapreduce.compiled"} and not found.for_types:
-            assert module in DOORS, f"line {found.line}: imports {found.module}"
-            assert not found.at_import, f"line {found.line}: imports {found.module} before it is called"
+        is_shell = found.module in SHELL and found.module != "mapreduce.compiled" and not found.for_types
+        return is_shell and (module not in DOORS or found.at_import)
+
+    assert offenders(PURE, enters_shell) == []
 
 
-@pytest.mark.parametrize("module", [name for name in MODULES if name.startswith(EXAMPLES + ".")])
-def test_examples_use_what_users_have(module: str) -> None:
-    for found in imports(module):
-        if found.module.partition(".")[0] in PACKAGES and not found.module.startswith(EXAMPLES):
-            assert found.module == "mapreduce", f"line {found.line}: that is not the public interface"
+def test_examples_use_what_users_have() -> None:
+    def is_private(_: str, found: Import) -> bool:
+        is_ours = package_of(found.module) in PACKAGES and not found.module.startswith(EXAMPLES)
+        return is_ours and found.module != "mapreduce"
+
+    assert offenders((name for name in MODULES if name.startswith(EXAMPLES + ".")), is_private) == []
 
 
 def test_only_the_transport_knows_of_zeromq() -> None:
@@ -299,7 +317,7 @@ def test_pickles_are_opened_in_child_processes_only() -> None:
     opening = {
         name
         for name, source in SOURCES.items()
-        if {"pickle.loads", "pickle.load", "pickle.Unpickler"}.intersection(dotted(ast.parse(source)))
+        if {"pickle.loads", "pickle.load", "pickle.Unpickler"}.intersection(dotted(parsed(source)))
     }
     # A protocol of mrjob opens what the same job has written, where the job's own code runs.
     jobs_own = {"mapreduce.mrjobs.protocol"}
@@ -319,7 +337,7 @@ def test_pickles_are_opened_in_child_processes_only() -> None:
         alias.name
         for name in callers
         if name.startswith("p2p.")
-        for node in ast.walk(ast.parse(SOURCES[name]))
+        for node in ast.walk(parsed(SOURCES[name]))
         if isinstance(node, ast.ImportFrom) and node.module == "mapreduce.loading.code"
         for alias in node.names
     }
@@ -366,15 +384,13 @@ def test_the_list_of_impure_modules_names_no_pure_ones() -> None:
     assert [name for name in SHELL if name in MODULES and not touches(name)] == []
 
 
-@pytest.mark.parametrize("name", [name for name in MODULES if name.endswith(".errors")])
-def test_errors_are_leaves(name: str) -> None:
-    package = name.partition(".")[0]
-    assert [found for found in imports(name) if found.module.partition(".")[0] == package] == []
+def test_errors_are_leaves() -> None:
+    modules = (name for name in MODULES if name.endswith(".errors"))
+    assert offenders(modules, lambda module, found: package_of(found.module) == package_of(module)) == []
 
 
-@pytest.mark.parametrize("module", MODULES)
-def test_every_file_opens_with_what_it_is_for(module: str) -> None:
-    assert ast.get_docstring(ast.parse(SOURCES[module]))
+def test_every_file_opens_with_what_it_is_for() -> None:
+    assert [name for name, source in SOURCES.items() if not ast.get_docstring(parsed(source))] == []
 
 
 # -- the rules can fail -------------------------------------------------------------------------------

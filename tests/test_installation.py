@@ -22,6 +22,8 @@ from p2p import LocalSwarm
 from tools.dashboard.scene import dashboard_of
 from tools.engines.samples import sample_input
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -46,33 +46,28 @@ def anchors(page: str) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
-@pytest.mark.parametrize(("page", "link"), LINKS)
-def test_a_link_leads_somewhere(page: str, link: str) -> None:
+def leads_somewhere(page: str, link: str) -> bool:
     path, _, anchor = link.partition("#")
     target = (ROOT / page).parent / path
-    assert target.exists()
-    if anchor:
-        assert anchor in anchors(target.resolve().relative_to(ROOT).as_posix())
+    return target.exists() and (
+        not anchor or anchor in anchors(target.resolve().relative_to(ROOT).as_posix())
+    )
 
 
-@pytest.mark.parametrize("page", [page for page in PAGES if page != "README.md"])
-def test_the_readme_leads_to_each_page(page: str) -> None:
-    assert f"]({page})" in PAGES["README.md"]
+def test_links_lead_somewhere() -> None:
+    assert [found for found in LINKS if not leads_somewhere(*found)] == []
 
 
-@pytest.mark.parametrize(("path", "name"), TESTS)
-def test_a_test_that_is_named_exists(path: str, name: str) -> None:
-    assert name in defined_in(path)
+def test_the_readme_leads_to_each_page() -> None:
+    assert [page for page in PAGES if page != "README.md" and f"]({page})" not in PAGES["README.md"]] == []
 
 
-@pytest.mark.parametrize("path", FILES)
-def test_a_file_that_is_named_exists(path: str) -> None:
-    assert (ROOT / path).is_file()
+def test_files_that_are_named_exist() -> None:
+    assert [path for path in FILES if not (ROOT / path).is_file()] == []
 
 
-@pytest.mark.parametrize(("path", "name"), NAMES)
-def test_what_is_named_stands_in_its_file(path: str, name: str) -> None:
-    assert name in defined_in(path)
+def test_tests_and_other_names_stand_in_their_files() -> None:
+    assert [(path, name) for path, name in TESTS + NAMES if name not in defined_in(path)] == []
 
 
 @pytest.mark.parametrize("promise", PROMISES)

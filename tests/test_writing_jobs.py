@@ -28,6 +28,7 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return home
 
 
+@pytest.mark.slow
 def test_the_examples_give_what_the_page_shows(home: Path) -> None:
     assert BLOCKS
     for kind, text in BLOCKS:  # later ones use the files of earlier ones

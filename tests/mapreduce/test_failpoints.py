@@ -39,6 +39,7 @@ def names_in_the_code() -> Iterator[str]:
                         yield name
 
 
+@pytest.mark.slow
 def test_every_failpoint_stands_in_the_code_exactly_once_or_is_the_moment_of_a_message() -> None:
     of_messages = [*hook._BEFORE_SENDING.values(), *hook._ON_HEARING.values()]
     on_tables_too = ["attempt.map", "attempt.reduce"]

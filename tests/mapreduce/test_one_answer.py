@@ -115,6 +115,7 @@ def group_of(key: Any) -> Any:
     return kind, key, str(key) if kind is float else ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("name", VALUES)
 def test_splits_memory_and_combiners_change_no_answer(
@@ -184,6 +185,7 @@ def test_splits_memory_and_combiners_change_no_answer(
         assert found == expected
 
 
+@pytest.mark.slow
 def test_workers_and_engines_change_no_answer_where_values_are_sorted(place: Place) -> None:
     held = [0]
 

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import membership.swim.messages
 from membership.swim.messages import Message
 from tests.membership.cluster import Cluster
@@ -41,6 +43,7 @@ def test_the_same_seed_tells_the_same_story_and_another_seed_another_one() -> No
     assert story(1) != story(2)
 
 
+@pytest.mark.slow
 def test_the_story_does_not_depend_on_the_hash_seed_of_the_process() -> None:
     digests = {
         subprocess.run(

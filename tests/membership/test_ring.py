@@ -89,6 +89,7 @@ def test_the_order_of_insertion_leaves_no_mark(data: st.DataObject, peers: list[
     assert one_by_one.digest == Ring.of(peers).digest
 
 
+@pytest.mark.slow
 @given(peer_lists, peer_lists)
 def test_incremental_changes_equal_a_ring_built_anew(before: list[RingPeer], after: list[RingPeer]) -> None:
     start = Ring.of(before)
@@ -179,6 +180,7 @@ def test_owners_and_digest_do_not_depend_on_the_hash_seed() -> None:
     assert len(outputs) == 1
 
 
+@pytest.mark.slow
 def test_one_change_among_ten_thousand_peers_costs_far_less_than_building_anew() -> None:
     """Measured about 1 ms against 0.8 s; the claim leaves room for a busy machine."""
     peers = [RingPeer(NodeId(f"peer-{number}")) for number in range(10_000)]
@@ -216,6 +218,7 @@ def test_a_leave_moves_only_the_leavers_keys(peers: list[RingPeer], data: st.Dat
     assert leaver.id not in after.values()
 
 
+@pytest.mark.slow
 @given(peer_lists, names)
 def test_a_join_moves_keys_to_the_joiner_only(peers: list[RingPeer], name: NodeId) -> None:
     ring = Ring.of(peers)
@@ -388,6 +391,7 @@ def test_with_bounded_loads_ten_peers_stay_within_1_25_of_the_mean() -> None:
         assert max(loads.values()) <= 1.25 * len(KEYS) / 10
 
 
+@pytest.mark.slow
 @given(peer_lists, st.randoms(use_true_random=False))
 def test_an_assignment_does_not_depend_on_the_order_of_the_keys(peers: list[RingPeer], random) -> None:  # type: ignore[no-untyped-def]
     keys = KEYS[:100]

@@ -138,6 +138,7 @@ def test_where_order_counts_it_counts_across_parts_too(tmp_path: Path) -> None:
     assert digest(written(tmp_path / "c", "bb", "aacc"), ordered=True) != right
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", list(bench.ROWS))
 def test_all_sides_of_a_row_give_the_same_answer(tmp_path: Path, books: Path, name: str) -> None:
     kind = bench.ROWS[name].kind

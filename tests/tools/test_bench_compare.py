@@ -88,6 +88,7 @@ def test_numbers_may_differ_in_their_last_digits_and_no_further() -> None:
     assert "'b' is in one of them only" in difference_of({"a": 1.0}, {"a": 1.0, "b": 1.0})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["join", "similarity", "pagerank"])
 def test_the_scripts_by_hand_and_our_engine_agree_on_joins_and_pagerank(tmp_path: Path, name: str) -> None:
     inputs = make(InputSpec(kind=QUESTIONS[name].kind, size_bytes=20_000), tmp_path)
@@ -238,6 +239,7 @@ def test_files_of_other_machines_or_other_programs_are_refused(
     assert "holds no results" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_what_was_measured_before_a_side_failed_is_written_all_the_same(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -253,6 +255,7 @@ def test_what_was_measured_before_a_side_failed_is_written_all_the_same(
     assert list(json.loads(report.read_text())["runs"]["startup"]) == ["embedded"]
 
 
+@pytest.mark.slow
 def test_another_checkout_takes_turns_and_the_conditions_of_both_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -326,6 +329,7 @@ def test_an_engine_whose_program_is_missing_is_left_out_with_the_reason_in_a_lin
     assert not any(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_a_warm_client_answers_and_its_own_start_is_not_the_jobs(tmp_path):
     (tmp_path / "in.txt").write_text("a b a\n")
     side = WarmClient(1, 1, tmp_path / "peers")

@@ -274,6 +274,7 @@ def test_the_page_escapes_everything_and_loads_nothing() -> None:
 # ---- all together --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_small_storm_holds_and_leaves_nothing_behind(tmp_path: Path) -> None:
     """Three real peers, jobs two at a time, a leader or another peer killed every other second."""
     faults.load_all()

@@ -138,6 +138,7 @@ def test_a_bridge_is_reached_from_both_sides() -> None:
     assert len(pairs) == 2 * 2 * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", ["partition", "oneway", "bridge"])
 def test_who_is_cut_off_weighs_until_the_cut_heals(cluster: Cluster, links: Recorded, shape: str) -> None:
     fault = Shape(shape)
@@ -149,6 +150,7 @@ def test_who_is_cut_off_weighs_until_the_cut_heals(cluster: Cluster, links: Reco
     assert cluster.weighing()  # for a while more: those who are back have no copies yet
 
 
+@pytest.mark.slow
 def test_nobody_is_cut_off_when_as_many_as_may_are_down(cluster: Cluster, links: Recorded) -> None:
     for peer in cluster.peers[:2]:
         cluster.burden(peer)
@@ -156,6 +158,7 @@ def test_nobody_is_cut_off_when_as_many_as_may_are_down(cluster: Cluster, links:
     assert not links.blocked
 
 
+@pytest.mark.slow
 def test_a_swizzle_cuts_one_after_the_other_and_leaves_nothing_cut(
     cluster: Cluster, links: Recorded, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -289,6 +292,7 @@ def store(cluster: Cluster) -> Store:
     return made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["flip", "truncate", "swap", "delete"])
 def test_every_way_of_rot_is_seen_by_the_store(cluster: Cluster, store: Store, how: str) -> None:
     paths = segments_of(cluster.peers[0])
@@ -313,6 +317,7 @@ def test_damage_counts_when_it_was_found_and_not_when_nobody_looked() -> None:
     assert wrong(PARTS, found=6) == ["1 sound segments were taken for damaged ones"]
 
 
+@pytest.mark.slow
 def test_rot_weighs_on_its_peer_until_what_it_hurt_is_gone(cluster: Cluster, store: Store) -> None:
     fault = Rot("flip")
     for peer in cluster.peers[1:]:
@@ -326,6 +331,7 @@ def test_rot_weighs_on_its_peer_until_what_it_hurt_is_gone(cluster: Cluster, sto
     assert not fault.step()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["flip", "truncate", "swap", "delete"])
 def test_damage_is_unseen_until_the_store_looks(cluster: Cluster, store: Store, how: str) -> None:
     fault = Rot(how)
@@ -341,6 +347,7 @@ def test_damage_is_unseen_until_the_store_looks(cluster: Cluster, store: Store, 
     assert cluster.unseen_damage(JOB) == {}
 
 
+@pytest.mark.slow
 def test_there_is_no_rot_where_nothing_lies(cluster: Cluster) -> None:
     fault: Any = Rot("flip")
     assert not fault.start(cluster, random.Random(1))

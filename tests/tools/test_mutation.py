@@ -118,6 +118,7 @@ def test_a_time_limit_is_not_moved_by_an_instant() -> None:
     assert "off-by-one" not in rules_in("return now < a")
 
 
+@pytest.mark.slow
 def test_the_test_that_notices_a_bug_is_named_and_what_nobody_notices_is_saved(
     project: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -23,6 +23,7 @@ def calm() -> list[Calm]:
 # -- what is measured --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_idle_node_sends_one_ping_and_one_ack_a_period_whatever_the_size(calm: list[Calm]) -> None:
     for each in calm:
         assert each.messages_per_node_s == pytest.approx(2.0 / LAN.probe_period_s, rel=0.05)
@@ -30,6 +31,7 @@ def test_an_idle_node_sends_one_ping_and_one_ack_a_period_whatever_the_size(calm
         assert each.busiest_over_mean < 2.5
 
 
+@pytest.mark.slow
 def test_a_rumour_reaches_everybody_within_logarithmic_rounds_and_a_second(calm: list[Calm]) -> None:
     for each in calm:
         assert 1 < each.spread_rounds_median <= each.spread_rounds_last
@@ -39,6 +41,7 @@ def test_a_rumour_reaches_everybody_within_logarithmic_rounds_and_a_second(calm:
     }
 
 
+@pytest.mark.slow
 def test_killed_nodes_are_suspected_in_constant_time_and_buried_when_the_suspicion_is_over(
     calm: list[Calm],
 ) -> None:
@@ -48,6 +51,7 @@ def test_killed_nodes_are_suspected_in_constant_time_and_buried_when_the_suspici
         assert shortest_s < each.first_dead_s < each.last_dead_s < shortest_s + 5 * LAN.probe_period_s
 
 
+@pytest.mark.slow
 def test_processes_killed_on_living_hosts_are_known_dead_before_silence_would_raise_a_suspicion(
     calm: list[Calm],
 ) -> None:
@@ -55,12 +59,14 @@ def test_processes_killed_on_living_hosts_are_known_dead_before_silence_would_ra
         assert each.process_last_dead_s < LAN.refused_suspicion_s(each.nodes) + LAN.probe_period_s
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_numbers() -> None:
     first, second = (replace(measure_calm(40, seed=3), wall_s=0.0) for _ in range(2))
     assert first == second
     assert first != replace(measure_calm(40, seed=4), wall_s=0.0)
 
 
+@pytest.mark.slow
 def test_lifeguard_protects_the_healthy_from_the_sick() -> None:
     """Lifeguard, section V: without it, nodes whose messages are held bury others that are well."""
     with_it, without = (
@@ -158,6 +164,7 @@ def test_lifeguards_claim_is_judged_by_both_runs() -> None:
 # -- the command -------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_command_prints_both_tables_and_a_verdict_for_each_claim(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
@@ -186,6 +193,7 @@ def test_a_plot_into_a_directory_that_is_not_there_is_refused(
     assert gossip_plot.why_not(tmp_path / "p.png") is None
 
 
+@pytest.mark.slow
 def test_the_plot_is_written_where_matplotlib_is_installed(tmp_path: Path, calm: list[Calm]) -> None:
     pytest.importorskip("matplotlib")
     rough = [measure_rough(24, seed=0, lifeguard=lifeguard, loss=0.01) for lifeguard in (True, False)]

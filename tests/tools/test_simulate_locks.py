@@ -16,6 +16,7 @@ from tools.simulation.registers.planted_locks import PLANTS, LockPlant
 from tools.simulation.world import Violation
 
 
+@pytest.mark.slow
 def test_a_hundred_histories_have_one_holder_at_a_time_and_end_with_nobody_waiting() -> None:
     granted = lost = 0
     for seed in range(100):

@@ -40,6 +40,7 @@ def outcomes() -> dict[int, Outcome]:
     return {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
 def test_every_promise_of_membership_is_kept_under_faults(first: int, outcomes: dict[int, Outcome]) -> None:
     for outcome in run_seeds(range(first, first + CHUNK)):
@@ -49,6 +50,7 @@ def test_every_promise_of_membership_is_kept_under_faults(first: int, outcomes: 
         )
 
 
+@pytest.mark.slow
 def test_every_fault_that_seeds_turn_on_really_happens(outcomes: dict[int, Outcome]) -> None:
     for seed in range(100):
         if seed not in outcomes:
@@ -102,12 +104,14 @@ def digests_under_three_hash_seeds(module: str, machine: str, count: int) -> set
     return found
 
 
+@pytest.mark.slow
 def test_a_seed_gives_the_same_trace_under_three_hash_seeds() -> None:
     digests = digests_under_three_hash_seeds("membership.swim.swim", "Swim", 8)
     assert len(digests) == 1
     assert len(set(digests.pop().split())) == 8
 
 
+@pytest.mark.slow
 def test_an_order_taken_from_a_set_is_caught_by_the_trace() -> None:
     assert len(digests_under_three_hash_seeds("planted_faults", "GossipsInTheOrderOfASet", 1)) > 1
 
@@ -196,6 +200,7 @@ def seeds_until_caught(make_outcomes: Callable[[int], Outcome], at_most: int) ->
     pytest.fail(f"the planted fault survived {at_most} seeds")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("machine", "at_most", "verdict"),
     [
@@ -216,6 +221,7 @@ def test_a_planted_fault_is_caught(machine: type[Swim], at_most: int, verdict: s
 HARMLESS = (Fault.REJECT, Fault.HANG_UP)
 
 
+@pytest.mark.slow
 def test_living_peers_whose_connections_end_or_are_rejected_are_never_accused() -> None:
     make = membership_maker(menu=HARMLESS)
     outcomes = [run_scenario(make, seed) for seed in range(60)]
@@ -282,6 +288,7 @@ def test_a_replay_prints_the_whole_trace_and_the_same_hash_each_time(
     assert "  heal" in outputs[0]
 
 
+@pytest.mark.slow
 def test_codec_and_objects_run_the_same_history() -> None:
     """The wire changes nothing that a machine can see."""
     for seed in range(5):
@@ -319,6 +326,7 @@ def test_an_interrupted_run_reports_what_it_has_and_ends_with_130(
 # -- a host of two processes -------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_of_two_processes_with_one_id_one_is_left_in_the_end() -> None:
     """Seeds with no other fault: the double is refused, and nobody else notices."""
     refused = 0

@@ -19,11 +19,13 @@ from tools.simulation.peers.seeds import run_seed
 ROOT = Path(__file__).parents[2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [15, 16, 102, 116, 148, 173, 353, 382, 511, 807, 908, 1252, 1607, 1968])
 def test_peers_keep_their_promises(seed: int) -> None:
     assert run_seed(seed, story=STORM).violation == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plant", "seed"),
     [
@@ -39,6 +41,7 @@ def test_a_planted_mistake_breaks_a_promise(plant: str, seed: int) -> None:
     assert run_seed(seed, story=STORM, patch=PLANTS[plant].patch).violation
 
 
+@pytest.mark.slow
 def test_a_seed_gives_the_same_history_in_every_process() -> None:
     code = "from tools.simulation.peers.seeds import run_seed; print(run_seed(2).digest)"
     other = subprocess.run(

@@ -55,6 +55,7 @@ def runs() -> Runs:
     return Runs()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
 def test_registers_are_linearizable_under_faults_and_whole_again_after_them(first: int, runs: Runs) -> None:
     for seed in range(first, first + CHUNK):
@@ -62,12 +63,14 @@ def test_registers_are_linearizable_under_faults_and_whole_again_after_them(firs
         assert violation is None, f"{violation}; replay: python -m tools.simulate register --replay {seed}"
 
 
+@pytest.mark.slow
 def test_every_fault_that_seeds_turn_on_really_happens(runs: Runs) -> None:
     some = [runs.run(seed) for seed in range(100)]
     assert {fault for outcome in some for fault in outcome.enabled} == set(MENU)
     assert never_fired(some) == []
 
 
+@pytest.mark.slow
 def test_the_seeds_live_through_everything_that_registers_can_do(runs: Runs) -> None:
     for seed in range(100):
         runs.run(seed)
@@ -94,6 +97,7 @@ def _digests(hash_seed: str) -> str:
     ).stdout
 
 
+@pytest.mark.slow
 def test_the_same_seed_is_the_same_history_whatever_pythons_hash_seed() -> None:
     assert len({_digests(hash_seed) for hash_seed in ("0", "1", "4711")}) == 1
 
@@ -101,6 +105,7 @@ def test_the_same_seed_is_the_same_history_whatever_pythons_hash_seed() -> None:
 # -- what is broken is found -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plant", PLANTS.values(), ids=PLANTS)
 def test_a_planted_mistake_breaks_safety_within_a_thousand_seeds(plant: Plant) -> None:
     make = register_maker(machine=plant.machine, process=plant.process, codec=False)

@@ -85,6 +85,7 @@ def test_an_example_reads_standard_input(home: Path) -> None:
     assert (done.returncode, done.stdout, done.stderr) == (0, "x\t2\ny\t1\n", "")
 
 
+@pytest.mark.slow
 def test_a_script_is_its_own_command(home: Path) -> None:
     write(home, COUNT)
     script = call(home, sys.executable, "count.py", "in.txt", "-q", "--out-format", "jsonl")
@@ -145,6 +146,7 @@ def test_prints_of_user_code_go_to_stderr(home: Path) -> None:
     assert "in a task\n" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_quiet_job_that_only_counts_says_so_in_a_line(home: Path) -> None:
     text = "from mapreduce import task\ndef mapper(line):\n    task.counters['left out'] += 1\n"
     write(home, text + "    if line == 'a c': yield line, 1\n")
@@ -173,6 +175,7 @@ def test_a_reader_that_leaves_early_ends_the_job_quietly(home: Path) -> None:
     assert '"state": "COMMITTED"' in (home / "report.json").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM], ids=["ctrl-c", "terminated"])
 @pytest.mark.parametrize("output", [(), ("-o", "out")], ids=["stdout", "directory"])
 def test_an_interruption_ends_the_job_and_its_children(
@@ -209,6 +212,7 @@ def test_a_failing_mapper_shows_the_users_traceback_only(home: Path) -> None:
     assert not (home / "out").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "arguments", "said"),
     [

@@ -15,6 +15,7 @@ from mapreduce.cli.new import new
 PUBLIC = Path(__file__).parents[3] / "p2p" / "public"
 
 
+@pytest.mark.slow
 def test_the_new_job_runs_and_its_test_passes(tmp_path: Path) -> None:
     assert CliRunner().invoke(new, [str(tmp_path / "jobs" / "count-words.py")]).exit_code == 0
     env = {**os.environ, "PYTHONPATH": str(PUBLIC), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}

@@ -33,6 +33,7 @@ def add_columns(table: Table) -> Any:
     return pl.DataFrame(table).group_by("word").agg(pl.col("n").sum())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitioner", [None, TotalOrder(), lambda word, count: len(word) % count])
 @pytest.mark.parametrize(
     "functions",

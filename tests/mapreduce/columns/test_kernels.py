@@ -6,6 +6,7 @@ from random import Random
 
 import numpy as np
 import pyarrow as pa
+import pytest
 from hypothesis import given, settings
 
 from mapreduce.columns.arrays import resized, taken
@@ -21,6 +22,7 @@ from tests.mapreduce.columns.tables import ALWAYS_THE_SAME, KEYS, VALUES, tables
 MANY = settings(ALWAYS_THE_SAME, max_examples=4 * ALWAYS_THE_SAME.max_examples)
 
 
+@pytest.mark.slow
 @MANY
 @given(tables(a=KEYS, b=KEYS))
 def test_rows_are_sorted_grouped_and_partitioned_as_pairs_are(table: pa.Table) -> None:
@@ -41,6 +43,7 @@ def test_strings_that_differ_late_or_only_in_length_are_sorted() -> None:
         assert sort(pa.table({"a": some}), ("a",)).rows()["a"].to_pylist() == sorted(some)
 
 
+@pytest.mark.slow
 @MANY
 @given(tables(a=KEYS, b=VALUES, c=VALUES))
 def test_a_table_is_written_as_its_pairs_are(table: pa.Table) -> None:

@@ -26,6 +26,7 @@ def outcomes(reader: Any, path: Path, **options: Any) -> list[Any]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [

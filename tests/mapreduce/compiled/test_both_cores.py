@@ -44,6 +44,7 @@ def test_any_pairs_give_the_same_results(pairs: list[Any]) -> None:
         fuzzing.compare(check, pairs * 4)
 
 
+@pytest.mark.slow
 def test_the_first_cases_of_the_fuzzer_give_the_same_results() -> None:
     for seed in range(150):
         fuzzing.run_case(seed)
@@ -55,6 +56,7 @@ def test_the_fuzzer_notices_a_difference(monkeypatch: pytest.MonkeyPatch) -> Non
         fuzzing.compare(fuzzing.sorting, [("b", 1), ("a", 1)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", [fuzzing.shuffling, fuzzing.sorting, fuzzing.packing])
 def test_columns_longer_than_16_bits_give_the_same_results(check: fuzzing.Check) -> None:
     fuzzing.compare(check, [(f"key {number * 7919 % 30_011}", number) for number in range(66_000)])
@@ -87,6 +89,7 @@ def test_a_repeated_value_is_counted_and_not_stored() -> None:
     assert repr(table.take_to_combine(repeat)) == "(['a'], [1], [0], [repeat(1, 100000)])"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_either")
 @pytest.mark.parametrize("collection", [Groups, Pile])
 def test_pairs_before_an_exception_stay_as_they_were_yielded(collection: Any) -> None:

@@ -29,6 +29,7 @@ def temp_dir(request: pytest.FixtureRequest, place: Place) -> str:
     return str(place.temp) if request.param == "directory" else place.temp.as_uri()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("example", KINDS)
 def test_an_example_gives_the_embedded_engines_bytes(
     on: Any, place: Place, example: str, tmp_path_factory: pytest.TempPathFactory
@@ -44,6 +45,7 @@ def test_an_example_gives_the_embedded_engines_bytes(
     assert place.parts(job, *inputs, on=on, temp_dir=place.temp.as_uri(), **options) == expected
 
 
+@pytest.mark.slow
 def test_large_map_outputs_and_map_only_jobs_arrive_whole(on: Any, place: Place, temp_dir: str) -> None:
     def mapper(line: str) -> Any:
         return ((f"{line}{number}", number) for number in range(60_000 if line else 0))
@@ -54,6 +56,7 @@ def test_large_map_outputs_and_map_only_jobs_arrive_whole(on: Any, place: Place,
         assert place.parts(job, path, split_bytes=2, on=on, temp_dir=temp_dir) == expected
 
 
+@pytest.mark.slow
 def test_steps_on_columns_give_the_embedded_engines_bytes(on: Any, place: Place, temp_dir: str) -> None:
     inputs = sample_input("join", 20_000, place.root / "tables")
     joined = steps.join("orders.csv", "customers.csv", "customer_id", reader=Csv())
@@ -178,6 +181,7 @@ def test_a_lock_that_no_search_finds_fails_when_it_is_taken(on: Any, place: Plac
 # -- real clusters only -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_tasks_run_on_every_worker(cluster: RunningCluster, place: Place) -> None:
     root = place.root
 
@@ -193,6 +197,7 @@ def test_tasks_run_on_every_worker(cluster: RunningCluster, place: Place) -> Non
     assert len(dict(outcome.pairs).keys() - {os.getpid()}) == WORKERS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["map-00005", "reduce-00001"])
 def test_a_killed_worker_only_costs_time(cluster: RunningCluster, place: Place, victim: str) -> None:
     killed = place.root / "killed"
@@ -214,6 +219,7 @@ def test_a_killed_worker_only_costs_time(cluster: RunningCluster, place: Place, 
     place.mark = "unused"  # the replacement worker has inherited the mark
 
 
+@pytest.mark.slow
 def test_the_command_line_connects_by_address(cluster: RunningCluster, place: Place) -> None:
     report = place.root / "report.json"
     options = ["--on", cluster.address, "--temp-dir", place.temp.as_uri(), "--report", str(report), "-q"]
@@ -223,6 +229,7 @@ def test_the_command_line_connects_by_address(cluster: RunningCluster, place: Pl
     assert '"COMMITTED"' in report.read_text()
 
 
+@pytest.mark.slow
 def test_tasks_run_in_the_drivers_directory(
     cluster: RunningCluster, place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -231,6 +238,7 @@ def test_tasks_run_in_the_drivers_directory(
     assert place.run(job, place.lines("a"), on=cluster.on).pairs == [("a", "a\n")]
 
 
+@pytest.mark.slow
 def test_a_dask_worker_with_another_python_is_refused(
     dask_client: Any, place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -241,6 +249,7 @@ def test_a_dask_worker_with_another_python_is_refused(
     assert "runs Python 3.99" in str(error)
 
 
+@pytest.mark.slow
 def test_a_dask_result_that_cannot_be_fetched_fails_its_attempt(
     dask_client: Any, place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -81,6 +81,7 @@ def books(tmp_path: Path, request: pytest.FixtureRequest) -> list[Path]:
     return paths
 
 
+@pytest.mark.slow
 @on_made_and_found("books")
 def test_wordcount_counts_like_a_counter(books: list[Path], source: str) -> None:
     oracle = Counter(word.lower() for line in lines_of(books) for word in line.split())
@@ -89,6 +90,7 @@ def test_wordcount_counts_like_a_counter(books: list[Path], source: str) -> None
     assert len(counts) == len(oracle)
 
 
+@pytest.mark.slow
 @on_made_and_found("books")
 def test_top_words_come_in_order_of_frequency_then_of_letters(books: list[Path], source: str) -> None:
     counts = Counter(word.lower() for line in lines_of(books) for word in line.split())
@@ -107,6 +109,7 @@ def test_less_than_one_top_word_is_refused() -> None:
         top_words.job(k=-3)
 
 
+@pytest.mark.slow
 @on_made_and_found("books")
 @pytest.mark.parametrize("split_size", [10_000, 32 << 20])
 def test_inverted_index_names_each_document_once(books: list[Path], source: str, split_size: int) -> None:
@@ -119,6 +122,7 @@ def test_inverted_index_names_each_document_once(books: list[Path], source: str,
     assert dict(run(inverted_index.job, books, split_bytes=split_size)) == oracle
 
 
+@pytest.mark.slow
 @on_made_and_found("books")
 @pytest.mark.parametrize("partitions", [1, 5])
 def test_total_sort_is_what_sorted_gives(books: list[Path], source: str, partitions: int) -> None:
@@ -130,6 +134,7 @@ def test_total_sort_is_what_sorted_gives(books: list[Path], source: str, partiti
 # --- records and tables -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitions", [1, 4])
 def test_sort_records_sorts_by_the_first_ten_bytes_and_keeps_the_order_of_equals(
     tmp_path: Path, partitions: int
@@ -142,6 +147,7 @@ def test_sort_records_sorts_by_the_first_ten_bytes_and_keeps_the_order_of_equals
     assert [key + rest for key, rest in result] == sorted(records, key=lambda record: record[:10])
 
 
+@pytest.mark.slow
 def test_join_puts_each_order_beside_its_customer(tmp_path: Path) -> None:
     customers, orders = tmp_path / "customers.csv", tmp_path / "orders.csv"
     customers.write_text('customer_id,name\nc1,"Ada, Countess"\nc2,Grace\nc3,Nobody\n')
@@ -206,6 +212,7 @@ def test_log_hits_adds_up_hits_and_bytes_by_url(logs: list[Path], source: str) -
     assert {url: tuple(sums) for url, sums in run(log_hits.job, logs)} == oracle
 
 
+@pytest.mark.slow
 @on_made_and_found("logs")
 def test_log_visitors_counts_each_client_once_a_url(logs: list[Path], source: str) -> None:
     clients = defaultdict(set)
@@ -251,6 +258,7 @@ def edges_in(graph: list[Path]) -> list[tuple[str, str]]:
     return [(source, target) for source, target in pairs]
 
 
+@pytest.mark.slow
 @on_made_and_found("graph")
 def test_degrees_count_both_ends_of_every_edge(graph: list[Path], source: str) -> None:
     incoming = Counter(target for _, target in edges_in(graph))
@@ -274,6 +282,7 @@ def power_iteration(edges: list[tuple[str, str]], rounds: int, damping: float) -
     return ranks
 
 
+@pytest.mark.slow
 @on_made_and_found("graph")
 @pytest.mark.parametrize(("rounds", "damping"), [(1, 0.85), (7, 0.6)])
 def test_pagerank_is_the_power_iteration_with_dangling_rank_given_to_all(
@@ -284,6 +293,7 @@ def test_pagerank_is_the_power_iteration_with_dangling_rank_given_to_all(
     assert sum(ranks.values()) == pytest.approx(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["made"])
 def test_pagerank_is_the_same_to_the_last_bit_for_any_partitions_and_splits(
     graph: list[Path], source: str
@@ -300,6 +310,7 @@ def test_pagerank_is_the_same_to_the_last_bit_for_any_partitions_and_splits(
     assert ranks[0] == ranks[1] == ranks[2] == ranks[3]
 
 
+@pytest.mark.slow
 def test_pagerank_of_a_graph_smaller_than_its_blocks_works(tmp_path: Path) -> None:
     (tmp_path / "two.txt").write_text("a b\n")
     ranks = dict(run(pagerank.job(rounds=100), [tmp_path / "two.txt"]))
@@ -355,6 +366,7 @@ def summary_of(pages: Iterable[tuple[str, int, str, int]]) -> dict[Any, Any]:
     return summary
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["0.17", "1.0", "1.1"])
 @pytest.mark.parametrize("packing", ["plain", "one gzip member", "a gzip member a record"])
 def test_crawl_summary_reads_warc_of_any_version_and_packing(

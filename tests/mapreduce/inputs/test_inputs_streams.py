@@ -44,6 +44,7 @@ def test_a_compressed_file_is_what_was_compressed(tmp_path: Path, ending: str) -
     assert read(path) == TEXT
 
 
+@pytest.mark.slow
 @all_endings
 @settings(
     suppress_health_check=[HealthCheck.function_scoped_fixture],
@@ -144,6 +145,7 @@ def test_zero_bytes_between_and_behind_streams_are_padding(tmp_path: Path, endin
     assert read(path) == b"onetwo"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", [".gz", ".bz2", ".xz", ".zst"])
 def test_data_that_expands_a_thousandfold_is_given_in_pieces(tmp_path: Path, ending: str) -> None:
     path = tmp_path / f"a{ending}"

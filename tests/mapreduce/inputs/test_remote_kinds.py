@@ -55,6 +55,7 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[Store]:
         s3fs.S3FileSystem.clear_instance_cache()
 
 
+@pytest.mark.slow
 def test_a_bucket_is_listed_anew_and_split(bucket: Store) -> None:
     bucket.objects["bkt/logs/a.txt"] = b"1\n"
     assert lines_of(expand(["s3://bkt/logs/*.txt"])) == ["1"]
@@ -83,6 +84,7 @@ def test_an_output_in_a_bucket_ends_with_success_and_a_failed_one_leaves_nothing
     assert [name for name in bucket.objects if name.startswith("bkt/new")] == []
 
 
+@pytest.mark.slow
 def test_three_peers_read_the_current_files_of_a_bucket_and_a_web_server(bucket: Store) -> None:
     with web_server(Web(files={})) as web, LocalSwarm(peers=3, slots=1) as swarm:
         for lines, web.ranges in ((2, True), (5, False)):
@@ -98,6 +100,7 @@ def test_files_on_a_web_hdfs_are_read_where_the_name_node_sends_us() -> None:
         check(url, url)
 
 
+@pytest.mark.slow
 def test_files_on_an_sftp_server_are_read_and_a_wrong_password_is_told_at_once(tmp_path: Path) -> None:
     pytest.importorskip("paramiko", reason="SFTP is tested where paramiko is installed")
     from tests.mapreduce.inputs.sftp_server import sftp_server

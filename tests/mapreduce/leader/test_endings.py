@@ -53,6 +53,7 @@ def test_a_crash_shows_where_user_code_was(place: Place) -> None:
     assert f'File "{__file__}", line {line_of(mapper)} in mapper' in error.details
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("end", "reason"),
     [
@@ -202,6 +203,7 @@ def test_threads_of_user_code_do_not_hold_up_the_end(place: Place) -> None:
 # --- retries ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["raise", "exit", "kill"])
 def test_a_task_that_fails_at_first_is_tried_again(place: Place, how: str) -> None:
     flag = str(place.root / "flag")
@@ -392,6 +394,7 @@ def test_an_interrupted_job_leaves_nothing(place: Place) -> None:
     assert not (place.root / "out").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "stuck",
     [

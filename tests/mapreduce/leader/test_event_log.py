@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
 from mapreduce.leader.activity import MAX_OPEN, Activity
 from mapreduce.protocol.changes import ROUTINE_KINDS
 from mapreduce.protocol.outcome import EventRecord
@@ -54,6 +56,7 @@ def test_the_log_tells_of_losses_elections_and_repairs() -> None:
     assert victim not in counted(record, "copied")
 
 
+@pytest.mark.slow
 def test_the_log_of_a_long_job_is_bounded() -> None:
     swarm = FakeSwarm(3)
     swarm.task_s = 0.4

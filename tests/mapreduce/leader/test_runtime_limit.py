@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from math import inf
 
+import pytest
+
 from mapreduce.leader.runtime_limit import RuntimeLimit
 from mapreduce.protocol.record import JobRecord, JobStatus
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
@@ -54,6 +56,7 @@ def test_a_leader_that_does_not_know_the_ring_s_time_ends_nothing_until_it_does(
     assert limit.due_at == swarm.record().began_at_s + 30.0
 
 
+@pytest.mark.slow
 def test_a_job_that_ends_in_time_is_left_alone_and_so_is_one_without_a_limit() -> None:
     swarm = FakeSwarm(3)
     swarm.submit(plan(max_runtime_s=30.0))

@@ -70,6 +70,7 @@ def runs() -> Runs:
     return Runs()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
 def test_jobs_give_the_embedded_engines_bytes_whatever_happens_to_the_peers(first: int, runs: Runs) -> None:
     for seed in range(first, first + CHUNK):
@@ -77,11 +78,13 @@ def test_jobs_give_the_embedded_engines_bytes_whatever_happens_to_the_peers(firs
         assert outcome.violation is None, f"seed {seed} ({outcome.title}): {outcome.violation}"
 
 
+@pytest.mark.slow
 def test_every_fault_really_happened(runs: Runs) -> None:
     runs.run_all()
     assert [fault for fault in (*ROUGH, *JobFault) if not runs.faults[str(fault)]] == []
 
 
+@pytest.mark.slow
 def test_what_leaders_and_workers_do_in_need_really_happened(runs: Runs) -> None:
     runs.run_all()
     rare = ["again", "copied", "failed", "lost", "missing", "quorum", "replanned", "restarted", "warning"]
@@ -92,11 +95,13 @@ def test_what_leaders_and_workers_do_in_need_really_happened(runs: Runs) -> None
     assert sum(totals.parts_run_again for _, totals in runs.totals) > 0
 
 
+@pytest.mark.slow
 def test_every_kind_of_job_was_run(runs: Runs) -> None:
     runs.run_all()
     assert [name for name in NAMES if not runs.names[name]] == []
 
 
+@pytest.mark.slow
 def test_no_map_is_run_again_where_at_most_r_minus_one_peers_are_down_at_once(runs: Runs) -> None:
     runs.run_all()
     gentle = [totals for is_gentle, totals in runs.totals if is_gentle]
@@ -120,6 +125,7 @@ def test_in_calm_each_task_is_tried_once_and_nothing_is_repaired() -> None:
             assert (totals.failed_attempts, totals.maps_run_again, totals.leader_changes) == (0, 0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plant", PLANTS.values(), ids=lambda plant: plant.name)
 def test_every_planted_mistake_is_found(plant: Plant) -> None:
     for seed in range(plant.first_seed, plant.first_seed + PLANT_SEEDS):

@@ -30,6 +30,7 @@ def ringreduce(tmp_path: Path, *arguments: str) -> subprocess.CompletedProcess[s
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["string", "msgpack", "zmq", "json"])
 def test_a_file_beside_the_job_hides_no_module_that_we_import_late(tmp_path: Path, name: str) -> None:
     (tmp_path / "count.py").write_text(JOB)

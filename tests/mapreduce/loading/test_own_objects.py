@@ -56,6 +56,7 @@ def _nothing_stays_loaded() -> Iterator[None]:
     replace_job()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mapper", ["mapper", "lambda word: mapper(word)"], ids=["named", "lambda"])
 @pytest.mark.parametrize(
     ("seen", "setup"),

@@ -41,6 +41,7 @@ def order_sensitive() -> Job:
     return Job(mapper, reducer, combiner=add)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitions", [1, 13])
 @pytest.mark.parametrize("split_bytes", [KIB, 3000, 32 << 20])
 def test_the_number_of_workers_cannot_be_seen_in_the_output(
@@ -55,6 +56,7 @@ def test_the_number_of_workers_cannot_be_seen_in_the_output(
     assert sorted(by_workers[0]) == ["_SUCCESS", *(f"part-{number:05d}" for number in range(partitions))]
 
 
+@pytest.mark.slow
 def test_counts_are_the_same_for_every_split_size_and_agree_with_a_counter(place: Place) -> None:
     path = place.write("text.txt", TEXT)
     expected = "".join(f"{word}\t{COUNTS[word]}\n" for word in sorted(COUNTS)).encode()
@@ -103,6 +105,7 @@ def test_sets_of_strings_iterate_alike_in_every_process(place: Place) -> None:
     assert first == second
 
 
+@pytest.mark.slow
 def test_a_job_that_spills_gives_the_same_bytes(place: Place) -> None:
     ballast: list[bytes] = []
 

@@ -71,6 +71,7 @@ def test_whatever_can_be_called_serves_as_a_function(place: Place) -> None:
     assert place.run(Job(ones(), functools.partial(scaled, 10)), path).pairs == [("a", 20), ("b", 10)]
 
 
+@pytest.mark.slow
 def test_values_are_sorted_within_their_keys(place: Place) -> None:
     path = place.lines(*(f"{number % 2} {number * 37 % 101 - 50}" for number in range(101)))
 
@@ -100,6 +101,7 @@ def test_values_of_all_types_can_be_sorted(place: Place) -> None:
     assert values == [None, True, -1, 3, 2.5, "text", b"bytes", [1, 2], [1, "x"], ("t", 2)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["records", "split", "text", "bytes"])
 def test_a_batch_mapper_counts_what_a_mapper_counts(place: Place, kind: str) -> None:
     def of_records(lines: list[str]) -> Any:
@@ -201,6 +203,7 @@ def test_keys_and_values_of_all_kinds_pass_from_step_to_step(place: Place) -> No
 # --- total order ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitions", [1, 2, 7])
 def test_a_total_order_makes_all_parts_one_sorted_sequence(place: Place, partitions: int) -> None:
     random = Random(2)
@@ -215,6 +218,7 @@ def test_a_total_order_makes_all_parts_one_sorted_sequence(place: Place, partiti
     assert max(sizes) < 2 * 2000 / partitions
 
 
+@pytest.mark.slow
 def test_borders_of_a_total_order_do_not_depend_on_workers_or_splits(place: Place) -> None:
     path = place.write("text.txt", TEXT)
     job = Job(words(), totals(), partitioner=TotalOrder(sample=100))

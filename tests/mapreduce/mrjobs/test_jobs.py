@@ -218,6 +218,7 @@ class Fails(MRJob):
         yield line, 1 / 0
 
 
+@pytest.mark.slow
 def test_a_job_in_this_process_raises_its_own_exceptions_and_others_say_which_step_failed() -> None:
     with pytest.raises(ZeroDivisionError):
         output_of(Fails([]), b"x\n")

@@ -77,6 +77,7 @@ def test_what_a_spreadsheet_would_run_stays_text(value: Any, cell: str) -> None:
     assert written("csv", (value, value)) == f"{cell},{cell}\n"
 
 
+@pytest.mark.slow
 @SEEDED
 @given(st.lists(st.tuples(texts, texts), min_size=1, max_size=5))
 def test_every_text_comes_back_from_csv_without_its_apostrophe(pairs: list[tuple[str, str]]) -> None:

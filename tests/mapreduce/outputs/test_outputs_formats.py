@@ -68,12 +68,14 @@ def text_of(value: Any) -> str:
     return json.dumps(value if isinstance(value, float) else as_json(value), ensure_ascii=False)
 
 
+@pytest.mark.slow
 @SEEDED
 @given(st.lists(st.tuples(values, values), max_size=40))
 def test_text_is_strings_as_they_are_and_all_else_as_json(pairs: list[Pair]) -> None:
     assert write("text", *pairs) == "".join(f"{text_of(k)}\t{text_of(v)}\n" for k, v in pairs).encode()
 
 
+@pytest.mark.slow
 @SEEDED
 @given(st.lists(st.tuples(values, values), max_size=40))
 def test_jsonl_is_an_array_of_two_a_line(pairs: list[Pair]) -> None:
@@ -91,6 +93,7 @@ of_one_type: tuple[st.SearchStrategy[Any], ...] = (
 )
 
 
+@pytest.mark.slow
 @SEEDED
 @given(st.one_of([st.lists(st.tuples(seamy | st.integers(), kind), max_size=16) for kind in of_one_type]))
 def test_values_of_one_type_are_written_together_as_one_by_one(pairs: list[Pair]) -> None:
@@ -99,6 +102,7 @@ def test_values_of_one_type_are_written_together_as_one_by_one(pairs: list[Pair]
     assert write("text", *pairs) == "".join(f"{text_of(k)}\t{text_of(v)}\n" for k, v in pairs).encode()
 
 
+@pytest.mark.slow
 @SEEDED
 @given(st.lists(st.tuples(values, values), max_size=40))
 def test_msgpack_is_a_stream_of_arrays_of_two(pairs: list[Pair]) -> None:
@@ -185,6 +189,7 @@ def test_text_writes_the_bytes_that_surrogateescape_stood_for(raw: bytes) -> Non
 any_text = st.text(st.characters(categories=["Cs", "Ll"]), max_size=6)
 
 
+@pytest.mark.slow
 @SEEDED
 @given(st.lists(st.tuples(any_text, any_text), min_size=1, max_size=20))
 def test_strings_with_lone_surrogates_survive_in_json_and_msgpack(pairs: list[Pair]) -> None:

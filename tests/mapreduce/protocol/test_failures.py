@@ -87,6 +87,7 @@ def failing() -> Any:
     return lambda *_: {}["no"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "task_name"),
     [
@@ -246,6 +247,7 @@ def test_a_failing_mapper_of_a_split_is_named_by_the_record_it_had(place: Place)
 # --- what user code gives -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("given", "named"),
     [
@@ -456,6 +458,7 @@ def test_bad_records_are_counted_over_all_tasks_of_a_step(place: Place) -> None:
     assert str(error) == "step 'main': more than 2 bad records"
 
 
+@pytest.mark.slow
 def test_a_copy_of_the_process_that_user_code_forks_does_not_do_the_task_again(tmp_path: Any) -> None:
     (tmp_path / "lines.txt").write_text("a\nb\nc\n")
 

@@ -69,6 +69,7 @@ def job(on_bad_record: str) -> Job:
     return Job(mapper=lambda row: [(row["a"], int(row["b"]))], reader=Csv(), on_bad_record=on_bad_record)
 
 
+@pytest.mark.slow
 def test_a_job_lists_what_it_leaves_out_with_place_and_reason(tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("a,b\n1,2\n3\n4,five\n")
     path = str(tmp_path / "a.csv")

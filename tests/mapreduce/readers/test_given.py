@@ -41,6 +41,7 @@ class Point:
 # -- input from memory --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "lines",
     [["a b a", "b"], ["a b a\n", "b\n"], "a b a\nb", iter(["a b a", "b"])],

@@ -52,6 +52,7 @@ def test_a_whole_file_that_is_no_text_or_too_large_is_refused(tmp_path: Path) ->
 # --- records of one length -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @in_a_folder()
 @given(st.integers(1, 9), st.integers(0, 700), sizes, sizes)
 def test_records_of_one_length_are_the_file_cut_up(

@@ -26,6 +26,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @in_a_folder(250)
 @given(
     st.lists(values, max_size=8),

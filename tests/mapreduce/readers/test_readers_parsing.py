@@ -34,6 +34,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @in_a_folder()
 @given(
     st.lists(values, max_size=12),
@@ -100,6 +101,7 @@ def write_pairs(path: Path, out_format: str, pairs: list[tuple[Any, Any]]) -> No
         write_part(out_format, file, pairs)
 
 
+@pytest.mark.slow
 @in_a_folder(150)
 @given(
     st.sampled_from(["jsonl", "msgpack"]), st.lists(st.tuples(keys, pair_values), max_size=12), sizes, sizes
@@ -120,6 +122,7 @@ def test_pairs_come_back_as_they_were_written(
 line_text = st.text(st.characters(exclude_characters="\t\n\r", exclude_categories=["Cs"]), max_size=6)
 
 
+@pytest.mark.slow
 @in_a_folder(150)
 @given(st.lists(st.tuples(line_text, pair_values | line_text), max_size=12), sizes, sizes)
 def test_pairs_of_text_have_strings_for_keys_and_values_that_mean_what_json_means(

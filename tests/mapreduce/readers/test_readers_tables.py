@@ -39,6 +39,7 @@ def as_open_reads(text: str) -> io.StringIO:
     return io.StringIO(text.replace("\r\n", "\n").replace("\r", "\n"), newline="\n")
 
 
+@pytest.mark.slow
 @in_a_folder(200)
 @given(tables, st.sampled_from(["\n", "\r\n", "\n\n"]), st.booleans(), sizes)
 def test_csv_rows_are_what_csv_dictreader_gives(
@@ -76,6 +77,7 @@ def test_csv_of_one_line_rows_can_be_split(
     assert read(path, settings, split_bytes, batch_bytes) == expected
 
 
+@pytest.mark.slow
 def test_csv_of_real_size_with_line_ends_in_fields_is_read_in_batches(tmp_path: Path) -> None:
     rng = random.Random(8)
     rows = [

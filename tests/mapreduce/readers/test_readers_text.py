@@ -61,6 +61,7 @@ def check(path: Path, reader: Text, split_bytes: int, batch_bytes: int, lines: l
     assert "".join(batch.text for batch in batches) == "".join(line + "\n" for line in lines)
 
 
+@pytest.mark.slow
 @in_a_folder(400)
 @given(texts, st.sampled_from(ENCODINGS), st.booleans(), sizes, sizes)
 @example("a\r\nb", "utf-8", False, 2, 1)
@@ -79,6 +80,7 @@ def test_splits_and_batches_give_the_lines_of_the_whole_file(
     check(path, Text(encoding), split_bytes, batch_bytes, lines_of(data, encoding))
 
 
+@pytest.mark.slow
 @in_a_folder(300)
 @given(
     st.lists(st.sampled_from([b"\n", b"\r", b"\r\n", b"a", b"\x81", b"\xc3", b"\xa9", b"\xff"])).map(

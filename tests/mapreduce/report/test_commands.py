@@ -14,6 +14,8 @@ import pytest
 from mapreduce.report.job_report import write_report
 from tools.dashboard.scene import JOB_FILE, SKEWED_KEY, write_visits
 
+pytestmark = pytest.mark.slow
+
 MRJOB = """
 from mrjob.job import MRJob
 class Lines(MRJob):

@@ -28,6 +28,7 @@ def test_the_critical_path_is_the_slowest_chain_and_not_the_longest() -> None:
     assert critical_path(steps[:1]) == ["a"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("job", "has_several"), [("wordcount", False), ("top_words", True)])
 def test_a_written_report_has_it_for_a_job_of_several_steps(tmp_path: Path, job, has_several) -> None:
     command = [sys.executable, "-m", "p2p", "run", job, "-", "--report", tmp_path / "report.json"]

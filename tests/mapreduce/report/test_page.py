@@ -15,6 +15,8 @@ from mapreduce.report.model import page_data
 from mapreduce.traces import trace as t
 from tools.dashboard.browser import checked_page, overflows
 
+pytestmark = pytest.mark.slow
+
 START = 1_800_000_000.0  # 08:00:00 UTC
 MARKUP = "</script></title><!--<script><b id=injected>\"'&amp;"
 

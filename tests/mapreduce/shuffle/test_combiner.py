@@ -46,6 +46,7 @@ def joined(key: Any, values: Iterable[tuple[Any, ...]]) -> Iterator[Pair]:
     yield key, tuple(chain.from_iterable(values))
 
 
+@pytest.mark.slow
 @given(
     st.integers(0, 100),
     st.randoms(use_true_random=False),

@@ -26,6 +26,7 @@ from tests.mapreduce.map_task import (
 )
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(keys, st.integers()), max_size=30), st.lists(keys, max_size=5), memories)
 def test_parts_between_borders_make_one_sorted_sequence(
     pairs: list[Pair], borders: list[Any], memory: Memory

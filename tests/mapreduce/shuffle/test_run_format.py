@@ -100,6 +100,7 @@ def test_blocks_hold_about_a_mebibyte() -> None:
     assert len(sizes) < 4 * len(data) / BLOCK_BYTES
 
 
+@pytest.mark.slow
 def test_values_that_suddenly_grow_do_not_make_huge_blocks() -> None:
     small: Groups = [(number, [0]) for number in range(20_000)]
     grown: Groups = [

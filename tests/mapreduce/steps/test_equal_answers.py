@@ -29,6 +29,8 @@ from tests.mapreduce.columns.tables import (
     tables,
 )
 
+pytestmark = pytest.mark.slow
+
 BY = st.sampled_from([("a",), ("b", "a"), ()])
 FORMATS = st.sampled_from(["text", "csv", "msgpack", "jsonl+gzip"])
 

@@ -143,6 +143,7 @@ def test_a_json_field_may_be_missing_in_some_lines_but_not_in_all() -> None:
         pairs(steps.count("cty", reader=JsonLines()), lines=lines)
 
 
+@pytest.mark.slow
 def test_without_the_extra_steps_run_and_the_rest_names_it(tmp_path: Path) -> None:
     for name in ("pyarrow", "numpy"):
         (tmp_path / f"{name}.py").write_text("raise ImportError")

@@ -62,6 +62,7 @@ def test_a_combiner_makes_fewer_lines_before_they_are_sorted(home: Path) -> None
     assert run("-mapper", "cat", "-combiner", total, "-reducer", "cat") == [b"a\t1\nx\t1000\n"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_by_number", [False, True])
 def test_no_line_is_lost_where_more_come_than_can_be_held(
     home: Path, monkeypatch: pytest.MonkeyPatch, is_by_number: bool
@@ -112,6 +113,7 @@ def test_a_program_that_is_not_there_is_named() -> None:
         run("-mapper", "no-such-program")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "first_line", ["#!/usr/bin/python2.999", "#!/usr/bin/env python2.999", "#!/usr/bin/env python3\r"]
 )

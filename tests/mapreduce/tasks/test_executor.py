@@ -334,6 +334,7 @@ def test_exit_codes_are_put_into_words(code: int, words: str) -> None:
     assert how_it_ended(code) == words
 
 
+@pytest.mark.slow
 def test_the_memory_of_the_parent_is_not_taken_for_the_childs(place: Place) -> None:
     ballast = b"x" * (300 << 20)
     with Pool(place, ones()) as pool:

@@ -55,6 +55,7 @@ def test_a_process_with_threads_is_not_copied_but_begins_anew(place: Place) -> N
     assert once_a_task(place, fresh=True, before=THREAD) == ([("a", 3), ("b", 1), ("c", 1), ("d", 1)], 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("end", "told"),
     [

@@ -43,6 +43,7 @@ def swapped(word: str, count: int) -> Any:
     yield count, word
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fresh", [False, True])
 def test_inline_gives_the_bytes_and_counters_of_children(place: Place, fresh: bool) -> None:
     steps = {
@@ -128,6 +129,7 @@ def converse(command: str, directory: Path, answers: list[str]) -> tuple[int, st
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), said.decode().replace("\r\n", "\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reads", ["run stops.py in.txt", "run stops.py - < in.txt"], ids=["file", "stdin"])
 def test_a_breakpoint_in_a_mapper_stops_at_the_terminal(tmp_path: Path, reads: str) -> None:
     (tmp_path / "stops.py").write_text(STOPS)

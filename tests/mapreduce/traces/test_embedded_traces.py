@@ -36,6 +36,7 @@ def test_attempts_count_their_records_and_bytes() -> None:
     assert local_history.find(result.report()["job_id"][:6]) == result.trace()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hot", ["hot", 7, ("a", 1.5), None])
 @pytest.mark.parametrize(
     "functions",

@@ -24,6 +24,7 @@ class Count(MRJob):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command", [f"streaming {STREAMING}", f"streaming {BY_FIELDS} {STREAMING}", "mrjob count.py in -o out"]
 )

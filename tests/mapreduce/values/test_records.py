@@ -250,6 +250,7 @@ kinds_of_one = st.sampled_from(
 many_of_one_kind = kinds_of_one.flatmap(lambda kind: st.lists(kind, max_size=20))
 
 
+@pytest.mark.slow
 @given(many_of_one_kind)
 def test_rows_go_with_their_keys_and_equal_keys_keep_their_order(some: list[Any]) -> None:
     expected = sorted(((key, row) for row, key in enumerate(some)), key=lambda pair: in_order(pair[0]))
@@ -307,6 +308,7 @@ def test_confusable_keys_have_partitions_of_their_own() -> None:
 # --- columns ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(st.lists(values))
 def test_a_column_of_values_comes_back_as_it_was(column: list[Any]) -> None:
     form, data = pack_column(column)
@@ -447,6 +449,7 @@ def test_what_is_no_pair_is_refused(
         collection().add_pairs(iter([*before, wrong]))
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.dictionaries(st.one_of(st.text(max_size=2), st.binary(max_size=1), st.integers()), st.integers())

@@ -28,6 +28,7 @@ def between(*pairs: tuple[int, int]) -> frozenset[frozenset[str]]:
 # -- who is dead is known dead -------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("config", "promise_s"), [(LOCAL, 0.6), (LAN, 2.0)], ids=["local", "lan"])
 @pytest.mark.parametrize("count", [2, 3, 4, 8, 16])
 def test_a_killed_process_is_known_dead_to_all_soon(count: int, config: SwimConfig, promise_s: float) -> None:
@@ -162,6 +163,7 @@ def test_a_process_that_is_back_at_its_address_in_time_is_not_buried() -> None:
     assert cluster[0].get(node(4)).incarnation == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, 5, 16])
 def test_a_living_suspect_has_the_time_to_object_over_others(count: int) -> None:
     """The accusation and the refutation both go around the link that rejects, by gossip."""

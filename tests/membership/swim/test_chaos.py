@@ -118,6 +118,7 @@ def live_through(seed: int) -> tuple[Cluster, Counter[str]]:
     return cluster, used
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", range(4))
 def test_after_any_faults_all_agree_and_beliefs_only_ever_went_up(block: int) -> None:
     used: Counter[str] = Counter()

@@ -9,6 +9,8 @@ import pytest
 
 from p2p.client.local_peers import LocalPeers
 
+pytestmark = pytest.mark.slow
+
 
 def complete(ringreduce: Any, line: str) -> list[str]:
     words = f"ringreduce {line}"

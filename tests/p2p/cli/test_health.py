@@ -14,6 +14,7 @@ from p2p.cli.health import own_problems
 from p2p.client.local_peers import LocalPeers
 
 
+@pytest.mark.slow
 def test_the_exit_code_follows_the_peer(ringreduce: Any, keys_directory: Path) -> None:
     with LocalPeers(options=["--keys", str(keys_directory)], quiet=True) as local:
         (peer,) = local.start(1)

@@ -14,6 +14,8 @@ from mapreduce.mrjobs.options import ENGINE_FLAGS, ENGINE_VALUES
 from p2p.cli.jobs.mrjob import mrjob
 from p2p.client.local_peers import LocalPeers
 
+pytestmark = pytest.mark.slow
+
 MAPPER = """#!/usr/bin/env python
 import sys
 from helper import words

@@ -17,6 +17,8 @@ from p2p.transport.keys import KeySet, generate
 from p2p.transport.zmq_transport import new_key_pair
 from tools.measure_membership import Watchtower
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def keys(local: LocalPeers, tower: Watchtower, keys_directory: Path) -> KeySet:

@@ -10,6 +10,7 @@ from p2p.client import local_peers as swarm
 from p2p.client.local_peers import LocalPeers, PeerProcess, PeerStartFailed
 
 
+@pytest.mark.slow
 def test_a_peer_that_cannot_start_ends_the_start_at_once_with_its_reason(tmp_path: Path) -> None:
     options = ["--keys", str(tmp_path / "keys"), "--zone", "two words"]
     with (
@@ -19,6 +20,7 @@ def test_a_peer_that_cannot_start_ends_the_start_at_once_with_its_reason(tmp_pat
         local.start(3)
 
 
+@pytest.mark.slow
 def test_peers_share_the_machine_and_say_so_one_by_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

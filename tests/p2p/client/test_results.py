@@ -16,6 +16,8 @@ from p2p.client.local_peers import LocalPeers
 from p2p.client.swarm import Swarm
 from tests.p2p.jobs_inputs import words_in
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60.0
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
 

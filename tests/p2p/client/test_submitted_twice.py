@@ -29,6 +29,7 @@ from tests.p2p.peer.test_peer_engine import Talking
 ID = "c0ffee" + 26 * "0"
 
 
+@pytest.mark.slow
 def test_the_same_job_with_the_same_id_runs_once_though_the_peer_that_took_it_dies(tmp_path: Path) -> None:
     words, others = tmp_path / "words.txt", tmp_path / "others.txt"
     words.write_text("to be or not to be\n")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from mapreduce.traces.trace import JobTrace
@@ -23,6 +24,7 @@ def expect_takeover_and_key(page: Page, trace: JobTrace) -> None:
     expect(findings.get_by_text(SKEWED_KEY)).to_be_in_viewport()
 
 
+@pytest.mark.slow
 def test_page_and_report_show_a_killed_leader_its_successor_and_the_skewed_key(
     browser: Browser, tmp_path: Path
 ) -> None:
@@ -60,6 +62,7 @@ def test_page_and_report_show_a_killed_leader_its_successor_and_the_skewed_key(
         expect_takeover_and_key(page, trace)
 
 
+@pytest.mark.slow
 def test_all_pages_work_by_keyboard_on_a_small_screen_and_an_outage_is_shown(
     browser: Browser, tmp_path: Path
 ) -> None:

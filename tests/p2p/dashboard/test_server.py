@@ -30,6 +30,8 @@ from tools.dashboard.scene import (
     write_visits,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def swarm() -> Iterator[LocalSwarm]:

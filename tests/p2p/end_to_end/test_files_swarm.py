@@ -22,6 +22,8 @@ from p2p.client.inputs import expand_ring
 from p2p.messages import files as f
 from p2p.transport.key_source import KeySource
 
+pytestmark = pytest.mark.slow
+
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
 LIMIT_S = 60.0
 BLOCK = 20_000

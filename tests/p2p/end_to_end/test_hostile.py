@@ -30,6 +30,8 @@ from p2p.transport.keys import KeyPair, KeySet, generate
 from p2p.transport.zmq_transport import new_key_pair
 from tools.measure_membership import Watchtower
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 15.0
 WIRE = wire_format()
 

@@ -14,6 +14,8 @@ from mapreduce import Job
 from p2p.client.jobs import JobHandle
 from p2p.client.local_swarm import LocalSwarm
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60.0
 WORDS = 400
 

@@ -17,6 +17,8 @@ from mapreduce import Job, task
 from p2p.client.local_swarm import LocalSwarm
 from p2p.client.swarm import Swarm
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60.0
 
 

@@ -71,7 +71,9 @@ def until_maps(handle: JobHandle, count: int) -> Iterator[JobEvent]:
             return
 
 
-@pytest.mark.parametrize("who", ["leader", "submission peer", "worker"])
+@pytest.mark.parametrize(
+    "who", ["leader", *(pytest.param(who, marks=pytest.mark.slow) for who in ("submission peer", "worker"))]
+)
 def test_the_loss_of_any_peer_leaves_the_answer_and_the_maps_alone(
     words: str, expected: list[Pair], who: str
 ) -> None:
@@ -89,6 +91,7 @@ def test_the_loss_of_any_peer_leaves_the_answer_and_the_maps_alone(
     assert report["leader_changes"] == 0 or victim == leader
 
 
+@pytest.mark.slow
 def test_three_of_five_one_after_another(words: str, expected: list[Pair]) -> None:
     with LocalSwarm(peers=5, slots=1) as swarm, closing(submit_job(swarm, words, job=SLOW)) as handle:
         alive = [peer.id for peer in swarm.local.peers]
@@ -107,6 +110,7 @@ def test_three_of_five_one_after_another(words: str, expected: list[Pair]) -> No
         assert handle.report()["peers_lost"] == 3
 
 
+@pytest.mark.slow
 def test_two_at_the_same_instant_with_three_replicas(words: str, expected: list[Pair]) -> None:
     with LocalSwarm(peers=7, slots=1) as swarm, closing(submit_job(swarm, words, replicas=3)) as handle:
         *_, last = until_maps(handle, MAP_TASKS // 4)
@@ -118,6 +122,7 @@ def test_two_at_the_same_instant_with_three_replicas(words: str, expected: list[
         assert handle.report()["maps_run_again"] == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_power_cut", [False, True], ids=["killed", "power cut"])
 def test_everybody_is_killed_and_comes_back(
     words: str, expected: list[Pair], tmp_path: Path, keys_directory: Path, is_power_cut: bool

@@ -29,6 +29,8 @@ from p2p.messages.specs import pack_spec, spec_digest
 from p2p.transport.key_source import KeySource
 from tests.p2p.jobs_inputs import words_in
 
+pytestmark = pytest.mark.slow
+
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
 LIMIT_S = 60.0
 

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from mapreduce import Job
 from mapreduce.examples import wordcount
 from p2p.client.local_swarm import LocalSwarm
@@ -21,6 +23,8 @@ from tests.p2p.end_to_end.test_jobs_losses import (
     until_maps,
 )
 from tests.p2p.jobs_inputs import words_in
+
+pytestmark = pytest.mark.slow
 
 Run = Callable[..., subprocess.CompletedProcess[str]]
 

@@ -16,6 +16,8 @@ from mapreduce.loading.code import replace_job
 from p2p.client.local_peers import LocalPeers
 from p2p.client.swarm import Swarm
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60.0
 
 # Each task takes a lock, as its answer comes on the way of further orders.

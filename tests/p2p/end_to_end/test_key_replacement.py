@@ -20,6 +20,8 @@ from p2p.transport.interface import LinkFailed, StrangerRefused
 from p2p.transport.keys import KEY_FILE, KeySet, Token
 from p2p.transport.zmq_transport import ZmqTransport, new_key_pair
 
+pytestmark = pytest.mark.slow
+
 OLD = keys.generate("home", new_key_pair)
 BOTH = OLD.with_successor(Role.SUBMIT, new_key_pair()).with_successor(Role.PEER, new_key_pair())
 NEW = BOTH.without_older(Role.SUBMIT).without_older(Role.PEER)

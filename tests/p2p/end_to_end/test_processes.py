@@ -21,6 +21,8 @@ import pytest
 from p2p.client.local_peers import LocalPeers, PeerProcess
 from tools.measure_membership import Watchtower
 
+pytestmark = pytest.mark.slow
+
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
 LIMIT_S = 20.0
 

@@ -17,6 +17,8 @@ from mapreduce.errors import JobError
 from p2p.client.local_swarm import LocalSwarm
 from tests.mapreduce.conftest import totals
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60.0
 
 

@@ -35,6 +35,7 @@ def start_again(swarm: MemorySwarm, name: str, error_s: float) -> None:
     swarm.add(name, join=others[:1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error_s", [2 * HOUR_S, -3 * DAY_S])
 def test_a_result_outlives_a_keeper_that_restarts_with_a_wrong_clock(ended: Ended, error_s: float) -> None:
     ended.crash("c")
@@ -45,6 +46,7 @@ def test_a_result_outlives_a_keeper_that_restarts_with_a_wrong_clock(ended: Ende
     assert ended.run(60, ended.is_whole)
 
 
+@pytest.mark.slow
 def test_a_result_outlives_a_power_cut_after_which_one_clock_is_wrong(ended: Ended) -> None:
     names, wrong = list(ended.nodes), "a"
     for name in names:

@@ -97,6 +97,7 @@ def test_a_queued_job_can_be_cancelled_and_its_end_is_told(swarm: MemorySwarm) -
     assert not swarm.nodes["a"].engine.parts.table.record_in(final).stages, "no task was offered"
 
 
+@pytest.mark.slow
 def test_a_queued_job_survives_losses_one_after_another(swarm: MemorySwarm) -> None:
     """Its group is made whole again though nobody leads the job."""
     for name in "de":

@@ -18,6 +18,8 @@ from p2p.client.local_swarm import LocalSwarm
 from tests.mapreduce.columns.tables import files_in, parts
 from tools.dashboard.scene import leader_after
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 120.0
 OPTIONS: dict[str, Any] = {"partitions": 3, "out_format": "parquet"}
 

@@ -408,6 +408,7 @@ def test_nothing_is_copied_where_nothing_is_missing_and_then_nothing_is_said(
     assert swarm.copies_made == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["truncate", "swap", "delete"])
 def test_a_part_that_is_not_what_it_was_is_found_when_a_client_reads_it(swarm: Ended, how: str) -> None:
     node = swarm.nodes["a"]
@@ -489,6 +490,7 @@ def test_a_damaged_part_is_made_again(swarm: Ended) -> None:
     assert swarm.result_through(swarm.nodes["a"]) == PARTS
 
 
+@pytest.mark.slow
 def test_nothing_is_left_when_the_time_to_live_is_over(swarm: Ended) -> None:
     swarm.run(SETTLED_S)
     swarm.crash("a", wipe=True)

@@ -12,6 +12,7 @@ ROOT = Path(__file__).parents[3]
 RELEASES = sorted(path.parent for path in (ROOT / "tests" / "stored").glob("*/samples.json"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
 def test_everything_that_a_release_stored_is_there(
     release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -196,11 +196,13 @@ PLAIN = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.sampled_from([kind.tag for kind in KINDS]), st.lists(PLAIN, max_size=9))
 def test_any_values_in_the_place_of_the_fields_are_accepted_or_refused(tag: int, fields: list[Any]) -> None:
     decode_or_refuse(frame("default", b"", "n", 0, tag, fields))
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(
     st.sampled_from(FRAMES),

@@ -77,6 +77,7 @@ def test_a_port_in_use_is_named(endpoint: MetricsEndpoint) -> None:
         MetricsEndpoint(HostPort("127.0.0.1", port_of(endpoint.url)), None, state_at)
 
 
+@pytest.mark.slow
 def test_a_peer_serves_metrics_to_the_holder_of_its_token(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "p2p.cli", "peer", "--listen", ":0", "--keys", str(tmp_path / "keys")]
     command += ["--metrics", ":0", "--metrics-token-file", str(tmp_path / "token")]

@@ -93,6 +93,7 @@ def test_a_peer_is_named_as_members_shows_it() -> None:
             member_of(members, wanted)
 
 
+@pytest.mark.slow
 def test_the_command_waits_until_the_process_is_gone(local: LocalPeers, ringreduce: Run) -> None:
     leaving = local.peers[0]
     outcome = ringreduce("drain", leaving.id[:8], "--peer", leaving.address)
@@ -101,6 +102,7 @@ def test_the_command_waits_until_the_process_is_gone(local: LocalPeers, ringredu
     assert leaving.process.wait(5.0) == 0
 
 
+@pytest.mark.slow
 def test_the_command_warns_of_last_copies_and_ends_if_the_peer_restarts(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

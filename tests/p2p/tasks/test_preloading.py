@@ -70,6 +70,7 @@ def peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Peer]:
             yield Peer(tmp_path, runner)
 
 
+@pytest.mark.slow
 def test_idle_and_new_children_import_installed_modules_for_a_while(
     peer: Peer, monkeypatch: pytest.MonkeyPatch
 ) -> None:

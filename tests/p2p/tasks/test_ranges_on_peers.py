@@ -17,6 +17,7 @@ from tests.mapreduce.tasks.ranges.test_parallel import HEAD, KEYS, MANY_TYPES, N
 SILENT = MANY_TYPES.replace('print("key", key)', "")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux" or usable_cores() < 2, reason="needs forks and two cores")
 def test_peers_give_the_same_bytes_on_several_cores_even_after_a_job_with_threads(tmp_path: Path) -> None:
     try:

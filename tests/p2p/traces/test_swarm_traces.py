@@ -21,6 +21,8 @@ from p2p.client.jobs import JobClient
 from p2p.client.traces import TraceClient
 from p2p.messages.roles import Role
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 90.0
 
 

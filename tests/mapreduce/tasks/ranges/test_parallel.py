@@ -97,6 +97,7 @@ def processes_for_same_result(folder: Path, source: str, **options: Any) -> int:
     return many.processes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [
@@ -121,6 +122,7 @@ def test_a_partition_that_is_streamed_is_cut_in_windows(tmp_path: Path) -> None:
     assert processes_for_same_result(tmp_path, source + MANY_TYPES, memory_bytes=1 << 29) > 2
 
 
+@pytest.mark.slow
 def test_the_next_step_gets_the_same_splits(tmp_path: Path) -> None:
     source = """
 def reducer(key, values):
@@ -168,6 +170,7 @@ LATE_EFFECTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("effect", LATE_EFFECTS)
 def test_state_and_effects_that_begin_in_a_copy_are_those_of_one_process(tmp_path: Path, effect: str) -> None:
     source = f"""
@@ -240,11 +243,13 @@ def reducer(key, values):
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NEVER_CUT)
 def test_some_reducers_stay_in_one_process(tmp_path: Path, name: str) -> None:
     assert processes_for_same_result(tmp_path, NEVER_CUT[name]) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault",
     [

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 # Prints, for each child, whether the engine was imported before it; and at the end, whether any is left.
 WATCH = """
 import atexit, os, sys
