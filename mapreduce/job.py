@@ -13,8 +13,8 @@ Order is part of the contract.  A step's reducer sees its keys in key order and 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
 from math import inf
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
@@ -33,7 +33,7 @@ Pair = tuple[Any, Any]
 # Gives pairs; a batch mapper may return a dict and mean its items, and a step on tables takes rows or tables.
 Mapper = Callable[..., Any]
 # With one argument, a reducer takes a table or a whole partition.
-Reducer = Callable[[Any, Iterable[Any]], Iterable[Pair] | None] | Callable[[Any], Any]
+Reducer = Callable[[Any, Iterator[Any]], Iterable[Pair] | None] | Callable[[Any], Any]
 Partitioner = Callable[[Any, int], int]
 Hook = Callable[[], Any]
 F = TypeVar("F", bound=Callable[..., Any])
@@ -67,20 +67,26 @@ def batch(mapper: F | str) -> F | Callable[[F], F]:
     Arrow PyCapsule interface. A reducer gets whole groups, sorted by the step's `key` columns.
 
     Raises:
-        JobDefinitionError: there is no such kind of batch.
+        JobDefinitionError: there is no such kind of batch, or the function cannot be marked.
     """
-    if isinstance(mapper, str):
-        kind = mapper
-        if kind not in (kinds := (*BATCH_KINDS, PARTITION, ARROW)):
-            raise JobDefinitionError(f"@batch({kind!r}): the kind of batch is one of {', '.join(kinds)}")
+    if callable(mapper):
+        return _marked(mapper, "records")
+    if mapper not in (kinds := (*BATCH_KINDS, PARTITION, ARROW)):
+        problem = f"@batch({mapper!r}): the kind of batch is one of {', '.join(kinds)}"
+        if not isinstance(mapper, str):
+            problem += '; for batches of a chosen size, use @batch("split") and cut its records with islice'
+        raise JobDefinitionError(problem)
+    return lambda function: _marked(function, mapper)
 
-        def mark(function: F) -> F:
-            function.__batch__ = kind  # type: ignore[attr-defined]
-            return function
 
-        return mark
-    mapper.__batch__ = "records"  # type: ignore[attr-defined]
-    return mapper
+def _marked(function: F, kind: str) -> F:
+    try:
+        function.__batch__ = kind  # type: ignore[attr-defined]
+    except (AttributeError, TypeError):  # a bound method, a builtin
+        raise JobDefinitionError(
+            f"@batch cannot mark {function!r}: call it from a function of your own"
+        ) from None
+    return function
 
 
 def batch_kind(mapper: Mapper) -> str | None:
@@ -197,7 +203,7 @@ class Job:
         mapper, reducer, combiner, partitioner, partitions, sort_values, setup, teardown, reader,
             on_bad_record, key: the one step's, see `Step`.
         steps: instead of the above: {name: Step}; exactly one step is read by no other and is the end.
-        name: names the job (and its step) in messages.
+        name: names the job in messages; also its step, if it has only letters, digits, '_', '-' and '.'.
         params: defaults of the parameters that user code finds in `task.params`.
         side_files: files that travel with the job: {name: path}, or paths known by their last component, or
             one path. Relative ones are looked up beside the file that makes the job, then in the current
@@ -263,8 +269,10 @@ class Job:
         for what, given in (("steps", steps), ("params", params)):
             if given is not None and not isinstance(given, Mapping):
                 raise JobDefinitionError(f"{what}={given!r}: expected a dict")
+        if name is not None and not isinstance(name, str):
+            raise JobDefinitionError(f"name={name!r}: expected text")
         if steps is None:
-            steps = {name or "main": only}
+            steps = {name if name and _STEP_NAME.fullmatch(name) else "main": only}
         elif only != Step():
             raise JobDefinitionError("a job has either functions of its own or steps=, not both")
         if not isinstance(side_files, Mapping):
@@ -317,11 +325,12 @@ class Job:
 
         The mapper of `other` takes (key, value).  With `reader=Pairs()` the same job can also read the files
         that this one has written.  Steps of `other` whose names are taken get a number behind them; its
-        parameters and side files are added to this job's.
+        parameters and side files are added to this job's.  A setting that either job makes, such as
+        `max_attempts` or a time limit, holds for all steps of the new job.
 
         Raises:
-            JobDefinitionError: both jobs give one parameter or side file different values, or `other` cannot
-                read pairs.
+            JobDefinitionError: the jobs give one parameter, side file or setting different values, or `other`
+                cannot read pairs.
         """
         if not isinstance(other, Job):
             raise JobDefinitionError(f"then({other!r}): expected a Job")
@@ -350,10 +359,7 @@ class Job:
             name=self.name,
             params=_united("parameter", self.params, other.params),
             side_files=_united("side file", self.side_files, other.side_files),
-            max_attempts=self.max_attempts,
-            task_timeout_s=self.task_timeout_s,
-            fresh=self.fresh or other.fresh,
-            max_runtime_s=self.max_runtime_s,
+            **_united("setting", _settings(self), _settings(other)),
         )
 
     def run(
@@ -418,11 +424,42 @@ def _is_number(value: Any) -> bool:
     return isinstance(value, int) and not isinstance(value, bool)
 
 
+def _settings(job: Job) -> dict[str, Any]:
+    """Return the fields that hold for a whole job, such as its limits, where they differ from the default."""
+    return {
+        one.name: getattr(job, one.name)
+        for one in fields(job)
+        if one.name not in ("steps", "name", "params", "side_files") and getattr(job, one.name) != one.default
+    }
+
+
 def _united(what: str, ours: Mapping[str, Any], theirs: Mapping[str, Any]) -> dict[str, Any]:
     for key in ours:
-        if key in theirs and ours[key] != theirs[key]:
-            raise JobDefinitionError(f"both jobs set {what} {key!r}: {ours[key]!r} and {theirs[key]!r}")
+        if key in theirs and not _equal(ours[key], theirs[key]):
+            raise JobDefinitionError(
+                f"both jobs set {what} {key!r}: {ours[key]!r} and {theirs[key]!r}; a chain has one value "
+                "for all its steps"
+            )
     return {**ours, **theirs}
+
+
+def _equal(one: Any, other: Any) -> bool:
+    """Compare values that may be, or hold, arrays and data frames, whose `==` gives no single truth."""
+    if one is other:
+        return True
+    if isinstance(one, dict) and isinstance(other, dict):
+        return one.keys() == other.keys() and all(_equal(one[key], other[key]) for key in one)
+    if isinstance(one, list | tuple) and type(one) is type(other):
+        return len(one) == len(other) and all(map(_equal, one, other))
+    if getattr(one, "shape", ()) != getattr(other, "shape", ()):
+        return False
+    try:
+        if type(one) is type(other) and hasattr(one, "equals"):  # pandas, polars, Arrow
+            return bool(one.equals(other))
+        same = one == other
+        return bool(same.all() if hasattr(same, "all") else same)
+    except (TypeError, ValueError):  # an object with arrays inside: not known to be equal
+        return False
 
 
 def _check_step(name: str, step: Step) -> None:

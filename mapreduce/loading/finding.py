@@ -26,7 +26,7 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.job import Job, Step
+from mapreduce.job import ARROW, Job, Step, batch_kind
 from mapreduce.loading.code import (
     Code,
     executing_user_code,
@@ -43,22 +43,8 @@ from mapreduce.spelling import closest
 _EXAMPLES = "mapreduce.examples"
 _EXAMPLES_DIRECTORY = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "examples")
 
-# What a module without a `Job` may define; the names are those of `Job`'s arguments.
-_PLAIN_NAMES = (
-    "mapper",
-    "reducer",
-    "combiner",
-    "partitioner",
-    "partitions",
-    "sort_values",
-    "setup",
-    "teardown",
-    "reader",
-    "on_bad_record",
-    "params",
-    "side_files",
-    "max_attempts",
-)
+# What a module without a `Job` may define: the arguments of `Job`.
+_PLAIN_NAMES = ("mapper", "reducer", *(name for name in Job.__init__.__kwdefaults__ or () if name != "steps"))
 
 
 def load(argument: str, params: Mapping[str, str]) -> tuple[Job, Code, dict[str, Any]]:
@@ -247,10 +233,20 @@ def _job_of(value: Any, label: str, params: Mapping[str, str]) -> tuple[Job, dic
 
 def _plain_job(members: Mapping[str, Any], label: str) -> Job:
     """Make a job of a module's `mapper`, `reducer` and so on."""
-    # `from mapreduce import reader` leaves a decorator under a name that a reader could have.
+    # `from ringreduce import reader` leaves a decorator under a name that a reader could have.
     arguments = {key: members[key] for key in _PLAIN_NAMES if key in members and not _is_ours(members[key])}
+    # These are common names of variables too, so they count only where they can be meant for the job.
+    name = arguments.pop("name", None)
+    if not isinstance(arguments.get("fresh"), int):
+        arguments.pop("fresh", None)
+    if all(batch_kind(arguments.get(role, print)) != ARROW for role in ("mapper", "combiner", "reducer")):
+        arguments.pop("key", None)
     job = Job(**arguments, name=name_of(label) or None)
-    return replace(job, side_files=beside(os.path.dirname(members["__file__"]), job.side_files))
+    return replace(
+        job,
+        name=name if name and isinstance(name, str) else job.name,
+        side_files=beside(os.path.dirname(members["__file__"]), job.side_files),
+    )
 
 
 def note_on(job: Job) -> str:

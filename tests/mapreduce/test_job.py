@@ -117,7 +117,7 @@ def test_batch_marks_a_mapper_with_its_kind() -> None:
         (lambda: Job(mapper, task_timeout_s=0), "task_timeout_s=0: expected seconds, above 0"),
         (lambda: Job(mapper, task_timeout_s=-1.5), "task_timeout_s=-1.5: expected seconds, above 0"),
         (lambda: Job(mapper, max_runtime_s=0), "max_runtime_s=0: expected seconds, above 0"),
-        (lambda: Job(mapper, name="word count"), "step name 'word count': letters, digits"),
+        (lambda: Job(steps={"word count": Step(mapper=mapper)}), "step name 'word count': letters, digits"),
         (lambda: Job(steps={"": Step(mapper=mapper)}), "step name '': letters, digits"),
         (lambda: Job(steps={"../a": Step(mapper=mapper)}), r"step name '\.\./a': letters, digits"),
         (lambda: Job(steps={"a" * 65: Step(mapper=mapper)}), "at most 64"),

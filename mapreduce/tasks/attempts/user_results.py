@@ -9,13 +9,17 @@ from __future__ import annotations
 import operator
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from itertools import chain
+from types import GeneratorType
 from typing import Any
 
 from mapreduce.context import MAX_COUNTER_CHARS, MAX_COUNTERS, can_name_a_counter
 from mapreduce.errors import BadKey, BadValue, JobDefinitionError
-from mapreduce.job import Step
+from mapreduce.job import PARTITION, Step, batch_kind
 from mapreduce.values.columns import short_repr
 from mapreduce.values.keys import Pair, normal_key, order_key
+
+# What most functions return needs no closer look, which would cost as much as the call.
+_SURELY_PAIRS = frozenset({list, GeneratorType, zip, map, type({}.items())})
 
 
 def iterable_results(function: Callable[..., Any]) -> Callable[..., Iterable[Pair]]:
@@ -23,6 +27,7 @@ def iterable_results(function: Callable[..., Any]) -> Callable[..., Iterable[Pai
     code = getattr(function, "__code__", None)
     if code is not None and code.co_flags & 0x20:  # CO_GENERATOR: calling it gives an iterator
         return function
+    takes_dict = batch_kind(function) not in (None, PARTITION)
 
     def call(*arguments: Any) -> Iterable[Pair]:
         try:
@@ -32,16 +37,28 @@ def iterable_results(function: Callable[..., Any]) -> Callable[..., Iterable[Pai
             raise RuntimeError(f"{getattr(function, '__name__', function)} raised StopIteration") from error
         if result is None:
             return ()
-        if not hasattr(result, "__iter__"):
-            name = getattr(function, "__name__", repr(function))
-            raise JobDefinitionError(
-                f"{name} returned {short_repr(result)} (a {type(result).__name__}); "
-                "it must yield pairs, (key, value), or return a list of them"
-            )
+        if type(result) not in _SURELY_PAIRS and (type(result) is not tuple or len(result) == 2):
+            _check_returned(function, result, takes_dict)
         pairs: Iterable[Pair] = result
         return pairs
 
     return call
+
+
+def _check_returned(function: Callable[..., Any], result: Any, takes_dict: bool) -> None:
+    """Refuse what is no collection of pairs, also where its parts could be taken for pairs."""
+    if isinstance(result, tuple) and len(result) == 2:
+        remedy = (
+            "a tuple of two may be one pair or two: yield the pair, or return a list, as in [(key, value)]"
+        )
+    elif isinstance(result, Mapping) and result and not (takes_dict and isinstance(result, dict)):
+        remedy = "it must yield pairs, (key, value), or return a list of them, or a dict's .items()"
+    elif not hasattr(result, "__iter__"):
+        remedy = "it must yield pairs, (key, value), or return a list of them"
+    else:
+        return
+    name = getattr(function, "__name__", repr(function))
+    raise JobDefinitionError(f"{name} returned {short_repr(result)} (a {type(result).__name__}); {remedy}")
 
 
 def items_of(pairs: Any) -> Iterable[Pair]:
