@@ -343,6 +343,11 @@ class Leader:
         return bool(self._quorum_missing)
 
     @property
+    def task_status(self) -> str:
+        """The last line that a task of the running stage gave to `task.status`."""
+        return "" if self._stage.run is None else self._stage.run.status
+
+    @property
     def waiting_for(self) -> str:
         """What the job waits for, in words."""
         run = self._stage.run

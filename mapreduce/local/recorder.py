@@ -16,7 +16,7 @@ from mapreduce.plan import execution_order
 from mapreduce.report.job_report import is_page, write_report
 from mapreduce.tasks.orders import StepSetup, TaskDone, TaskError
 from mapreduce.traces import local_history
-from mapreduce.traces.head import HEAD, Head, Parts, pack_head
+from mapreduce.traces.head import HEAD, MAX_TRACEBACK_CHARS, Head, Parts, pack_head
 from mapreduce.traces.journal import MAX_FAILURE_CHARS, Journal
 from membership.features import RELEASE
 
@@ -110,6 +110,7 @@ class Recorder:
         }
         versions = {"ringreduce": RELEASE, "python": sys.version.split()[0]}
         head = Head(summary=summary, stages=stages, events=[], counters=report["counters"], versions=versions)
+        head["traceback"] = str(getattr(error, "details", ""))[-MAX_TRACEBACK_CHARS:]
         self._parts = {HEAD: pack_head(head), 1: self._journal.data}
 
     def publish(self, options: RunOptions, param_values: Iterable[Any], tell: Callable[[str], None]) -> None:

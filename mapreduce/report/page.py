@@ -36,6 +36,7 @@ def report_html(trace: JobTrace) -> str:
         without_scripts=[
             f"{summary.name} ({summary.job_id}): {summary.state} after {summary.wall_s:.2f} s",
             *([summary.failure] if summary.failure else []),
+            *trace.traceback.splitlines(),
             *(stage.skew.text for stage in trace.stages if stage.skew),
             *(
                 f"Leader from {leader.began_at_s - summary.started_at_s:.2f} s: {leader.peer}"

@@ -79,6 +79,7 @@ def build_trace(parts: Parts, head: Head | None = None) -> JobTrace:
         events=tuple(TraceEvent(at_s=e[0], kind=e[1], peer=e[2], text=e[3]) for e in head["events"]),
         counters={name: int(count) for name, count in head["counters"].items()},
         versions=head["versions"],
+        traceback=head.get("traceback", ""),
         is_complete=not replay.is_cut and all(len(winners.get(s.index, ())) >= s.done for s in stages),
     )
 

@@ -11,19 +11,25 @@ from typing import Any, Final, TypedDict
 
 import msgpack
 
-__all__ = ["HEAD", "Head", "Parts", "pack_head", "unpack_head"]
+__all__ = ["HEAD", "MAX_TRACEBACK_CHARS", "Head", "Parts", "pack_head", "unpack_head"]
 
 HEAD: Final = 0
+MAX_TRACEBACK_CHARS: Final = 8_192
 Parts = Mapping[int, bytes | bytearray]
 
 
-class Head(TypedDict):
+class _Optional(TypedDict, total=False):
+    traceback: str
+
+
+class Head(_Optional):
     """A job without its attempts.
 
     Attributes:
         summary: the fields of `mapreduce.traces.trace.JobSummary`.
         stages: (kind, step, tasks done, tasks or -1).
         events: (time, kind, peer, text).
+        traceback: of a failed job, its last `MAX_TRACEBACK_CHARS` characters; missing before 0.3.
     """
 
     summary: dict[str, Any]

@@ -41,6 +41,7 @@ def redacted(parts: Parts, values: Iterable[Any]) -> Parts:
         head["counters"][mask(name)] = head["counters"].get(mask(name), 0) + int(count)
     if failure := head["summary"]["failure"]:
         head["summary"]["failure"] = mask(failure)
+    head["traceback"] = mask(head.get("traceback", ""))
 
     aliases: dict[str, str] = {}
 

@@ -226,6 +226,7 @@ class JobTrace(Struct, frozen=True, kw_only=True):
         leaders: oldest first; none in an embedded run.
         versions: {"ringreduce": …, "python": …} of the process that ran or led it.
         is_complete: False if records are missing: there were too many, or their peers are gone.
+        traceback: of a failed job: the frames of user code, and the last that the task printed.
     """
 
     summary: JobSummary
@@ -236,6 +237,7 @@ class JobTrace(Struct, frozen=True, kw_only=True):
     counters: dict[str, int] = field(default_factory=dict)
     versions: dict[str, str] = field(default_factory=dict)
     is_complete: bool = True
+    traceback: str = ""
 
 
 class LogLine(Struct, frozen=True, kw_only=True):

@@ -102,7 +102,9 @@ class JobEvent:
             return None
         stage = self.view.stages[number]
         kind, _, step = stage.name.partition(" ")
-        return Progress(stage=kind, step=step, done=stage.done, total=max(stage.total, 0))
+        return Progress(
+            stage=kind, step=step, done=stage.done, total=max(stage.total, 0), status=self.view.task_status
+        )
 
     def __str__(self) -> str:
         return f"{self.kind}: {self.text}" if self.kind != "progress" else self.text
@@ -201,7 +203,7 @@ class JobHandle:
                     waiting = news.waiting_for
                     yield JobEvent(kind="waiting", text=waiting or "it makes progress again", view=news)
                 now_line = progress_line(news)
-                if now_line != line:
+                if now_line != line or news.task_status:  # repeated, as displays skip early events
                     line = now_line
                     yield JobEvent(kind="progress", text=line, at_s=time.time(), view=news)
                 if news.state.is_final:
@@ -497,7 +499,8 @@ def progress_line(view: q.JobView) -> str:
         return "finishing"
     stage = view.stages[number]
     total = "?" if stage.total < 0 else f"{stage.total}"
-    return f"{stage.name}: {stage.done}/{total} tasks (stage {number + 1} of {len(view.stages)})"
+    status = f" [{view.task_status}]" if view.task_status else ""
+    return f"{stage.name}: {stage.done}/{total} tasks (stage {number + 1} of {len(view.stages)}){status}"
 
 
 def _running_stage(view: q.JobView) -> int | None:

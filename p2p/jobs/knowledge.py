@@ -207,7 +207,8 @@ class JobKnowledge:
                 waits = Condition.QUORUM_LOST, leader.waiting_for
             elif waits == MOVES and self._table.stalled.get(job):
                 waits = Condition.STALLED, self._table.stalled[job]
-            return view_of(leader.record, self._table.plan(job), members=members, epoch=epoch, waits=waits)
+            plan, status = self._table.plan(job), leader.task_status
+            return view_of(leader.record, plan, members=members, epoch=epoch, waits=waits, task_status=status)
         final = self._finals.get(job)
         if final is not None:
             return view_of(final, self._table.plan(job), members=members, epoch=epoch)

@@ -39,6 +39,7 @@ def view_of(
     epoch: int,
     waits: Waits = MOVES,
     is_fresh: bool = True,
+    task_status: str = "",
 ) -> JobView:
     """Return what is shown of a job.
 
@@ -70,6 +71,7 @@ def view_of(
         is_fresh=is_fresh,
         condition=Condition.NONE if record.status.is_final else waits[0],
         left_out=_left_out(record) if record.status.is_final else (),
+        task_status="" if record.status.is_final else task_status,
     )
 
 

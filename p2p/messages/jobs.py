@@ -90,6 +90,7 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
         condition: what `waiting_for` says, as a code.
         left_out: of a job that has ended: the first records that it has left out, each its place, a tab, and
             the reason; `counters["bad_records"]` says how many there were.
+        task_status: the last line that a task of the running stage gave to `task.status`.
     """
 
     job: Hex
@@ -113,6 +114,7 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
     age_s: Finite = -1.0
     condition: Condition = Condition.NONE
     left_out: Many[Text] = ()
+    task_status: Text = ""
 
 
 class JobRow(Struct, frozen=True, kw_only=True, array_like=True):

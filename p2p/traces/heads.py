@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from mapreduce.traces.head import Head
+from mapreduce.traces.head import MAX_TRACEBACK_CHARS, Head
 from mapreduce.traces.journal import MAX_FAILURE_CHARS
 from membership.features import RELEASE
 from p2p.messages.jobs import JobView
@@ -38,4 +38,5 @@ def head_of(view: JobView) -> Head:
         events=[(event.at_s, event.kind, event.node, event.text) for event in view.events],
         counters=dict(view.counters),
         versions={"ringreduce": RELEASE, "python": sys.version.split()[0]},
+        traceback=view.failure.details[-MAX_TRACEBACK_CHARS:] if view.failure is not None else "",
     )

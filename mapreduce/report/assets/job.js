@@ -45,11 +45,12 @@ function takeoverNotices({ leaders, summary, since }) {
 
 function findings(job, status) {
   const { state, failure } = job.summary;
+  const traceback = status?.traceback || job.traceback;
   return h(
     "div.findings",
     { id: "findings" },
     failure && notice("bad", state === "CANCELLED" ? "Cancelled" : "Failed", h("span.lines", failure),
-      status?.traceback && h("pre", status.traceback)),
+      traceback && h("pre", traceback)),
     status?.waiting_for && notice("warn", "Waiting", status.waiting_for),
     job.stages.filter(({ skew }) => skew).slice(0, MOST_NOTICES).map(skewNotice),
     takeoverNotices(job).slice(-MOST_NOTICES),

@@ -100,6 +100,7 @@ def _fields(view: JobView | None, trace: JobTrace) -> dict[str, Any]:
         "counters": trace.counters,
         "condition": (view.condition if view else Condition.NONE).value,
         "waiting_for": view.waiting_for if view else "",
+        "task_status": view.task_status if view else "",
         "is_fresh": view.is_fresh if view else True,
         "failure": failure,
         "born": job.started_at_s,
@@ -134,6 +135,8 @@ def _lines(view: JobView | None, trace: JobTrace, *, watch: bool) -> Iterator[st
         yield f"group    {', '.join(view.members)}  (epoch {view.epoch})"
         if view.waiting_for:
             yield f"waits    {view.waiting_for}"
+        if view.task_status:
+            yield f"task     {view.task_status}"
     for stage in trace.stages:
         yield from _stage_lines(stage)
     for name, count in trace.counters.items():

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import gzip
 import json
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from ringreduce import Job, LocalSwarm, TotalOrder
+from ringreduce import Job, LocalSwarm, TotalOrder, task
 
 from mapreduce.errors import TaskFailed, UsageError
 
@@ -94,6 +95,22 @@ def test_a_failed_job_writes_its_page_and_no_output(swarm: LocalSwarm, tmp_path:
     with pytest.raises(TaskFailed, match="ValueError"):
         COUNT.run(lines=["x"], on=swarm, output=tmp_path / "out", report=tmp_path / "job.html")
     assert [path.name for path in tmp_path.iterdir()] == ["job.html"]
+    assert "in &lt;lambda&gt;" in (tmp_path / "job.html").read_text()
+
+
+def test_what_a_task_says_it_does_reaches_the_progress(swarm: LocalSwarm, tmp_path: Path) -> None:
+    seen = tmp_path / "seen"
+
+    def mapper(line: str) -> None:
+        task.status("asking the geocoder")
+        while not seen.exists():
+            time.sleep(0.02)
+
+    def on_progress(progress: Any) -> None:
+        if progress.status == "asking the geocoder":
+            seen.touch()
+
+    Job(mapper, name="Wörter zählen").run(lines=["a"], on=swarm, on_progress=on_progress, max_runtime_s=60)
 
 
 def test_a_result_as_input_is_pointed_to_records(swarm: LocalSwarm) -> None:

@@ -1,0 +1,135 @@
+"""Slips in a job's Python are refused by name, and no setting of a job is silently dropped."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import fields
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from mapreduce.errors import JobDefinitionError, TaskFailed
+from mapreduce.job import Job, batch
+from mapreduce.loading.code import replace_job
+from mapreduce.loading.finding import load
+from mapreduce.traces.head import HEAD, pack_head, unpack_head
+from mapreduce.traces.redaction import redacted
+
+SETTINGS = {"max_attempts": 1, "task_timeout_s": 2.0, "fresh": True, "max_runtime_s": 3.0}
+
+
+def ones(line: str) -> Any:
+    return [(line, 1)]
+
+
+def same(key: Any, value: Any) -> Any:
+    return [(key, value)]
+
+
+@pytest.mark.parametrize(
+    "job",
+    [
+        Job(lambda line: ((line, 1), (2, 3))),
+        Job(ones, lambda key, values: ((key, key), (1, 2))),
+        Job(ones, same, combiner=lambda key, values: ((key, 1), (key, 2))),
+        Job(batch(lambda lines: ((1, 2), (3, 4)))),
+        Job(ones, batch("partition")(lambda groups: ((1, 2), (3, 4)))),
+    ],
+)
+def test_a_returned_pair_is_not_taken_for_two_pairs(job: Job) -> None:
+    with pytest.raises(JobDefinitionError, match=r"yield the pair, or return a list"):
+        job.run(lines=["a", "a"], inline=True)
+
+
+@pytest.mark.parametrize(
+    "job", [Job(lambda line: {(line, 1): 2}), Job(ones, batch("partition")(lambda groups: {(1, 2): 3}))]
+)
+def test_the_keys_of_a_returned_dict_are_not_taken_for_pairs(job: Job) -> None:
+    with pytest.raises(JobDefinitionError, match=r"a dict's \.items\(\)"):
+        job.run(lines=["a"], inline=True)
+
+
+@pytest.mark.parametrize("pairs", [(), ((1, 2),), [(1, 2), (3, 4)], ((1, 2), (3, 4), (5, 6))])
+def test_other_collections_of_pairs_are_taken(pairs: Any) -> None:
+    assert list(Job(lambda line: pairs).run(lines=["a"], inline=True)) == list(pairs)
+
+
+def test_the_samples_cover_every_setting_of_a_job() -> None:
+    assert {one.name for one in fields(Job)} == {*SETTINGS, "steps", "name", "params", "side_files"}
+
+
+@pytest.mark.parametrize(("name", "value"), SETTINGS.items())
+def test_then_keeps_a_setting_of_either_job(name: str, value: Any) -> None:
+    for first, second in ({name: value}, {}), ({}, {name: value}), ({name: value}, {name: value}):
+        assert getattr(Job(ones, **first).then(Job(same, **second)), name) == value
+
+
+def test_then_refuses_limits_that_contradict_each_other() -> None:
+    with pytest.raises(JobDefinitionError, match="both jobs set setting 'max_attempts': 5 and 1"):
+        Job(ones, max_attempts=5).then(Job(same, max_attempts=1))
+
+
+@pytest.mark.parametrize("wrap", [lambda array: array, lambda array: {"layers": [array]}])
+def test_then_compares_arrays_among_parameters(wrap: Any) -> None:
+    first = Job(ones, params={"model": wrap(np.zeros(3))})
+    assert "model" in first.then(Job(same, params={"model": wrap(np.zeros(3))})).params
+    for other in (np.ones(3), np.zeros(1), 0):
+        with pytest.raises(JobDefinitionError, match="both jobs set parameter 'model'"):
+            first.then(Job(same, params={"model": wrap(other)}))
+
+
+@pytest.fixture
+def plain_file(tmp_path: Path) -> Iterator[Path]:
+    yield tmp_path / "plain.py"
+    replace_job()
+
+
+def test_a_file_of_plain_functions_may_make_every_setting(plain_file: Path) -> None:
+    settings = {**SETTINGS, "name": "word count"}
+    lines = [f"{name} = {value!r}" for name, value in settings.items()]
+    plain_file.write_text("\n".join(["mapper = lambda line: []", *lines]))
+    job, _, _ = load(str(plain_file), {})
+    assert {name: getattr(job, name) for name in settings} == settings
+
+
+def test_variables_of_a_plain_file_that_only_share_a_name_are_no_settings(plain_file: Path) -> None:
+    plain_file.write_text("mapper = lambda line: []\nkey = 'secret'\nfresh = {'a'}\nname = 3\nsteps = 4\n")
+    job, _, _ = load(str(plain_file), {})
+    assert (job.name, job.fresh, job.steps["plain"].key) == ("plain", False, ())
+
+
+def test_a_plain_file_on_tables_may_name_its_key(plain_file: Path) -> None:
+    plain_file.write_text(
+        "from ringreduce import batch\nmapper = reducer = batch('arrow')(lambda table: table)\nkey = 'city'\n"
+    )
+    assert load(str(plain_file), {})[0].steps["plain"].key == "city"
+
+
+@pytest.mark.parametrize("name", ["word count", "Wörter", "a/b", "x" * 65])
+def test_a_job_may_have_any_name(name: str) -> None:
+    result = Job(ones, name=name).run(lines=["a"], inline=True)
+    assert (list(result), result.report()["job"]) == ([("a", 1)], name)
+
+
+def test_batch_says_what_it_takes_instead_of_a_size() -> None:
+    with pytest.raises(JobDefinitionError, match=r"@batch\(64\): .* for batches of a chosen size"):
+        batch(64)  # type: ignore[call-overload]
+    with pytest.raises(JobDefinitionError, match="call it from a function of your own"):
+        batch("text")("".split)
+
+
+def test_the_page_of_a_failed_job_has_the_traceback(tmp_path: Path) -> None:
+    def price_of(line: str) -> float:
+        return 1 / int(line)
+
+    with pytest.raises(TaskFailed):
+        Job(lambda line: [(line, price_of(line))]).run(lines=["0"], inline=True, report=tmp_path / "job.html")
+    assert "in price_of" in (tmp_path / "job.html").read_text()
+
+
+def test_the_history_hides_parameters_in_a_traceback() -> None:
+    head: Any = {"summary": {"failure": None}, "stages": [], "events": [], "counters": {}, "versions": {}}
+    parts = redacted({HEAD: pack_head({**head, "traceback": "KeyError: hunter2"})}, ["hunter2"])
+    assert unpack_head(parts[HEAD])["traceback"] == "KeyError: ***"
