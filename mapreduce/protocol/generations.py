@@ -31,7 +31,7 @@ from mapreduce.protocol.messages import ATTEMPTS_PER_BALLOT
 from mapreduce.protocol.outcome import EventRecord
 from mapreduce.protocol.record import JobRecord
 
-__all__ = ["MAX_GENERATION", "is_another_generation", "next_generation", "restarted"]
+__all__ = ["LEAST_LEAP", "MAX_GENERATION", "is_another_generation", "next_generation", "restarted"]
 
 LEAST_LEAP, MOST_LEAP = 1 << 20, 1 << 30
 MAX_GENERATION = (1 << 64) // ATTEMPTS_PER_BALLOT - LEAST_LEAP
@@ -61,5 +61,5 @@ def restarted(record: JobRecord, generation: int, event: EventRecord) -> JobReco
         generation: the new one.
         event: what the job's log says of it.
     """
-    fresh = replace(record, ballot=generation, lock_epoch=-1, lock_members=())
+    fresh = replace(record, ballot=generation, lock_epoch=-1, lock_members=(), absent=())
     return changed(fresh, [AddEvents(events=(event,))])

@@ -111,12 +111,16 @@ class HeldLock(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class HasLocks(Struct, frozen=True, kw_only=True, array_like=True):
-    """Which claims of the receiver's `session` hold their locks, and which have lost them."""
+    """Which claims of the receiver's `session` hold their locks, and which have lost them.
+
+    With `is_paused` no lock can be granted for now, and the wait does not count against `lock_wait_s`.
+    """
 
     job: JobId
     session: UInt
     held: Annotated[tuple[HeldLock, ...], Meta(max_length=MAX_CLAIMS)]
     lost: Annotated[tuple[UInt, ...], Meta(max_length=MAX_CLAIMS)] = ()
+    is_paused: bool = False
 
 
 # -- effects of the peer of the tasks -------------------------------------------------------------------

@@ -113,6 +113,7 @@ class JobRecord(Struct, frozen=True, kw_only=True, array_like=True):
         lock_epoch, lock_members: the epoch and group of the job's lock register; -1 until a lock is
             requested.
         left_out: the first of the records that winners have left out, by stage and task.
+        absent: peers that may run the job separately, since a ring of two was cut; see `p2p.jobs.pair_rules`.
     """
 
     job: JobId
@@ -135,6 +136,7 @@ class JobRecord(Struct, frozen=True, kw_only=True, array_like=True):
     lock_members: Few[AcceptorId] = ()
     left_out: Many[LeftOut] = ()
     began_at_s: Finite = 0.0
+    absent: Few[MaybeNode] = ()
 
     def winner_places(self, stage: int, task: int) -> tuple[NodeId, ...]:
         """Return the holders of a part at the time of its commit."""

@@ -114,6 +114,12 @@ class LockClaims:
                 out.append(LockLost(job=job, attempt=claim.attempt, reason=reason))
         return out
 
+    def pause(self, job: str, now: float) -> None:
+        """No lock of the job can be granted for now: begin the waiting claims' time limit again."""
+        if job in self._jobs:
+            for claim in self._jobs[job].claims.values():
+                claim.since = now
+
     def tick(self, now: float) -> list[ClaimsEffect]:
         """Resend the claims, and fail those that have waited too long."""
         out: list[ClaimsEffect] = []

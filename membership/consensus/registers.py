@@ -338,6 +338,7 @@ class Registers:
         if election is not None and election.place.generation == group.place.generation:
             election.group_is(group.place, group.members)
             return []
+        begins = begins or election is not None  # it had begun in the generation before
         if vote is not None and not leads and not begins and self._waits(key, vote.record.payload):
             return []
         election = self.elections[key] = Election(

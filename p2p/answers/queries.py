@@ -140,9 +140,9 @@ class JobList:
         self.context.answer(connection, q.JobsAre(number=ask.number, jobs=rows, silent=silent))
 
 
-def _rank(row: q.JobRow) -> tuple[bool, bool, float, int]:
+def _rank(row: q.JobRow) -> tuple[bool, bool, float, int, float]:
     """An authoritative row wins, otherwise the one with more progress."""
-    return row.is_fresh, row.state.is_final, row.ended_at_s, row.done
+    return row.is_fresh, row.state.is_final, row.ended_at_s, row.done, row.born_at_s
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -32,7 +32,7 @@ from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
 from p2p.jobs.knowledge import NOBODY_ANSWERS, FinalRecords, JobKnowledge
 from p2p.jobs.leading import JobLeading
-from p2p.jobs.views import MOVES, Waits, age_s
+from p2p.jobs.views import MOVES, Waits, age_s, quorum_lost
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY
@@ -356,9 +356,8 @@ class JobWatches(JobPart):
             if leader is None:
                 watch.rounds += 1
                 if view is not None and now - watch.heard_at > SILENCE_S + 2 * self._ask_every_s:
-                    watch.view = replace(
-                        view, condition=NOBODY_ANSWERS[0], waiting_for=NOBODY_ANSWERS[1], is_fresh=False
-                    )
+                    condition, text = quorum_lost(watch.job, NOBODY_ANSWERS)
+                    watch.view = replace(view, condition=condition, waiting_for=text, is_fresh=False)
                     watch.tell_at = min(watch.tell_at, now + 1.0)
                 self._ask_about(watch, iq.ReadJob(number=0, job=watch.job))
                 if watch.cancels:  # the first recipient may no longer lead

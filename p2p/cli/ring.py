@@ -117,6 +117,14 @@ max_disk_option = click.option(
     metavar="FILE",
     help="Require the bearer token in this file for --metrics; a missing file is created.",
 )
+@click.option(
+    "--when-alone",
+    type=click.Choice(["continue", "wait"]),
+    help="What jobs do when the other of two peers is lost [default: continue].",
+)
+@click.option(
+    "--restored", is_flag=True, help="--data comes from a backup: keep its data, discard its votes."
+)
 @durability_option
 @log_option
 @key_options
@@ -140,6 +148,8 @@ def peer(
     short_circuit: bool,
     metrics: str | None,
     metrics_token_file: Path | None,
+    when_alone: str | None,
+    restored: bool,
     durability: str | None,
     log_format: str | None,
     keys: Path | None,
@@ -178,6 +188,8 @@ def peer(
         peers_here=peers_here,
         metrics=metrics,
         metrics_token_file=metrics_token_file,
+        waits_when_alone=when_alone == "wait",
+        is_restored=restored,
     )
     return run_peer(
         config, lifeline=lifeline, die_with_parent=die_with_parent, is_silent_when_ready=silent_when_ready

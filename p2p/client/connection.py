@@ -32,7 +32,7 @@ from p2p.transport.zmq_transport import ZmqTransport
 if TYPE_CHECKING:
     from p2p.messages.ring import Happened
 
-__all__ = ["PATIENCE_S", "RENEW_S", "RETRY_S", "SILENCE_S", "Client", "Moved", "Timeout"]
+__all__ = ["MAX_PEERS", "PATIENCE_S", "RENEW_S", "RETRY_S", "SILENCE_S", "Client", "Moved", "Timeout"]
 
 DEFAULT_TIMEOUT_S = 3.0  # for each address
 WATCH_LEASE_S = 10.0

@@ -6,10 +6,10 @@ A handle has a connection of its own, so that several can be followed at once; i
 result, or earlier by `close` or at the end of a `with` block.  Nothing of the job depends on it: a handle
 that is closed, or dies, leaves the job running.
 
-A client talks to one peer at a time and keeps others as fallbacks: those it was given and those it has
-learnt. It repeats its `Follow`, which renews a lease. Every reply thus shows that the peer is alive, and
-after `SILENCE_S` without one the client switches to the next peer. It reports the switch in one line. Nothing
-else changes, because any peer can answer for any job.
+A client talks to one peer at a time and keeps others as fallbacks: those it was given and those it
+learns while it follows. It repeats its `Follow`, which renews a lease. Every reply thus shows that the peer
+is alive, and after `SILENCE_S` without one the client switches to the next peer. It reports the switch in one
+line. Nothing else changes, because any peer can answer for any job.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import asdict
@@ -27,7 +28,7 @@ from mapreduce.report.job_report import job_report
 from mapreduce.report.progress import Progress
 from mapreduce.specs.spec import unique_prefix
 from membership.view import NodeId
-from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
+from p2p.client.connection import MAX_PEERS, PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
 from p2p.client.results import PartClient, ResultGone, SwarmResult
 from p2p.errors import NoPeerReached, PeerError
 from p2p.messages import jobs as q
@@ -56,6 +57,7 @@ FULL_ID_CHARS = 32
 ASKED_IN_DOUBT = 3
 PARTS_LIMIT_S = 60.0
 DOUBT_LIMIT_S = 10.0
+MEMBERS_EVERY_S = 2.0
 ID_CHARS = 12
 """How much of a job's id is shown to people."""
 
@@ -186,7 +188,7 @@ class JobHandle:
         lacks_quorum = False
         if self._view is not None and self._view.state.is_final:
             return
-        for news in self.client.follow(self.id):
+        for news in self._follow():
             if isinstance(news, Moved):
                 yield JobEvent(kind="moved", text=str(news), at_s=time.time())
             elif news is not None:
@@ -215,6 +217,12 @@ class JobHandle:
                     text = f"{QUORUM_LOST}: job {self.id[:12]}: {waiting}; it continues when they are back"
                     raise QuorumMissing(text)
                 raise JobTimeout(f"job {self.id[:12]} has not ended in {timeout_s:g} s; it continues")
+
+    def _follow(self) -> Iterator[q.JobView | Moved | None]:
+        try:
+            yield from self.client.follow(self.id)
+        except NoPeerReached as error:
+            raise NoPeerReached(f"{error}; job {self.id} may still be running") from None
 
     def wait(self, timeout_s: float | None = None) -> q.JobView:
         """Return how the job has ended, as soon as it has.
@@ -370,7 +378,7 @@ class JobClient(PartClient):
         self._failed = {}
         began_at = heard_at = answered_at = time.monotonic()
         said_at = 0.0
-        knows_others = len(self._addresses) > 1
+        asked_members_at = began_at if len(self._addresses) > 1 else -inf
         doubts_left = self._asked_in_doubt()
         while True:
             address = self._addresses[0]
@@ -378,7 +386,9 @@ class JobClient(PartClient):
             if now - said_at >= RENEW_S:
                 self._send(address, question)
                 said_at = now
-                if not knows_others:
+                # Peers come and go during a long job, and all that we know may be replaced.
+                if now - asked_members_at >= MEMBERS_EVERY_S:
+                    asked_members_at = now
                     self._send(address, AskMembers(number=question.number))
             seen = False
             for message in self._arrived(RENEW_S / 4):
@@ -386,7 +396,6 @@ class JobClient(PartClient):
                     continue
                 heard_at = answered_at = time.monotonic()
                 if isinstance(message, MembersAre):
-                    knows_others = True
                     self._learn_all(message)
                 elif isinstance(message, q.JobIs):
                     self._failed = {}
@@ -486,9 +495,11 @@ class JobClient(PartClient):
         return max(1, min(len(self._addresses), ASKED_IN_DOUBT))
 
     def _learn_all(self, answer: MembersAre) -> None:
-        for member in answer.members:
-            if member.status.in_ring:
-                self._learn(member.address)
+        present = [member.address for member in answer.members if member.status.in_ring]
+        if len({*self._addresses, *present}) > MAX_PEERS:  # make room: drop those that have left the ring
+            self._addresses[1:] = [address for address in self._addresses[1:] if address in present]
+        for address in present:
+            self._learn(address)
 
 
 def progress_line(view: q.JobView) -> str:

@@ -119,7 +119,10 @@ class Swarm:
             raise TypeError(f"job: expected a Job, got {job!r}; 'ringreduce submit' takes the name of a file")
         paths = check_call(job, inputs, options.get("params")) + check_call(job, more_inputs, None)
         complete = checked(options, SubmitOptions)
-        return self._submit(job, paths, complete, complete["on_message"] or (lambda _: None))
+        handle = self._submit(job, paths, complete, complete["on_message"] or (lambda _: None))
+        for warning in handle.warnings:
+            (complete["on_message"] or print_message)(f"warning: {warning}")
+        return handle
 
     def run_job(self, job: Job, inputs: Sequence[str], **given: Unpack[RunOptions]) -> Result:
         """Run a job and fetch its result. Call it as `job.run(inputs, on=swarm)`."""

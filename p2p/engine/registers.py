@@ -33,6 +33,7 @@ from membership.consensus.registers import Registers
 from membership.consensus.roll_call import RollCall
 from membership.consensus.vote_format import decode_vote
 from membership.errors import DamagedVote, TooManyProposals, UnknownRegister
+from membership.features import supports
 from membership.view import NodeId
 from p2p.engine.context import Context
 from p2p.engine.queue import EffectQueue
@@ -108,6 +109,13 @@ class JobRegisters:
         """Return the latest known group of a job's record."""
         return self.machine.group(JOB_KEY + job)
 
+    def absent(self, job: str) -> tuple[NodeId, ...]:
+        """Return the peers that may run a job separately, by our vote; see `p2p.jobs.pair_rules`."""
+        vote = self.acceptor.get(JOB_KEY + job)
+        if vote is None or not vote.place.generation or not vote.record.payload:
+            return ()
+        return self._table.record_in(vote.record).absent
+
     def leader(self, key: str) -> NodeId | None:
         """Return a register's last known leader."""
         return self.machine.leader(key)
@@ -148,6 +156,12 @@ class JobRegisters:
         group, call = self.group(key), self._roll_calls.get(key)
         if group is None:
             raise UnknownRegister(f"{key} has expired")
+        absent = self.absent(key.removeprefix(JOB_KEY)) if key.startswith(JOB_KEY) else ()
+        # An absent peer returns by a merge, and an earlier release would drop the list from the record.
+        if absent and (
+            any(one.node in absent for one in members) or not supports(self._context.view, "pairs")
+        ):
+            return
         if call is None or call.members != tuple(members) or not call.is_current(group, now):
             call = RollCall(group, members, self.me.node, self._context.fresh_number(), now)
             self._roll_calls[key] = call

@@ -76,6 +76,10 @@ class JobTable:
             self._plans[job] = plan
         return plan
 
+    def stored_jobs(self) -> Iterable[str]:
+        """Return the ids under which anything is stored here."""
+        return list(self._store.jobs)
+
     def take_plan(self, job: str, plan: JobPlan) -> None:
         """A job's spec is here, and this is its plan."""
         self._plans[job] = plan
@@ -124,7 +128,7 @@ class JobTable:
             record = unpack_head(payload)  # each vote on each job is looked at
         except (NewerFormat, MalformedFrame):
             return False  # those who can read it know better
-        return not record.ballot and not record.status.is_final
+        return not record.token and not record.status.is_final
 
     def _unpacked(self, payload: bytes) -> JobRecord:
         if self._last is None or self._last[0] is not payload:

@@ -237,4 +237,4 @@ class JobAdmission(JobPart):
 
 def _is_whole(group: tuple[NodeId, ...], staying: frozenset[NodeId]) -> bool:
     """Whether a group needs no other members: none is gone, and it is no makeshift of few peers."""
-    return staying.issuperset(group) and (len(group) > 1 or len(staying) < MIN_GROUP)
+    return staying.issuperset(group) and len(group) >= min(len(staying), MIN_GROUP)

@@ -19,16 +19,20 @@ For a job that has ended, the leaving peers hand over the record themselves (`p2
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from mapreduce.copies.placement import can_work, holders_ring
 from membership.consensus.register import AcceptorId, Group, majority, next_group
+from membership.features import supports
 from membership.view import Member, NodeId, Status, View
 from p2p.engine.context import Context
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
 from p2p.jobs.lifetimes import JobLifetimes
+from p2p.jobs.pair_rules import counted_peers, forms_pairs, waits_when_alone
 from p2p.messages.keys import DISK_META
 
-__all__ = ["acceptors", "first_group", "is_needed", "next_members", "tell_leavers"]
+__all__ = ["acceptors", "first_group", "is_needed", "next_members", "shortfall", "tell_leavers"]
 
 # The time for a peer's draining status to reach all members.
 NEWS_S = 1.5
@@ -54,8 +58,13 @@ def acceptors(job: str, view: View) -> list[AcceptorId]:
 
 
 def first_group(job: str, replicas: int, view: View, willing: set[NodeId]) -> tuple[AcceptorId, ...]:
-    """Return C0: the first 2R-1 willing owners of the job's key, or the largest odd number there is."""
+    """Return C0: the first 2R-1 willing owners of the job's key, or the largest odd number there is.
+
+    In a ring of two it is both peers (`p2p.jobs.pair_rules`).
+    """
     found = [acceptor for acceptor in acceptors(job, view) if acceptor.node in willing]
+    if len(found) == 2 and forms_pairs(view, replicas):
+        return tuple(found)
     count = min(2 * replicas - 1, len(found))
     return tuple(found[: count - (count + 1) % 2])
 
@@ -64,12 +73,41 @@ def next_members(job: str, group: Group, replicas: int, view: View) -> tuple[Acc
     """Return the next group for one of a job's registers; None to keep the current one."""
     alive = acceptors(job, view)
     chosen = next_group(group.members, alive, 2 * replicas - 1)
+    if chosen is None and len(alive) == 2 and forms_pairs(view, replicas) and not _misses_one(group, view):
+        chosen = tuple(sorted(alive, key=lambda acceptor: acceptor not in group.members))
     if chosen is None and _would_lose_its_quorum(group, alive, view):
         # Too few are left for a group that survives a loss.  One that does not is better than none.
         staying = [member for member in group.members if member in alive]
         available = staying + [acceptor for acceptor in alive if acceptor not in staying]
         chosen = tuple(available[: len(available) - (len(available) + 1) % 2])
     return chosen if chosen and set(chosen) != set(group.members) else None
+
+
+def _misses_one(group: Group, view: View) -> bool:
+    """Whether a member is dead or unknown, and so may only be cut off."""
+    members = [view.get(member.node) for member in group.members]
+    return any(member is None or member.status is Status.DEAD for member in members)
+
+
+def shortfall(members: Sequence[AcceptorId], replicas: int, view: View) -> str:
+    """Return a warning if a job with this group survives fewer losses than its replicas promise, else ""."""
+    if len(members) >= 2 * replicas - 1:
+        return ""
+    if len(members) == 2:
+        waiting = [member.address for member in view.ring_members if waits_when_alone(member)]
+        if not waiting:
+            return ""
+        return f"the job waits if the other peer is lost: {' and '.join(waiting)} run with --when-alone wait"
+    if len(members) > 2:
+        return (
+            f"{len(members)} peers keep the job's record, so it survives the loss of {len(members) // 2}"
+            f" at once; surviving {replicas - 1} takes {2 * replicas - 1} peers"
+        )
+    if not supports(view, "pairs"):
+        remedy = "upgrade all peers to release 0.3, or add a third peer"
+    else:
+        remedy = f"too few of the ring's {counted_peers(view)} peers are available"
+    return f"only peer {members[0].node} keeps the job's record, so the job waits if it is lost: {remedy}"
 
 
 def _would_lose_its_quorum(group: Group, alive: list[AcceptorId], view: View) -> bool:

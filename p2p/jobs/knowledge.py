@@ -34,7 +34,9 @@ from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
 from p2p.jobs.admission import JobAdmission
 from p2p.jobs.leading import JobLeading
-from p2p.jobs.views import MOVES, Waits, row_of, view_of
+from p2p.jobs.locks import JobLocks
+from p2p.jobs.pairs import JobPairs
+from p2p.jobs.views import MOVES, Waits, quorum_lost, row_of, view_of
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY
 from p2p.reasons import Condition
@@ -43,10 +45,7 @@ __all__ = ["MAX_ROWS", "NOBODY_ANSWERS", "FinalRecords", "JobKnowledge"]
 
 MAX_ROWS = 1_000
 QUEUED: Waits = (Condition.QUEUED, "queued: it starts when a peer has capacity")
-NOBODY_ANSWERS: Waits = (
-    Condition.QUORUM_LOST,
-    "waiting for the peers that keep its record: none of them answers",
-)
+NOBODY_ANSWERS = "waiting for the peers that keep its record: none of them answers"
 
 MAX_FINAL = 1_024
 MAX_ASKERS = 64
@@ -153,6 +152,10 @@ class FinalRecords(JobPart):
             for answer in known[1]:
                 answer()
 
+    def forget_end(self, job: str) -> None:
+        """The job's register has a new generation: read it again."""
+        self._final.pop(job, None)
+
     def forget_job(self, job: str) -> None:
         """Answer whoever waits, too."""
         self._final.pop(job, None)
@@ -171,6 +174,8 @@ class JobKnowledge:
         leading: the jobs that it leads.
         finals: records of jobs that are over.
         admission: the jobs that wait for their turn.
+        pairs: knows why a job does not continue on one of two peers.
+        locks: knows which jobs wait for a lock.
     """
 
     def __init__(
@@ -181,6 +186,8 @@ class JobKnowledge:
         leading: JobLeading,
         finals: FinalRecords,
         admission: JobAdmission,
+        pairs: JobPairs,
+        locks: JobLocks,
     ) -> None:
         self._context = context
         self._table = table
@@ -188,6 +195,8 @@ class JobKnowledge:
         self._leading = leading
         self._finals = finals
         self._admission = admission
+        self._pairs = pairs
+        self._locks = locks
 
     def chosen(self, job: str) -> JobRecord | None:
         """Return a job's record if this peer leads the job or knows its end."""
@@ -204,7 +213,10 @@ class JobKnowledge:
             # A job whose record cannot be written is waiting, even before that counts as a stall.
             waits = self._quorum_unheard(job)
             if leader.lacks_quorum:
-                waits = Condition.QUORUM_LOST, leader.waiting_for
+                waits = self._lacks_quorum(job, leader.waiting_for)
+            elif leader.record.absent and self._locks.is_wanted_in_vain(job):
+                absent = ", ".join(leader.record.absent)
+                waits = quorum_lost(job, f"task.lock waits for {{{absent}}}, which may run this job too")
             elif waits == MOVES and self._table.stalled.get(job):
                 waits = Condition.STALLED, self._table.stalled[job]
             plan, status = self._table.plan(job), leader.task_status
@@ -235,7 +247,13 @@ class JobKnowledge:
         missing = sorted(member.node for member in group.members if member.node not in heard)
         if len(group.members) - len(missing) >= majority(group.members):
             return MOVES
-        return Condition.QUORUM_LOST, f"waiting for a quorum: {{{', '.join(missing)}}} do not answer"
+        return self._lacks_quorum(job, f"waiting for a quorum: {{{', '.join(missing)}}} do not answer")
+
+    def _lacks_quorum(self, job: str, text: str) -> Waits:
+        obstacle = self._pairs.why_not_alone(job)
+        if obstacle == "":
+            return Condition.QUORUM_LOST, f"{text}; it continues on one peer if the other stays away"
+        return quorum_lost(job, f"{text} ({obstacle})" if obstacle else text)
 
     def hearsay(self, job: str) -> q.JobView | None:
         """Return the view of a job for which this peer has only the spec, and no record keeper is present.
@@ -245,12 +263,11 @@ class JobKnowledge:
         if self._table.is_gone(job) or self._table.plan(job) is None:
             return None
         unread = JobRecord(job=job, spec_digest="", born_at_s=0.0)
-        return view_of(
-            unread, self._table.plan(job), members=(), epoch=0, waits=NOBODY_ANSWERS, is_fresh=False
-        )
+        waits = quorum_lost(job, NOBODY_ANSWERS)
+        return view_of(unread, self._table.plan(job), members=(), epoch=0, waits=waits, is_fresh=False)
 
     def rows(self, prefix: str) -> list[q.JobRow]:
-        """Return the jobs whose record this peer keeps, `MAX_ROWS` at most; their ids begin with `prefix`."""
+        """Return the jobs that this peer knows, `MAX_ROWS` at most; their ids begin with `prefix`."""
         rows: list[q.JobRow] = []
         for key in self._registers.acceptor:
             job = key.removeprefix(JOB_KEY)
@@ -265,10 +282,25 @@ class JobKnowledge:
                 record = self._table.record_in(vote.record)
             group = self._registers.group(key)
             members = [member.node for member in group.members] if group is not None else []
-            condition = Condition.QUEUED if self._admission.is_queued(job) else Condition.NONE
+            condition = Condition.NONE if record.status.is_final else self._quorum_unheard(job)[0]
+            if condition is Condition.NONE and self._admission.is_queued(job):
+                condition = Condition.QUEUED
             plan = self._table.plan(job)
             rows.append(row_of(record, plan, members, is_fresh=is_fresh, condition=condition))
-        return rows
+        return rows + self._hearsay_rows(prefix, {row.job for row in rows})[: MAX_ROWS - len(rows)]
+
+    def _hearsay_rows(self, prefix: str, kept: set[str]) -> list[q.JobRow]:
+        """Return the jobs of which this peer has only the spec; any keeper's row outranks these.
+
+        A refused submission leaves a spec too, so a full listing has only jobs whose leader was heard.
+        """
+        known = self._table.stored_jobs() if prefix else self._table.heard
+        return [
+            row_of(unread, plan, (), is_fresh=False, condition=Condition.QUORUM_LOST)
+            for job in known
+            if job.startswith(prefix) and job not in kept and (plan := self._table.plan(job)) is not None
+            for unread in [JobRecord(job=job, spec_digest="", born_at_s=0.0)]
+        ]
 
 
 def _unchanged(record: Record) -> bytes:

@@ -19,6 +19,9 @@ KEEPING    a `LockKeeper` amends the table. When a member dies, its epoch is sea
 *A job that was restarted* (`p2p.jobs.restarts`) has a job register of another generation, whose record names
 no keepers of locks. Its lock register is founded again in that same generation, with higher tokens.
 
+*A job that continues on one of two peers* (`p2p.jobs.pair_rules`) gets no lock register while its record
+names an absent peer, which may run the job too. Its tasks wait without a time limit.
+
 The register has no election: the job's leader alone proposes to it, as long as it is the only one to think
 that it leads. The keeper goes with the leadership; a later leader finds the group's name in the record.
 
@@ -119,6 +122,7 @@ class JobLocks(JobPart):
         self._config = config
         self._claims = LockClaims(session=context.swim.me.session, config=config)
         self._keepings: dict[str, _Keeping] = {}
+        self._wanted: set[str] = set()  # jobs with absent peers whose tasks have asked for a lock
 
     # ---- tasks of this peer --------------------------------------------------------------------------------
 
@@ -154,16 +158,28 @@ class JobLocks(JobPart):
     def hear(self, message: WantLocks | HasLocks, sender: NodeId, now: float) -> None:
         """Take a message about locks."""
         if isinstance(message, HasLocks):
+            if message.is_paused:
+                self._claims.pause(message.job, now)
             self._perform(self._claims.receive(message))
             return
         leader = self._leading.get(message.job)
         if leader is None or leader.has_ended:
             return  # it will be resent to the next leader
+        if leader.record.absent:
+            if message.claims:
+                self._wanted.add(message.job)
+            paused = HasLocks(job=message.job, session=message.session, held=(), is_paused=True)
+            self._context.say(sender, paused)
+            return
         keeping = self._keepings.get(message.job)
         if keeping is None:
             self.lead(message.job, leader.record, now, is_wanted=True)
         elif keeping.keeper is not None:
             self._keep(message.job, keeping.keeper.receive(message, sender, now), now)
+
+    def is_wanted_in_vain(self, job: str) -> bool:
+        """Whether a task of a job that is led here has asked for a lock while a peer was absent."""
+        return job in self._wanted
 
     def peer_is_gone(self, node: NodeId, now: float) -> None:
         """Handle a peer that has died or left."""
@@ -337,6 +353,7 @@ class JobLocks(JobPart):
 
     def _stop(self, job: str) -> None:
         """Stop keeping the locks of a job that we no longer lead."""
+        self._wanted.discard(job)
         if self._keepings.pop(job, None) is not None:
             self._registers.close(LOCK_KEY + job)
 

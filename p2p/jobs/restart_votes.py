@@ -91,8 +91,13 @@ class Left:
     keepers: int
 
 
-def find(votes: Mapping[NodeId, VoteIs]) -> Left | Refusal:
-    """Look at the answers of all peers on the ring."""
+def find(votes: Mapping[NodeId, VoteIs], absent: Sequence[NodeId] = ()) -> Left | Refusal:
+    """Look at the answers of all peers on the ring.
+
+    Args:
+        votes: the answers.
+        absent: peers for which the job's locks wait although its record has a quorum.
+    """
     answers = [votes[node] for node in sorted(votes)]
     busy = next((one.busy_with for one in answers if one.busy_with), None)
     if busy is not None:
@@ -109,7 +114,7 @@ def find(votes: Mapping[NodeId, VoteIs]) -> Left | Refusal:
     here = {one.acceptor for one in answers}
     if latest is not None:
         present = [member for member in latest.members if member in here]
-        if len(present) >= majority(latest.members):
+        if len(present) >= majority(latest.members) and not absent:
             how_many = f"{len(present)} of the {len(latest.members)} peers that keep its record are here"
             return Refusal(reason="quorum", text=f"{how_many}, which is a quorum: it needs no restart")
     if any(one.has_ended for one in answers) and (record is None or not record.terminal):
@@ -118,7 +123,7 @@ def find(votes: Mapping[NodeId, VoteIs]) -> Left | Refusal:
         return Refusal(reason="spec", text="no peer here has its code and its plan: submit it again")
     return Left(
         record=record,
-        lost=_lost(latest, answers, here),
+        lost=(*_lost(latest, answers, here), *absent),
         highest=max(
             [one.ballot for one in answers] + [group.place.generation for group in groups],
         ),

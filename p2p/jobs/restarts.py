@@ -176,7 +176,10 @@ class JobRestarts(JobPart):
 
     def _decide(self, job: str, restart: _Restart, now: float) -> None:
         here = self._context.here()
-        left = find({node: vote for node, vote in restart.votes.items() if node in here})
+        votes = {node: vote for node, vote in restart.votes.items() if node in here}
+        running = [vote.record for vote in votes.values() if vote.record and not vote.record.terminal]
+        absent = {node for record in running for node in self._table.record_in(record).absent}
+        left = find(votes, sorted(absent - here))
         if isinstance(left, Refusal):
             self._end(job, JobRestarted(number=0, reason=left.reason, text=left.text))
             return

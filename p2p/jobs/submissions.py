@@ -44,7 +44,7 @@ from p2p.engine.part import JobPart
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
 from p2p.errors import MalformedFrame
-from p2p.jobs.groups import first_group
+from p2p.jobs.groups import first_group, shortfall
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.uploads import Uploads
 from p2p.jobs.vetting import CONTESTED, VET_LIMIT_S, JobVetting, extra_time_s, id_taken, sendable
@@ -388,6 +388,8 @@ class OpenSubmissions:
             why = "those that are here do not answer" if len(holders_ring(view)) else why_no_holder(view)
             text = f"no peer can keep the job's record: {why}"
             return self._answer(submission, reason=SubmitReason.QUORUM, text=text)
+        if len(willing) >= plan.replicas and (warning := shortfall(members, plan.replicas, view)):
+            submission.warnings.append(warning)
         return self._answer(submission, reason=SubmitReason.GROUP, group=members)
 
     def _answer(

@@ -16,7 +16,7 @@ from membership.view import NodeId
 from p2p.messages.jobs import ROWS_AT_A_TIME, JobRow, JobView, PartRow, StageView
 from p2p.reasons import Condition
 
-__all__ = ["MOVES", "Waits", "age_s", "parts_of", "row_of", "view_of"]
+__all__ = ["MOVES", "Waits", "age_s", "parts_of", "quorum_lost", "row_of", "view_of"]
 
 
 Waits = tuple[Condition, str]
@@ -24,6 +24,11 @@ Waits = tuple[Condition, str]
 
 MOVES: Waits = (Condition.NONE, "")
 MAX_LEFT_OUT = 4_096
+
+
+def quorum_lost(job: str, text: str) -> Waits:
+    """Return that a job waits for peers, with the command that continues it without them."""
+    return Condition.QUORUM_LOST, f"{text}; if the loss is permanent, run 'ringreduce restart {job[:12]}'"
 
 
 def age_s(job: JobRow | JobView, time_s: float) -> float:

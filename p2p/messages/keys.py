@@ -1,4 +1,4 @@
-"""The keys for jobs in registers and in the store, and for a peer's disk id in its meta."""
+"""The keys for jobs in registers and in the store, and for a peer's meta."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ from collections.abc import Iterable
 from membership.consensus.register import AcceptorId
 from membership.view import NodeId
 
-__all__ = ["DISK_META", "JOB_KEY", "LOCK_KEY", "SPEC_ATTEMPT", "nodes_of"]
+__all__ = ["ALONE_META", "DISK_META", "GIVEN_UP_META", "JOB_KEY", "LOCK_KEY", "SPEC_ATTEMPT", "nodes_of"]
 
 JOB_KEY = "job/"
 LOCK_KEY = "locks/"
 DISK_META = "disk"
+ALONE_META = "alone"  # "wait" for `--when-alone wait`
+GIVEN_UP_META = "given_up"  # the ids of partners that were lost from a ring of two
 # A spec is stored as the only attempt of its stage.
 SPEC_ATTEMPT = 1
 

@@ -36,6 +36,7 @@ from membership.view import NodeId
 from p2p.engine.service import Effect, LeftHere, Origin
 from p2p.engine.table import Heard
 from p2p.files.service import RingFiles
+from p2p.jobs.pair_rules import Standing
 from p2p.jobs.restarts import JobRestarts
 from p2p.jobs.result_keeper import ResultKeeper
 from p2p.messages import inquiries as iq
@@ -82,6 +83,7 @@ OtherMessage = (
     | iq.JobsFound
     | iq.EndJob
     | ClockIs
+    | Standing
 )
 
 _REGISTER_MESSAGES = frozenset(get_args(RegisterMessage))
@@ -89,6 +91,7 @@ _TO_WORKER = frozenset(get_args(m.ToWorker))
 _TO_LEADER = frozenset(get_args(m.ToLeader))
 _FROM_CLIENTS = frozenset(get_args(Request))
 _OF_CANDIDATES = frozenset((AskHearing, Prepare))
+_OF_GENERATIONS = _REGISTER_MESSAGES | _TO_WORKER | {TimeIsOver}
 _LOCKS = frozenset((WantLocks, HasLocks))
 
 
@@ -123,6 +126,7 @@ class PeerEngine:
         self.parts.registers.start(now)
         self.parts.lifetimes.start(now)
         self.parts.admission.start(now)
+        self.parts.pairs.start(now)
         self._look_around(now)
         return self._performed(now)
 
@@ -199,6 +203,8 @@ class PeerEngine:
         parts = self.parts
         kind = type(message)
         on_hearing(message)
+        if kind in _OF_GENERATIONS and not parts.pairs.admits(message, sender, now):
+            return
         if kind in _REGISTER_MESSAGES:
             job = message.key.removeprefix(JOB_KEY).removeprefix(LOCK_KEY)
             if not parts.table.is_gone(job):
@@ -264,6 +270,8 @@ class PeerEngine:
                 parts.gatherings.on_reply(message, sender, now)
             case iq.EndJob():
                 self._end_job(message, sender, now)
+            case Standing():
+                parts.pairs.hear(message, sender, now)
             case ClockIs():
                 self._clock_said(message, sender, now)
 
@@ -304,6 +312,7 @@ class PeerEngine:
 
     def on_vote_saved(self, key: str, now: float) -> None:
         """This peer's vote is on disk; a job's first one puts it into the queue."""
+        self.parts.pairs.vote_saved(key, now)
         self.parts.lifetimes.vote_saved(key, now)
         self.parts.admission.vote_saved(key, now)
 

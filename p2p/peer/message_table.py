@@ -17,6 +17,7 @@ from typing import get_args
 from membership.consensus import messages as r
 from membership.consensus.register import Group
 from membership.swim import messages as swim
+from p2p.jobs.pair_rules import PAIR_KINDS
 from p2p.jobs.restart_votes import VOTE_KINDS
 from p2p.messages.files import FILE_KINDS
 from p2p.messages.inquiries import INQUIRY_KINDS
@@ -48,6 +49,7 @@ KINDS: tuple[Kind, ...] = (
     *RING_KINDS,
     *RESTART_KINDS,
     *VOTE_KINDS,
+    *PAIR_KINDS,
     *(
         Kind(tag=tag, message=message, role=Role.PEER)
         for tag, message in (

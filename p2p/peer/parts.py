@@ -37,6 +37,7 @@ from p2p.jobs.leading import JobLeading
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.locks import JobLocks
 from p2p.jobs.outcomes import JobOutcomes
+from p2p.jobs.pairs import JobPairs
 from p2p.jobs.restarts import JobRestarts
 from p2p.jobs.result_keeper import ResultKeeper
 from p2p.jobs.submissions import JobSubmissions, OpenSubmissions
@@ -203,7 +204,12 @@ class EngineParts:
         self.lifetimes.remains = self.results
         self.ring_inputs = RingInputs(context, store, runner, self.arrivals, blocks, self._task_failed)
         self.locks = JobLocks(context, table, registers, runner, self.leading, jobs)
-        knowledge = JobKnowledge(context, table, registers, self.leading, self.finals, self.admission)
+        self.pairs = JobPairs(
+            context, table, queue, registers, worker, self.arrivals, forget_end=self._forget_end
+        )
+        knowledge = JobKnowledge(
+            context, table, registers, self.leading, self.finals, self.admission, self.pairs, self.locks
+        )
         self.watches = JobWatches(context, table, queue, registers, self.leading, knowledge, self.finals)
         self.gatherings = Gatherings(context)
         under_way = OpenSubmissions()
@@ -229,7 +235,7 @@ class EngineParts:
         )
         self.hooked += [
             *(self.leading, self.admission, self.arrivals, self.submissions, self.vetting, self.finals),
-            *(self.watches, self.gatherings),
+            *(self.watches, self.gatherings, self.pairs),
             *(self.results, self.ring_files, self.ring_inputs, self.locks, self.faults, self.restarts),
             self.traces,
         ]
@@ -275,6 +281,11 @@ class EngineParts:
     def _task_failed(self, job: str, attempt: int, failure: Failure, now: float) -> None:
         """An attempt has failed before it was begun."""
         self.queue.perform(self.worker.on_task_failed(job, attempt, failure, now))
+
+    def _forget_end(self, job: str) -> None:
+        """A job's register has a new generation, whose end may differ from the one that is cached."""
+        self.finals.forget_end(job)
+        self.results.forget_job(job)
 
     def _is_beside(self, node: NodeId) -> bool:
         """Whether a peer is on our machine: then it has our host."""

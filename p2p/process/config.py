@@ -47,6 +47,8 @@ class PeerConfig:
         log_format: see `p2p.process.logs`.
         metrics: where Prometheus metrics are served; None: nowhere.
         metrics_token_file: holds the bearer token that scrapers must send; None: they need none.
+        waits_when_alone: jobs wait when the other of two peers is lost, see `p2p.jobs.pair_rules`.
+        is_restored: `data` comes from a backup, so its votes are discarded.
     """
 
     listen: HostPort
@@ -66,6 +68,8 @@ class PeerConfig:
     max_disk_bytes: int | None = None
     metrics: HostPort | None = None
     metrics_token_file: Path | None = None
+    waits_when_alone: bool = False
+    is_restored: bool = False
 
     def __post_init__(self) -> None:
         """Check what no single option can see.
@@ -97,6 +101,8 @@ class PeerConfig:
             raise BadConfig(f"listen and bulk-port name the same port, {self.bulk_port}")
         if self.metrics_token_file is not None and self.metrics is None:
             raise BadConfig("--metrics-token-file has no effect without --metrics ADDR")
+        if self.is_restored and self.data is None:
+            raise BadConfig("--restored has no effect without --data DIR")
         if len(self.join) > MAX_JOIN:
             raise BadConfig(f"{len(self.join)} addresses to join through, at most {MAX_JOIN} are allowed")
         if self.advertise.is_loopback != self.listen.is_loopback and not self.listen.is_wildcard:
@@ -126,6 +132,8 @@ class PeerConfig:
         peers_here: int = 1,
         metrics: str | None = None,
         metrics_token_file: Path | None = None,
+        waits_when_alone: bool = False,
+        is_restored: bool = False,
     ) -> PeerConfig:
         """Resolve names and fill in what was left open.
 
@@ -161,6 +169,8 @@ class PeerConfig:
             log_format=log_format,
             metrics=None if metrics is None else _metrics_address(metrics),
             metrics_token_file=metrics_token_file,
+            waits_when_alone=waits_when_alone,
+            is_restored=is_restored,
         )
 
 

@@ -32,7 +32,7 @@ from p2p.engine.ring_clock import RingClock
 from p2p.engine.service import Service
 from p2p.errors import DataDirectoryUnusable, NoPeerReached
 from p2p.files.name_files import NameFiles
-from p2p.messages.keys import DISK_META
+from p2p.messages.keys import ALONE_META, DISK_META
 from p2p.messages.leader_worker import MAX_RECORD_BYTES
 from p2p.messages.questions import AskMembers
 from p2p.peer.engine import PeerEngine
@@ -115,6 +115,9 @@ def run_peer(
         logger = peer_logger(identity.id[:8], config.log_format)
         try:
             votes = VoteStore(str(directory.votes))
+            if config.is_restored:  # the votes in a backup may lack promises that were given after it
+                votes.begin_anew()
+                logger.warning("--restored: discarded the votes on jobs; leave it out of the next start")
             former = known_peers(directory.path)
             swim = _swim(config, identity, transport, (*token.addresses, *former), votes.disk)
             # What lies in a temporary directory ends with this process anyway.
@@ -251,6 +254,8 @@ def _swim(
     meta = [*said_of_us(), (BULK_PORT_META, bulk_port), (DISK_META, disk)]
     if config.max_disk_bytes is not None:
         meta.append((MAX_DISK_META, str(config.max_disk_bytes)))
+    if config.waits_when_alone:
+        meta.append((ALONE_META, "wait"))
     me = Member(
         id=identity.id,
         address=transport.address,

@@ -64,6 +64,7 @@ class MemorySwarm:
         self.now = 100.0
         self.nodes: dict[str, Node] = {}
         self.clock_errors_s: dict[str, float] = {}  # how far each peer's wall clock is ahead when it starts
+        self.meta: dict[str, str] = {}  # what peers that start from now on say of themselves
         self._lives = 0
         self._known: dict[str, int] = {}  # how many others each peer has known when its last life ended
 
@@ -74,13 +75,14 @@ class MemorySwarm:
         node = NodeId(name)
         where = self.directory / name
         votes = VoteStore(str(where / "votes"))
+        own = {BULK_PORT_META: end.bulk_address.rpartition(":")[2], DISK_META: votes.disk}
         me = Member(
             node,
             end.address,
             session=self._lives,
             incarnation=self._lives,
             slots=1,
-            meta=((BULK_PORT_META, end.bulk_address.rpartition(":")[2]), (DISK_META, votes.disk)),
+            meta=tuple(sorted({**self.meta, **own}.items())),
         )
         swim = Swim(me=me, config=LOCAL, rng=random.Random(f"{name}{self._lives}"), seeds=join)
         log: list[str] = []

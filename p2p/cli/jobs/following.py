@@ -123,8 +123,8 @@ def follow_job(
     from mapreduce.cli.console import told_if_full
     from mapreduce.errors import JobError
     from mapreduce.report.job_report import is_page, show_summary, write_bad_records, write_report
-    from p2p.client.jobs import JobTimeout
-    from p2p.errors import PeerError
+    from p2p.client.jobs import JobTimeout, QuorumMissing
+    from p2p.errors import NoPeerReached, PeerError
 
     name = f"job {handle.id[:ID_CHARS]}"
     try:
@@ -137,10 +137,13 @@ def follow_job(
             way_back = options.through(handle.client.addresses).way_back(handle.id)
             click.echo(f"detached: {name} continues; {way_back}", err=True)
         return INTERRUPTED
-    except JobTimeout as error:
+    except (JobTimeout, QuorumMissing) as error:
         if reads_stdin:
             error.add_note("it fails if it still needs this command's standard input; --detach keeps that")
         error.add_note(options.through(handle.client.addresses).way_back(handle.id))
+        raise
+    except NoPeerReached as error:
+        error.add_note(f"when a peer is up, {options.through(handle.client.addresses).way_back(handle.id)}")
         raise
 
     # These are written for a failed job too.

@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 
 __all__ = ["attach", "cancel", "jobs", "result", "status"]
 
-QUEUED = "QUEUED"  # `p2p.reasons.Condition.QUEUED`; people see it as the state, programs beside it
+# Of `p2p.reasons.Condition`; people see these as the state, programs beside it.
+SHOWN_AS_STATE = ("QUEUED", "QUORUM_LOST")
 
 
 @click.command(cls=Command, short_help="List the jobs of a swarm.")
@@ -45,7 +46,7 @@ def jobs(format: str, **where_to: Any) -> None:
             {
                 **row,
                 "id": row["id"][:ID_CHARS] if is_unique else row["id"],
-                "state": QUEUED if row["condition"] == QUEUED else row["state"],
+                "state": row["condition"] if row["condition"] in SHOWN_AS_STATE else row["state"],
                 "tasks": f"{row['done']}/{row['total']}",
             }
             for row in rows
@@ -139,13 +140,16 @@ def result(job: str, output: str | None, overwrite: bool, format: str, **where_t
     """Fetch the result of JOB, an id or id prefix; without -o all parts go to stdout in order."""
     from mapreduce.cli.console import interruptible
     from mapreduce.report.progress import Reporter
-    from p2p.client.jobs import JobHandle, JobTimeout
+    from p2p.client.jobs import JobHandle, JobTimeout, QuorumMissing
+    from p2p.reasons import Condition
 
     options = FollowOptions(where=Where(**where_to), output=output, overwrite=overwrite, quiet=True)
     options.check()
     with interruptible(), options.where.client() as client:
         handle = JobHandle(client, client.find(job))
         view = handle.status()
+        if view.condition is Condition.QUORUM_LOST:
+            raise QuorumMissing(f"job {view.job[:ID_CHARS]} has no result for now: {view.waiting_for}")
         if not view.state.is_final:
             raise JobTimeout(
                 f"job {view.job[:ID_CHARS]} is still running; wait for it with "

@@ -1,0 +1,232 @@
+"""The rules by which a ring of two peers survives the loss of either, and why they are safe.
+
+Theory
+------
+Two peers have no majority once one is lost, and the survivor cannot tell a death from a cut link. It may
+continue anyway, because running a job on both sides of a cut does no harm: each result is whole, and the same
+bytes if the code is deterministic. `p2p.jobs.pairs` applies the rules below.
+
+In a ring of two (`is_ring_of_two`) a job's record is kept by a *pair*: a group of two, in which each change
+needs both. The survivor founds a new generation of the register from its own vote, as `ringreduce restart`
+would (`p2p.jobs.restarts`). That record names the partner as `absent`, and such a generation is a *branch*.
+A branch is an ordinary register: it has leaders, and grows when other peers join.
+
+=========  ==========================================================  ===========================
+vote       event                                                       next
+=========  ==========================================================  ===========================
+one        a second peer is in the ring of two                         pair, by a new epoch
+three      the third member has left gracefully                        pair, by a new epoch
+pair       a third peer joins, or the partner drains                   three or one, new epoch
+pair       the partner is gone, and `obstacle` finds none              branch, by a new generation
+pair       the partner is gone, and there is an obstacle               pair: the job waits
+branch     a task asks for a lock                                      branch: the task waits
+branch     `ringreduce restart`                                        a generation without absent
+any        it meets another generation and wins (`on_meeting`)         pair, by a new generation
+any        the winner's first record arrives, and `may_replace` it     pair, in that generation
+=========  ==========================================================  ===========================
+
+Peers meet by exchanging their `Standing`. The side with the better end wins: COMMITTED, then CANCELLED, then
+FAILED, then a job that still runs. Of two running branches the one with more committed tasks wins.
+
+Why it is safe
+--------------
+1. *The survivor has every chosen change.* A majority of two is both, so its vote is the last chosen record or
+   is derived from it. No committed task runs again, and an acknowledged submission, cancel or end stays.
+2. *A pair stops when a branch begins.* The founder votes only in its new generation, so the pair has no
+   majority any more. A vote that is sealed to other peers founds nothing, since the next epoch may be
+   running.
+3. *A lock never has two holders.* A lock is granted only after the record names its keepers, which in a pair
+   both votes then show. Such a vote founds no branch while the job runs, and a branch names no keepers. A
+   peer leaves `absent` only in a generation that needs its vote, which it casts by giving up its own branch.
+4. *Each result is whole.* A merge takes one side's record as it is. The sides number their attempts
+   differently (`generation_after`), and a worker drops its attempts when the generation changes.
+5. *No end is lost to a worse one.* Elsewhere the later generation wins. A member of a pair or a branch
+   instead ignores other generations, except for a record that ends at least as well as its own. It checks
+   this when the record arrives, so a cancel that overtakes the meeting counts. Each refusal starts another
+   meeting, which the refusing side wins with a better end; there are only three. An end that loses is logged
+   in the job.
+6. *Three or more peers keep their majority rule.* A pair is formed only in a ring of two, where dead members
+   count. A group of three never becomes a pair through a death. If the ring has grown and the group has not
+   yet, only a member that sees a majority of the ring continues.
+
+Not guaranteed: both sides may run the job's side effects, and report different ends until they meet.
+
+Pure: no clock, no socket.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from random import Random
+
+from msgspec import Struct
+
+from mapreduce.protocol.generations import LEAST_LEAP
+from mapreduce.protocol.record import JobRecord, JobStatus
+from mapreduce.specs.bounds import JobId
+from membership.bounds import Few, MaybeNode, UInt
+from membership.consensus.register import AcceptorId, Group, Record
+from membership.features import supports
+from membership.view import Member, NodeId, Status, View
+from p2p.messages.keys import ALONE_META, DISK_META, GIVEN_UP_META
+from p2p.messages.roles import Role
+from p2p.messages.wire import Kind
+
+__all__ = [
+    "PAIR_KINDS",
+    "Move",
+    "Standing",
+    "counted_peers",
+    "forms_pairs",
+    "generation_after",
+    "is_present",
+    "is_ring_of_two",
+    "may_replace",
+    "obstacle",
+    "on_meeting",
+    "waits_when_alone",
+]
+
+_RANK = {JobStatus.RUNNING: 0, JobStatus.FAILED: 1, JobStatus.CANCELLED: 2, JobStatus.COMMITTED: 3}
+_SLOT = 2 * LEAST_LEAP
+_SLOTS_DRAWN = 16
+
+
+class Standing(Struct, frozen=True, kw_only=True, array_like=True):
+    """A summary of the sender's vote on a job.
+
+    Attributes:
+        acceptor: the sender's acceptor id.
+        group: of its vote; None if it keeps no record of the job.
+        ballot: the highest leadership or generation that it has seen.
+        done: committed tasks.
+        absent: as in the job's record.
+        uses_locks: the record names keepers of locks.
+        is_reply: it answers a `Standing`, and is not answered in turn.
+    """
+
+    job: JobId
+    acceptor: AcceptorId
+    group: Group | None = None
+    ballot: UInt = 0
+    status: JobStatus = JobStatus.RUNNING
+    done: UInt = 0
+    absent: Few[MaybeNode] = ()
+    uses_locks: bool = False
+    is_reply: bool = False
+
+
+PAIR_KINDS: tuple[Kind, ...] = (Kind(tag=158, message=Standing, role=Role.PEER),)
+
+
+# ---- the ring ----------------------------------------------------------------------------------------------
+
+
+def counted_peers(view: View) -> int:
+    """Return the size of the ring, including the dead members, which may only be cut off.
+
+    A dead member does not count if another has taken its address, or if it was lost from a ring of two. Its
+    partner announces that, so that a replacement makes a ring of two again.
+    """
+    given_up = {node for member in view for node in dict(member.meta).get(GIVEN_UP_META, "").split()}
+    dead = [member for member in view if member.status is Status.DEAD and member.id not in given_up]
+    return len({member.address for member in (*view.ring_members, *dead)})
+
+
+def is_ring_of_two(view: View) -> bool:
+    """Whether the ring has at most two peers."""
+    return len(view.ring_members) <= 3 and counted_peers(view) <= 2  # a restarted peer may be there twice
+
+
+def forms_pairs(view: View, replicas: int) -> bool:
+    """Whether two peers keep the record of a job with so many replicas."""
+    return replicas > 1 and is_ring_of_two(view) and supports(view, "pairs")
+
+
+def waits_when_alone(member: Member) -> bool:
+    """Whether a peer was started with `--when-alone wait`."""
+    return (ALONE_META, "wait") in member.meta
+
+
+def is_present(acceptor: AcceptorId, view: View) -> bool:
+    """Whether an acceptor's peer is in the ring, with the same disk."""
+    member = view.get(acceptor.node)
+    return member is not None and member.status.in_ring and (DISK_META, acceptor.disk) in member.meta
+
+
+# ---- parting -----------------------------------------------------------------------------------------------
+
+
+def obstacle(vote: Record, record: JobRecord, me: Member, view: View) -> str:
+    """Return why a member of a pair must not continue without its partner; "" if it may.
+
+    Args:
+        vote: what it has accepted last.
+        record: the job's record in that vote.
+        me: that member.
+        view: its view.
+    """
+    if vote.sealed and [member.node for member in vote.sealed_to] != [me.id]:
+        return "its record was being handed to other peers"
+    if not is_ring_of_two(view) and 2 * len(view.ring_members) <= counted_peers(view):
+        return "the ring has grown, and most of it is missing"
+    if record.status.is_final:
+        return ""
+    if record.lock_members:
+        return "a job that uses task.lock does not continue on one of two peers"
+    return "this peer runs with --when-alone wait" if waits_when_alone(me) else ""
+
+
+def generation_after(highest: int, me: NodeId, other: NodeId, rng: Random) -> int:
+    """Return a later generation that differs from every one that the `other` peer may found meanwhile.
+
+    The two use alternate slots. The random part separates branches of different pairs.
+    """
+    slot = highest // _SLOT + 2 + 2 * rng.randrange(_SLOTS_DRAWN)
+    return (slot + (slot + (me < other)) % 2) * _SLOT
+
+
+# ---- meeting -----------------------------------------------------------------------------------------------
+
+
+class Move(Enum):
+    """What a peer does about another's `Standing`."""
+
+    NONE = auto()
+    REPLY = auto()  # the other peer has to act
+    MERGE = auto()  # found a generation of both peers from our record
+    RESEND = auto()  # our generation includes the other peer, which lacks its record
+    RETIRE = auto()  # their generation replaces ours and does not include us
+
+
+def may_replace(own: JobStatus, other: JobStatus) -> bool:
+    """Whether a record of a later generation may replace ours."""
+    return _RANK[other] >= _RANK[own]
+
+
+def on_meeting(mine: Standing, theirs: Standing) -> Move:
+    """Decide what the peer with standing `mine` does. Of two peers, at most one gets MERGE."""
+    me, other = mine.acceptor, theirs.acceptor
+    if mine.group is None:
+        return Move.REPLY if me.node in theirs.absent else Move.NONE
+    if theirs.group is None:
+        return Move.MERGE if other.node in mine.absent else Move.NONE
+    lead = mine.group.place.generation - theirs.group.place.generation
+    if lead == 0:
+        return Move.NONE
+    if _merit(mine, theirs, lead) < _merit(theirs, mine, -lead):
+        is_replaced = lead < 0 and not theirs.absent and me not in theirs.group.members
+        return Move.RETIRE if is_replaced else Move.REPLY
+    if lead > 0 and other in mine.group.members:
+        return Move.RESEND
+    if lead > 0 and not mine.absent:
+        return Move.REPLY
+    # A merge founds the locks anew. They are unused if we were needed for them, or if the job has ended.
+    if theirs.uses_locks and me not in theirs.group.members and not mine.status.is_final:
+        return Move.NONE
+    return Move.MERGE
+
+
+def _merit(one: Standing, other: Standing, lead: int) -> tuple[int, int, int]:
+    # Progress counts only between branches: a generation without absent peers has replaced those before it.
+    return _RANK[one.status], one.done if one.absent and other.absent else 0, lead

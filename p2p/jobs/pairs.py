@@ -1,0 +1,394 @@
+"""Continues jobs when one of two peers is lost, and merges their records when the peers meet again.
+
+`p2p.jobs.pair_rules` has the rules and the safety argument. This part watches the votes that belong to a pair
+or a branch. Once a second, and when a peer dies, it
+
+* founds a branch for each pair whose partner is gone, running jobs first;
+* sends the `Standing` of each branch to the other peers, less often while the ring does not change;
+* fetches missing specs, without which a survivor could neither run a job nor list its result;
+* tells this peer's worker of an end that came with a new generation, since no leader announces that.
+
+The engine asks `admits` before it delivers a message about a job.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+from typing import Any, assert_never
+
+from msgspec.structs import replace
+
+from mapreduce.protocol.generations import MAX_GENERATION, is_another_generation, restarted
+from mapreduce.protocol.messages import Dissolve
+from mapreduce.protocol.record import MAX_EVENTS, EventRecord, JobRecord, JobStatus
+from mapreduce.protocol.stages import StageGraph
+from mapreduce.worker.worker import Worker
+from membership.consensus.acceptor import Vote
+from membership.consensus.messages import Accept, Birth, Hearing, Heartbeat
+from membership.consensus.register import NO_BALLOT, AcceptorId, Group, Record
+from membership.view import NodeId, Status
+from p2p.engine.arrivals import JobArrivals
+from p2p.engine.context import Context
+from p2p.engine.part import JobPart
+from p2p.engine.queue import EffectQueue
+from p2p.engine.registers import JobRegisters
+from p2p.engine.table import JobTable
+from p2p.jobs import pair_rules as rules
+from p2p.jobs.pair_rules import Move, Standing
+from p2p.messages.keys import GIVEN_UP_META, JOB_KEY, nodes_of
+from p2p.messages.results import TimeIsOver
+
+__all__ = ["JobPairs"]
+
+LOOK_S = 1.0
+BUSY_LOOK_S = 0.1  # while more than `MAX_AT_A_TIME` jobs need something
+MAX_AT_A_TIME = 16
+MAX_PAUSE_S = 30.0
+UNSEEN_S = 10.0
+"""A partner that has not been seen since this peer started counts as gone after this time."""
+
+MAX_GIVEN_UP_CHARS = 128  # the limit of a value in `Member.meta`
+
+
+@dataclass(slots=True)
+class _Watched:
+    """A vote of a pair or a branch; `generation` and `absent` change together.
+
+    Attributes:
+        tell_at, pause_s: when to send our standing or ask for the spec, and the interval after that.
+        told_at: when our standing last answered a message that was not admitted.
+        has_news: the generation is new, and the worker does not know its end yet.
+    """
+
+    generation: int
+    absent: tuple[NodeId, ...]
+    tell_at: float = -inf
+    pause_s: float = LOOK_S
+    told_at: float = -inf
+    has_news: bool = False
+
+
+class JobPairs(JobPart):
+    """The pairs and branches in which one peer votes.
+
+    Args:
+        context: this peer.
+        table: its jobs.
+        queue: takes what the worker wants.
+        registers: its votes.
+        worker: knows the leaderships of jobs, and hears of their ends.
+        arrivals: brings specs here.
+        forget_end: drops what this peer has cached of a job's end.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        table: JobTable,
+        queue: EffectQueue,
+        registers: JobRegisters,
+        worker: Worker,
+        arrivals: JobArrivals,
+        *,
+        forget_end: Callable[[str], None],
+    ) -> None:
+        self._context = context
+        self._table = table
+        self._queue = queue
+        self._registers = registers
+        self._worker = worker
+        self._arrivals = arrivals
+        self._forget_end = forget_end
+        self._rng = random.Random(f"{context.me} {context.swim.me.session}")
+        self._watched: dict[str, _Watched] = {}
+        self._here: set[NodeId] = set()
+        self._look_at = inf
+        self._unseen_until = inf
+
+    def start(self, now: float) -> None:
+        """Look at the votes that an earlier process has left."""
+        self._unseen_until = now + UNSEEN_S
+        for key in list(self._registers.acceptor):
+            if key.startswith(JOB_KEY):
+                self._watch(key.removeprefix(JOB_KEY), now, is_news=False)
+
+    def vote_saved(self, key: str, now: float) -> None:
+        """This peer's vote on a register has changed."""
+        if key.startswith(JOB_KEY):
+            self._watch(key.removeprefix(JOB_KEY), now, is_news=True)
+
+    def forget_job(self, job: str) -> None:
+        """Its time to live is over."""
+        if self._vote(job) is None:
+            self._watched.pop(job, None)
+
+    def _watch(self, job: str, now: float, *, is_news: bool) -> None:
+        vote, known = self._vote(job), self._watched.get(job)
+        if vote is None:
+            if self._watched.pop(job, None) is not None:
+                self._forget_end(job)
+            return
+        if known is None or known.generation != vote.place.generation:
+            known = _Watched(vote.place.generation, self._registers.absent(job))
+            if is_news and known.generation:
+                self._forget_end(job)
+                known.has_news = vote.record.terminal
+        if known.absent or known.has_news or len(vote.record.members) == 2:
+            self._watched[job] = known
+            self._look_at = min(self._look_at, now if known.has_news else now + LOOK_S)
+        else:
+            self._watched.pop(job, None)
+
+    def _vote(self, job: str) -> Vote | None:
+        """Return this peer's vote, if it keeps the job's record."""
+        vote = self._registers.acceptor.get(JOB_KEY + job)
+        return vote if vote is not None and self._registers.me in vote.record.members else None
+
+    # ---- time ----------------------------------------------------------------------------------------------
+
+    def peer_is_gone(self, node: NodeId, now: float, /) -> None:
+        """Continue without it, if it was our partner."""
+        view = self._context.view
+        member = view.get(node)
+        if member is not None and member.status is Status.DEAD and rules.is_ring_of_two(view):
+            self._give_up([*self._given_up(), node], now)
+        self._look_at = now
+
+    def tick(self, now: float) -> None:
+        """Do what is due."""
+        if now < self._look_at:
+            return
+        here, given_up = self._context.here(), self._given_up()
+        if here != self._here:
+            self._here = here
+            self._give_up([node for node in given_up if node not in here], now)
+            for watched in self._watched.values():
+                watched.tell_at, watched.pause_s = now, LOOK_S
+        self._look_at = now + LOOK_S if self._watched or given_up else inf
+        room = MAX_AT_A_TIME
+        for job in sorted(self._watched, key=self._has_ended):
+            if (step := self._next_step(job, now)) is not None:
+                self._queue.guard(job, step, now)
+                room -= 1
+                if not room:
+                    self._look_at = now + BUSY_LOOK_S
+                    return
+
+    def next_deadline(self) -> float:
+        """When to be ticked again."""
+        return self._look_at
+
+    def _has_ended(self, job: str) -> bool:
+        vote = self._vote(job)
+        return vote is None or vote.record.terminal
+
+    def _next_step(self, job: str, now: float) -> Callable[[float], None] | None:
+        vote, watched = self._vote(job), self._watched[job]
+        if vote is None or vote.place.generation != watched.generation:
+            return None  # `vote_saved` is about to be called
+        if (partner := self._lost_partner(vote, now)) is not None and not self._obstacle(vote):
+            return partial(self._continue_alone, job, vote, partner)
+        has_plan = self._table.plan(job) is not None
+        if watched.has_news and has_plan and self._context.clock.is_sure:
+            return partial(self._announce_end, job, vote)
+        if (watched.absent or not has_plan) and watched.tell_at <= now and len(self._here) > 1:
+            return partial(self._ask_around, job)
+        return None
+
+    # ---- parting -------------------------------------------------------------------------------------------
+
+    def _given_up(self) -> list[NodeId]:
+        return [NodeId(node) for node in dict(self._context.swim.me.meta).get(GIVEN_UP_META, "").split()]
+
+    def _give_up(self, nodes: list[NodeId], now: float) -> None:
+        """Announce the partners that we have lost, the latest as far as they fit."""
+        nodes = list(dict.fromkeys(nodes))
+        while len(" ".join(nodes)) > MAX_GIVEN_UP_CHARS:
+            del nodes[0]
+        if nodes != self._given_up():
+            meta = {**dict(self._context.swim.me.meta), GIVEN_UP_META: " ".join(nodes)}
+            if not nodes:
+                del meta[GIVEN_UP_META]
+            self._context.say_of_ourselves(tuple(sorted(meta.items())), now)
+
+    def _lost_partner(self, vote: Vote, now: float) -> AcceptorId | None:
+        if len(vote.record.members) != 2:
+            return None
+        partner = next(member for member in vote.record.members if member != self._registers.me)
+        view = self._context.view
+        may_come = view.get(partner.node) is None and now < self._unseen_until
+        return None if may_come or rules.is_present(partner, view) else partner
+
+    def _obstacle(self, vote: Vote) -> str:
+        record = self._table.record_in(vote.record)
+        if record.ballot >= MAX_GENERATION // 2:
+            return "its peers have parted too often"
+        return rules.obstacle(vote.record, record, self._context.swim.me, self._context.view)
+
+    def _continue_alone(self, job: str, vote: Vote, partner: AcceptorId, now: float) -> None:
+        record = self._table.record_in(vote.record)
+        text = f"continues without peer {partner.node}"
+        if not record.status.is_final:
+            self._context.log(f"job {job[:12]} {text}")
+        event = self._event("quorum", text, now)
+        self._found(record, (self._registers.me,), partner.node, (*record.absent, partner.node), event, now)
+
+    def _found(
+        self,
+        record: JobRecord,
+        members: tuple[AcceptorId, ...],
+        other: NodeId,
+        absent: tuple[NodeId, ...],
+        event: EventRecord,
+        now: float,
+        *,
+        above: int = 0,
+    ) -> None:
+        """Found the next generation from `record`, above all that we know and `above`."""
+        highest = max(above, self._highest_ballot(record.job, record))
+        generation = rules.generation_after(highest, self._context.me, other, self._rng)
+        missing = tuple(sorted(set(absent).difference(nodes_of(members))))
+        first = replace(restarted(record, generation, event), absent=missing)
+        payload, terminal = self._table.packed(first), first.status.is_final
+        born = Record(generation=generation, epoch=0, members=members, terminal=terminal, payload=payload)
+        self._registers.found(JOB_KEY + record.job, born, now)
+
+    def _highest_ballot(self, job: str, record: JobRecord | None) -> int:
+        group = self._registers.job_group(job)
+        generation = 0 if group is None else group.place.generation
+        return max(generation, self._worker.ballot_of(job), 0 if record is None else record.ballot)
+
+    def _event(self, kind: str, text: str, now: float) -> EventRecord:
+        return EventRecord(at_s=self._context.clock.at(now), kind=kind, node=self._context.me, text=text)
+
+    def _announce_end(self, job: str, vote: Vote, now: float) -> None:
+        record, plan = self._table.record_in(vote.record), self._table.plan(job)
+        assert plan is not None
+        self._watched[job].has_news = False
+        end = Dissolve(
+            job=job,
+            ballot=record.ballot,
+            status=record.status,
+            keep_stage=StageGraph(plan).result_stage if record.status is JobStatus.COMMITTED else -1,
+            keep_s=max(0.0, self._context.clock.moment(record.ended_at_s + plan.ttl_s) - now),
+        )
+        self._queue.perform(self._worker.receive(end, self._context.me, now))
+        self._context.router.on_job_moved(job, now)
+
+    # ---- meeting -------------------------------------------------------------------------------------------
+
+    def _ask_around(self, job: str, now: float) -> None:
+        watched = self._watched[job]
+        watched.tell_at, watched.pause_s = now + watched.pause_s, min(1.5 * watched.pause_s, MAX_PAUSE_S)
+        others = sorted(self._here - {self._context.me})
+        if self._table.plan(job) is None:
+            self._arrivals.want_spec(job, others, lambda _reason, _now: None, now)
+        if watched.absent:
+            standing = self._standing(job)
+            for node in others:
+                self._context.say(node, standing)
+
+    def _standing(self, job: str) -> Standing:
+        vote, me = self._vote(job), self._registers.me
+        if vote is None:
+            return Standing(job=job, acceptor=me, ballot=self._highest_ballot(job, None))
+        record = self._table.record_in(vote.record)
+        return Standing(
+            job=job,
+            acceptor=me,
+            group=self._registers.acceptor.group(JOB_KEY + job),
+            ballot=self._highest_ballot(job, record),
+            status=record.status,
+            done=record.totals.map_tasks + record.totals.reduce_tasks,
+            absent=record.absent,
+            uses_locks=bool(record.lock_members) and not record.status.is_final,
+        )
+
+    def admits(self, message: Any, sender: NodeId, now: float) -> bool:
+        """Whether a message of a register or a leader, or a `TimeIsOver`, may be delivered.
+
+        One of a rival generation is answered with our standing instead.
+        """
+        if not self._watched:
+            return True
+        job = message.key.removeprefix(JOB_KEY) if hasattr(message, "key") else message.job
+        watched = self._watched.get(job)
+        if watched is None or sender == self._context.me or (vote := self._vote(job)) is None:
+            return True
+        if not self._is_of_a_rival(message, sender, vote, watched):
+            return True
+        if now - watched.told_at >= LOOK_S:
+            watched.told_at = now
+            self._context.say(sender, self._standing(job))
+        return False
+
+    def _is_of_a_rival(self, message: Any, sender: NodeId, vote: Vote, watched: _Watched) -> bool:
+        ours = vote.place.generation
+        match message:
+            case Birth(record=record) | Accept(record=record) if record.generation > ours:
+                own = self._table.record_in(vote.record).status
+                return not rules.may_replace(own, self._table.record_in(record).status)
+            case Group(place=place):
+                return place.generation > ours
+            case Heartbeat(fence=fence) | Hearing(fence=fence) if fence is not None:
+                return fence.place.generation > ours
+            case TimeIsOver():
+                return sender in watched.absent  # its branch has expired; ours has its own end
+        ballot = getattr(message, "ballot", None)  # of a leader: its generation plus the takeovers since
+        return isinstance(ballot, int) and (ballot < ours or is_another_generation(ours, ballot))
+
+    def hear(self, theirs: Standing, sender: NodeId, now: float) -> None:
+        """Compare another peer's standing with ours."""
+        job = theirs.job
+        if self._table.is_gone(job) or not rules.is_present(theirs.acceptor, self._context.view):
+            return
+        mine, vote, known = self._standing(job), self._vote(job), self._registers.job_group(job)
+        if vote is None and known and theirs.group and known.place > theirs.group.place:
+            return  # we have retired, and the members of the later group answer
+        match move := rules.on_meeting(mine, theirs):
+            case Move.NONE:
+                pass
+            case Move.REPLY:
+                if not theirs.is_reply:
+                    self._context.say(sender, replace(mine, is_reply=True))
+            case Move.RETIRE:
+                assert theirs.group is not None
+                # Its birth does not depend on our generation, so it need not be settled yet.
+                self._registers.learn(replace(theirs.group, settled=True), now)
+            case Move.RESEND:
+                assert vote is not None
+                self._context.say(sender, _replayed(JOB_KEY + job, vote, theirs.acceptor))
+            case Move.MERGE:
+                assert vote is not None
+                self._merge(self._table.record_in(vote.record), theirs, now)
+            case _:
+                assert_never(move)
+
+    def _merge(self, record: JobRecord, theirs: Standing, now: float) -> None:
+        other = theirs.acceptor
+        event = self._event("healed", f"shares the job's record with peer {other.node} again", now)
+        if theirs.status.is_final and theirs.status is not record.status:
+            text = f"overrides the end {theirs.status}, which peer {other.node} reached while it was cut off"
+            self._context.warn(f"job {record.job[:12]} is {record.status} and {text}")
+            events = (*record.events, self._event("warning", text, now))
+            record = replace(record, events=events[-MAX_EVENTS:])
+        members, absent = (self._registers.me, other), (*record.absent, *theirs.absent)
+        self._found(record, members, other.node, absent, event, now, above=theirs.ballot)
+
+    # ---- what clients are told -----------------------------------------------------------------------------
+
+    def why_not_alone(self, job: str) -> str | None:
+        """Return why a job would not continue on this peer alone; "" if it would, None without a pair."""
+        vote = self._vote(job)
+        return self._obstacle(vote) if vote is not None and len(vote.record.members) == 2 else None
+
+
+def _replayed(key: str, vote: Vote, to: AcceptorId) -> Birth | Accept:
+    """Return the request that gave us our vote; to another member it is a delayed message."""
+    if vote.accepted == NO_BALLOT:
+        return Birth(key=key, record=vote.record, to=to)
+    return Accept(key=key, ballot=vote.accepted, promise=NO_BALLOT, record=vote.record, to=to)
