@@ -2,9 +2,9 @@
 
     python -m tools.chaos ci --seed 7
 
-Each part is a command that anybody can give alone, and is printed before it runs.  It takes no rights that a
-user has not: the network is one of proxies.  The seed is the same in every run, so that what fails was there
-before or came with the change; by hand, let it vary, and in the course of time more is seen.
+Each part is a command that anybody can give alone, and is printed before it runs.  The network is one of
+proxies; only `machines` needs root, and is skipped without.  The seed is the same in every run, so that what
+fails was there before or came with the change; by hand, let it vary, and in the course of time more is seen.
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ def parts(seed: int, cache: Path) -> list[list[str]]:
         ["failpoints", "--names", "takeover.ask,push.acked,drop.begin", "--actions", "kill", *numbered],
         ["failpoints", "--names", "vote.sync,store.rename", "--actions", "eio", *numbered],
         ["load", "--jobs", "40", "--kills", "1", *numbered],
+        ["machines", "--rounds", "3", "--ways", "cut,kill,joiner", *numbered],
         ["upgrade", "--peers", "3", "--jobs", "4", *numbered],
         # A leader that is stopped as it commits, and wakes when its successor has gone on.
         ["failpoints", "--names", "commit.accept", "--actions", "stop", *numbered],

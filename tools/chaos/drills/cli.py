@@ -9,6 +9,7 @@ Use:
     python -m tools.chaos hostile --ways segfault,gigabyte
     python -m tools.chaos upgrade --peers 5 --jobs 20
     python -m tools.chaos load --jobs 500 --kills 2
+    python -m tools.chaos machines --rounds 20 --ways kill,cut
 """
 
 from __future__ import annotations
@@ -26,6 +27,10 @@ from tools.chaos.chaos_peer import PeerWouldNotStart
 from tools.chaos.options import count
 
 __all__ = ["DRILLS", "Drill", "run_drill"]
+
+
+class Skipped(Exception):
+    """This computer cannot run the drill; the text says why."""
 
 
 class Found(Protocol):
@@ -60,6 +65,9 @@ def run_drill(name: str, arguments: Sequence[str]) -> int:
     directory = Path(tempfile.mkdtemp(prefix="ringreduce-chaos-"))
     try:
         wrong = DRILLS[name].run(arguments, directory / "run", tell)
+    except Skipped as reason:
+        print(f"SKIPPED: {reason}")
+        return 0
     except PeerWouldNotStart as error:
         print(f"BROKEN: {error}")
         return 1
@@ -171,6 +179,28 @@ def _load(arguments: Sequence[str], directory: Path, tell: Callable[[object], No
         return load.run(given.jobs, given.kills, given.limit)
 
 
+def _machines(arguments: Sequence[str], directory: Path, tell: Callable[[object], None]) -> int:
+    from tools.chaos.drills.machines import WAYS, Machines
+    from tools.chaos.injectors.hosts import why_not
+
+    parser = _parser("machines")
+    parser.add_argument("--peers", type=count, default=2, metavar="N", help="at least 2 (2)")
+    parser.add_argument("--rounds", type=count, default=8, metavar="N", help="jobs in all (8)")
+    parser.add_argument("--ways", default=",".join(WAYS), metavar="A,B", help=", ".join(WAYS))
+    given = parser.parse_args(arguments)
+    ways = _words(given.ways)
+    if given.peers < 2 or not ways or not set(ways) <= set(WAYS):
+        parser.error(f"it takes at least 2 peers, and ways among {', '.join(WAYS)}")
+    if reason := why_not():
+        raise Skipped(reason)
+    machines = Machines(directory, peers=given.peers, seed=given.seed)
+    # Four rounds in a row lose each kind of peer; the shift pairs each way with each kind.
+    rounds = ((number, ways[(number + number // 4) % len(ways)]) for number in range(given.rounds))
+    wrong = _told((machines.run(number, way) for number, way in rounds), tell)
+    print(f"{given.rounds - wrong} of {given.rounds} jobs right")
+    return wrong
+
+
 DRILLS = {
     "failpoints": Drill(text="every named moment of a job's life with every fault", run=_failpoints),
     "split": Drill(text="the ring is cut in two in the midst of a job, and heals", run=_split),
@@ -180,6 +210,7 @@ DRILLS = {
     ),
     "hostile": Drill(text="user code does the worst, beside an innocent job", run=_hostile),
     "load": Drill(text="many jobs at one moment through one address, while peers are killed", run=_load),
+    "machines": Drill(text="peers that share no files lose or gain a machine; needs root", run=_machines),
     "upgrade": Drill(text="peers change to a later release one by one, while jobs run", run=_upgrade),
 }
 

@@ -29,7 +29,7 @@ from p2p.transport.zmq_transport import new_key_pair
 from tools.chaos.injectors.faults import FaultUnavailable, Place
 from tools.chaos.injectors.links import Links
 
-__all__ = ["Namespaces", "why_not"]
+__all__ = ["CLIENTS", "Namespaces", "why_not"]
 
 NETWORK: Final = "10.213"
 CLIENTS: Final = 255

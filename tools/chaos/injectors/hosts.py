@@ -1,0 +1,125 @@
+"""Separate machines on one computer: each has its own network, files, host name and boot id.
+
+Every machine sees its own disk at the same path, `Hosts.home`, and none of the others'. So equal paths name
+different files, as on real machines, and no peer can copy from another's data directory. The network is that
+of `tools.chaos.injectors.namespaces`. Mounts exist only for the process that they were made for.
+
+This module starts processes and needs root.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import uuid
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO
+
+from tools.chaos.injectors import namespaces
+from tools.chaos.injectors.namespaces import CLIENTS, Namespaces
+
+__all__ = ["LAPTOP", "Host", "Hosts", "why_not"]
+
+LAPTOP = CLIENTS
+_ENTER = """set -e
+disk=$1 home=$2 disks=$3; hostname "$4"; shift 4
+mount --bind "$disk" "$home"
+mount -t tmpfs none "$disks"
+mount -t tmpfs none /dev/shm
+mount --bind "$home/boot_id" /proc/sys/kernel/random/boot_id
+cd "$home"; exec "$@"
+"""
+
+
+def why_not() -> str:
+    """Return what this computer lacks for separate machines, "" if nothing."""
+    if reason := namespaces.why_not():
+        return reason
+    if shutil.which("unshare") is None:
+        return "the command `unshare` is missing"
+    probe = ["unshare", "--mount", "--uts", "mount", "-t", "tmpfs", "none", "/dev/shm"]
+    done = subprocess.run(probe, capture_output=True, text=True, check=False)
+    return f"mount namespaces cannot be used here: {done.stderr.strip()}" if done.returncode else ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Host:
+    """One machine.
+
+    Attributes:
+        number: its place in the network.
+        disk: where this process finds what the machine sees as its home.
+        address: at which its peer listens; "" for the laptop.
+        prefix: runs the command that follows it there.
+    """
+
+    number: int
+    disk: Path
+    address: str
+    prefix: tuple[str, ...]
+
+
+class Hosts:
+    """Machines that share one ring's keys. Use it as a context manager; its end kills what was started.
+
+    Args:
+        directory: for all disks.
+
+    Raises:
+        FaultUnavailable: this computer does not allow it.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self.home, self.keys, self._disks = directory / "home", directory / "keys", directory / "disks"
+        self.home.mkdir(parents=True)
+        self._network = Namespaces(directory)
+        self._numbers: list[int] = []
+        self._processes: list[subprocess.Popen[bytes]] = []
+
+    def __enter__(self) -> Hosts:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for process in self._processes:
+            with process:
+                process.kill()
+        self._network.close()
+
+    def add(self, number: int) -> Host:
+        """Make a machine for a peer, or the `LAPTOP`."""
+        disk = self._disks / str(number)
+        (disk / "tmp").mkdir(parents=True)
+        (disk / "boot_id").write_text(f"{uuid.uuid4()}\n")
+        shutil.copytree(self.keys, disk / "keys")
+        self._numbers.append(number)
+        place = None if number == LAPTOP else self._network.place(number)
+        arguments = (str(disk), str(self.home), str(self._disks), f"host-{number}")
+        prefix = (*(place.prefix if place else ()), "unshare", "--mount", "--uts", "sh", "-c", _ENTER, "sh")
+        return Host(
+            number=number, disk=disk, address=place.listen if place else "", prefix=prefix + arguments
+        )
+
+    def start(self, host: Host, *words: str, stderr: IO[bytes]) -> subprocess.Popen[bytes]:
+        """Start `ringreduce WORDS` on a machine; its standard output is a pipe."""
+        environment = {name: text for name, text in os.environ.items() if not name.startswith("RINGREDUCE_")}
+        environment |= {"HOME": str(self.home), "TMPDIR": str(self.home / "tmp")}
+        environment["RINGREDUCE_KEYS"] = str(self.home / "keys")
+        process = subprocess.Popen(
+            [*host.prefix, sys.executable, "-m", "p2p.cli", *words],
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=stderr,
+        )
+        self._processes.append(process)
+        return process
+
+    def cut_off(self, host: Host) -> None:
+        """Drop every packet from and to a machine, silently and for good."""
+        for other in self._numbers:
+            if other != host.number:
+                self._network.block(host.number, other)
+                self._network.block(other, host.number)
