@@ -178,7 +178,7 @@ def submit_job(
         raise UsageError(
             f"{job_id!r} is not a job id: choose 32 hexadecimal digits, such as uuid.uuid4().hex"
         )
-    check_job(job, code, options["params"])
+    check_job(job, code, options["params"] or {})
     ring: RingSources | None = None
     with contextlib.ExitStack() as stack:
 
