@@ -11,6 +11,9 @@ blocks that are missing at the naming are sent again.
 *Get.* A block is read like a result part: from any holder, verified against the digest in the file's entry,
 and from the next holder if it does not match.
 
+*A peer that is behind* does not answer questions about names. They go to the next peer, and round again for
+up to `BEHIND_LIMIT_S` while any peer is still catching up.
+
 Reads and writes files, and waits.
 """
 
@@ -22,9 +25,10 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, TypeVar
 
 import xxhash
+from msgspec.structs import replace
 
 from p2p.blocks import (
     AFTER,
@@ -61,6 +65,11 @@ LACKING_WAIT_S = 6.0
 LACKING_PAUSE_S = 0.1
 SENT_AGAIN = 3
 DEFAULT_REPLICAS = 2
+BEHIND_LIMIT_S = 60.0  # the survivor of two may need half of it to be sure that the other is dead
+HELD_AT_MOST_S = 2.0
+BEHIND_PAUSE_S = 0.05
+
+_AnswerT = TypeVar("_AnswerT", f.PutBegun, f.FileNamed, f.FileIs, f.FilesAre)
 
 
 class FileUnknown(PeerError):
@@ -121,6 +130,30 @@ class FileClient(JobClient):
         """Return a client of the same swarm, with a connection of its own."""
         return cls(client.keys, client.addresses)
 
+    def _ask_current(self, question: Any, answer_type: type[_AnswerT]) -> _AnswerT:
+        """Ask about names, until a peer answers that is not behind.
+
+        Raises:
+            NoPeerReached: none answers, or none has a majority.
+        """
+        question = replace(question, patience_s=min(HELD_AT_MOST_S, 0.6 * self._timeout_s))
+        deadline = time.monotonic() + BEHIND_LIMIT_S
+        # A naming also lacks its majority if a voter has just died, so it gets a second try.
+        tries = min(len(self._addresses), 3) + isinstance(question, f.NameFile)
+        while True:
+            answer = self.ask(question, answer_type)
+            if not answer.is_behind and answer.reason != FileReason.QUORUM:
+                return answer
+            tries -= not answer.is_behind
+            if not tries or time.monotonic() >= deadline:
+                raise NoPeerReached(answer.text)
+            self._go_round()
+            self._let_pass(BEHIND_PAUSE_S)
+
+    def forget_absent(self) -> tuple[str, ...]:
+        """Let the peers that are present decide about names without the others; return the ids of those."""
+        return self.ask(f.ForgetAbsent(number=0), f.AbsentForgotten).nodes
+
     # ---- put -----------------------------------------------------------------------------------------------
 
     def put(
@@ -157,7 +190,7 @@ class FileClient(JobClient):
         blocks = block_count(size, block_bytes)
         if blocks > MAX_BLOCKS:
             raise FileRefused(f"{name}: {size:,} bytes is too large: split it into files below 512 GiB")
-        _check(self.ask(f.BeginPut(number=0, name=name, replaces=replaces), f.PutBegun))
+        _check(self._ask_current(f.BeginPut(number=0, name=name, replaces=replaces), f.PutBegun))
         self._check_place(name)
         put = secrets.token_hex(20)
         digests: dict[int, bytes] = {}
@@ -198,12 +231,12 @@ class FileClient(JobClient):
         below = f"{name}/"
         if (
             len(below) <= MAX_NAME_CHARS
-            and self.ask(f.AskFiles(number=0, prefix=below, after=""), f.FilesAre).rows
+            and self._ask_current(f.AskFiles(number=0, prefix=below, after=""), f.FilesAre).rows
         ):
             raise FileRefused(f"{name}: files exist below {below} on the ring: choose another name")
         parent = name
         while (parent := parent.rpartition("/")[0]) and parent not in self._directories:
-            if self.ask(f.AskFile(number=0, name=parent), f.FileIs).entry is not None:
+            if self._ask_current(f.AskFile(number=0, name=parent), f.FileIs).entry is not None:
                 raise FileRefused(f"{name}: {parent} is a file on the ring: choose another name")
             self._directories.add(parent)
 
@@ -232,7 +265,7 @@ class FileClient(JobClient):
         deadline = time.monotonic() + LACKING_WAIT_S
         try:
             while True:
-                answer = self.ask(f.NameFile(number=0, entry=entry, replaces=replaces), f.FileNamed)
+                answer = self._ask_current(f.NameFile(number=0, entry=entry, replaces=replaces), f.FileNamed)
                 if answer.reason != FileReason.LACKING:
                     _check(answer)
                     return []
@@ -344,7 +377,7 @@ class FileClient(JobClient):
         rows: list[f.FileRow] = []
         while True:
             after = rows[-1].name if rows else ""
-            answer = self.ask(f.AskFiles(number=0, prefix=prefix, after=after), f.FilesAre)
+            answer = self._ask_current(f.AskFiles(number=0, prefix=prefix, after=after), f.FilesAre)
             rows += answer.rows
             if not answer.more:
                 return rows
@@ -357,7 +390,10 @@ class FileClient(JobClient):
         """
         _check_sendable(name)
         rows = self.files(name)
-        if not rows and self.ask(f.AskFile(number=0, name=name.rstrip("/")), f.FileIs).entry is not None:
+        if (
+            not rows
+            and self._ask_current(f.AskFile(number=0, name=name.rstrip("/")), f.FileIs).entry is not None
+        ):
             raise FileUnknown(f"{name}: a file, not a directory: leave the / out")
         if not rows:
             raise FileUnknown(f"there are no files below {name} on the ring")
@@ -370,7 +406,7 @@ class FileClient(JobClient):
             FileUnknown: there is no file of that name.
         """
         _check_sendable(name)
-        answer = self.ask(f.AskFile(number=0, name=name), f.FileIs)
+        answer = self._ask_current(f.AskFile(number=0, name=name), f.FileIs)
         if answer.entry is None:
             hint = f"; did you mean {answer.near}?" if answer.near else ""
             raise FileUnknown(f"no file {name} is on the ring{hint}")
@@ -463,8 +499,6 @@ def _check(answer: f.PutBegun | f.FileNamed) -> None:
             raise FileUnknown(answer.text)
         case FileReason.FULL:
             raise RingFull(answer.text)
-        case FileReason.QUORUM:
-            raise NoPeerReached(answer.text)
         case _:
             raise FileRefused(answer.text or answer.reason)
 

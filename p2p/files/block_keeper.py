@@ -24,15 +24,13 @@ from functools import partial
 from math import inf
 
 from mapreduce.copies.placement import DRAINING, holders_ring
-from mapreduce.specs.spec import JobPlan
-from mapreduce.worker.worker import Worker
 from membership.ring import Ring
 from membership.view import NodeId
-from p2p.blocks import RingPath, attempt_of, block_of, is_file_id, places
+from p2p.blocks import attempt_of, block_of, is_file_id, places
 from p2p.engine.context import Context
-from p2p.engine.table import JobTable
 from p2p.files.block_puts import BlockPuts
 from p2p.files.catalogue import Catalogue
+from p2p.files.job_inputs import JobInputs
 from p2p.files.replication import (
     SURPLUS_S,
     UNNAMED_S,
@@ -73,20 +71,21 @@ class BlockKeeper:
 
     Args:
         context: this peer.
-        table: its jobs, which may read files of the ring.
-        worker: knows which of them have ended.
+        inputs: the files that unfinished jobs read.
         store: holds the blocks.
         transfers: sends copies.
         repairs: how much may be read to find damage.
         catalogue: the names, which are only read.
         keeps_unnamed: never drop a file for lacking a name, because some stored entries cannot be read.
+
+    Attributes:
+        is_behind: this peer may lack names, so it drops no file for lacking one.
     """
 
     def __init__(
         self,
         context: Context,
-        table: JobTable,
-        worker: Worker,
+        inputs: JobInputs,
         store: Store,
         transfers: Transfers,
         repairs: RepairBudget,
@@ -96,8 +95,8 @@ class BlockKeeper:
         keeps_unnamed: bool = False,
     ) -> None:
         self._context = context
-        self._table = table
-        self._worker = worker
+        self._inputs = inputs
+        self.is_behind = False
         self._store = store
         self._transfers = transfers
         self._catalogue = catalogue
@@ -121,8 +120,6 @@ class BlockKeeper:
         self._unnamed: dict[str, float] = {}
         self._was_named: set[str] = set()
         self._used_at: dict[str, float] = {}
-        # The files that a job reads, {job: ...}: its plan does not change.
-        self._read_by: dict[str, frozenset[str]] = {}
         self._has_work_left = False
         self._quiet_since = inf
         self._scrubber = Scrubber(store, repairs, context.warn, now)
@@ -306,7 +303,7 @@ class BlockKeeper:
         staying = [
             member.id for member in view.ring_members if all(name != DRAINING for name, _ in member.meta)
         ]
-        entries = [entry for file in sorted(self.mine) if (entry := self._catalogue.of_file(file))]
+        entries = [entry for file in sorted(self.mine) if (entry := self._wanted(file))]
         self._work = due_copies(
             self._context.me,
             dict(self.mine),
@@ -338,20 +335,13 @@ class BlockKeeper:
                 continue
             limit_s = NO_NAME_ANY_MORE_S if file in self._was_named else UNNAMED_S
             is_due = now - max(since, self._used_at.get(file, -inf)) >= limit_s
-            if is_due and not self._keeps_unnamed and not self._is_read(file):
+            if is_due and not (self._keeps_unnamed or self.is_behind or self._inputs.get(file)):
                 self._store.drop_job(file)
         self._used_at = {file: at for file, at in self._used_at.items() if now - at < IN_USE_S}
 
-    def _is_read(self, file: str) -> bool:
-        """Whether an unfinished job reads the file, and so needs it even if its name was removed."""
-        going_on = [job for job in self._table.heard if self._worker.fate_of(job) is None]
-        read_by: dict[str, frozenset[str]] = {}
-        for job in going_on:
-            plan = self._table.plan(job)
-            if plan is not None:
-                read_by[job] = self._read_by[job] if job in self._read_by else _files_of(plan)
-        self._read_by = read_by
-        return any(file in files for files in read_by.values())
+    def _wanted(self, file: str) -> Entry | f.FileInUse | None:
+        """Describe a file that must keep its copies: it has a name, or an unfinished job reads it."""
+        return self._catalogue.of_file(file) or self._inputs.get(file)
 
     def to_hand_over(self) -> int:
         """The number of our blocks that have too few copies on staying peers."""
@@ -362,7 +352,7 @@ class BlockKeeper:
         ]
         count = 0
         for file, mine in self.mine.items():
-            entry = self._catalogue.of_file(file)
+            entry = self._wanted(file)
             if entry is None:
                 continue
             wanted = min(entry.replicas, len(others))
@@ -431,11 +421,6 @@ class BlockKeeper:
     def close(self) -> None:
         """Remove partially received blocks."""
         self.puts.close()
-
-
-def _files_of(plan: JobPlan) -> frozenset[str]:
-    paths = {file.path for step in plan.steps for split in step.splits for file in split.files or (split,)}
-    return frozenset(found.file for path in paths if (found := RingPath.parse(path)) is not None)
 
 
 def _in_frames(held: dict[str, int]) -> Iterable[tuple[bool, tuple[f.HeldFile, ...]]]:

@@ -4,13 +4,14 @@ Theory of operation
 -------------------
 Files are immutable: each `put` creates a new *file* with a random id, and its blocks are stored under that id
 (`p2p.blocks`). Only the mapping from a *name* to a file changes. An `Entry` records it: name, version, file,
-size and block digests. Every peer has every entry, so any peer can answer for any name, even the last one
-alive. Entries are small: 16 bytes per 32 MiB block.
+size and block digests. Every peer has every entry, so any peer can answer for any name once it has confirmed
+that it is not behind (`p2p.files.confirming`). Entries are small: 16 bytes per 32 MiB block.
 
 *Precedence.* The entry with the greater (version, file) wins, so all peers agree regardless of arrival order.
 A removal is an entry too, kept for `REMOVAL_KEPT_S`, so that a returning peer does not resurrect the name. An
 expired entry (`expires_at_s`, by `p2p.engine.ring_clock`) is hidden, and is kept as long as a removal for the
-same reason.
+same reason. A peer that was away for longer drops what the ring has forgotten (`p2p.files.voters`). A version
+is at least the ring time in milliseconds, so the versions of a forgotten name do not begin again.
 
 *Why not a register.* A job's handle names the group that keeps its record. A file name comes with no handle,
 so its group would have to be derived from the ring, and two peers with different views would found two
@@ -22,8 +23,8 @@ a name. And two puts of one name must not both succeed, which this protocol ensu
    grants one claim per name at a time, for `CLAIM_S`, and none if the name exists (unless the put replaces
    it). The grant is on disk before it is sent (`p2p.files.claim_file`). A restarted peer honours it for
    `CLAIM_S` from its start.
-2. With grants from a majority, the coordinator writes the entry, with a version above all that the granting
-   peers know. With fewer, it releases its grants and reports the reason.
+2. With grants from a majority of the voters (`p2p.files.voters`), the coordinator writes the entry, with a
+   version above all that the granting peers know. With fewer, it releases its grants and reports the reason.
 3. A peer accepts an entry from a coordinator only while it holds that put's claim. The put succeeds when a
    majority has the entry on disk. The other peers get it at their next catalogue comparison.
 
@@ -37,15 +38,15 @@ name again after a claim has expired replies with a higher version. For this to 
 a majority must know that version. If too few grants name the highest one, the coordinator claims again with
 it. A peer keeps a claim's version, also on disk, until it has stored a later entry (for up to `MAX_CLAIMS`).
 
-*A peer that has just started* knows neither all members nor all names, and would be a majority of one. It
-takes no part until it has compared catalogues with all members or that wait times out
-(`p2p.files.catching_up`).
+*While a peer of release 0.2 is in the ring* there are no voters, histories or least versions. The majority is
+one of the current members, and a peer that has just started takes no part until it has compared catalogues
+with all of them (`p2p.files.catching_up`).
 
-*Not prevented:* two sides of a partition that each consider themselves the whole ring can both assign a name.
-The greater version then wins at all peers, and the two files are never mixed. Jobs are unaffected, because
-they refer to their input files by id. An interrupted put can also win if the majority includes peers of a
-release without `ClaimName.least_version`. If two puts of one name are both interrupted while they write, the
-repeat of the later one can be told that the name exists although its own entry wins.
+*Not prevented:* both sides of a cut ring of two can assign a name. The greater version then wins at all
+peers, and the other file gets another name (`p2p.files.history`). Jobs are unaffected, because they refer to
+their input files by id. An interrupted put can also win if the majority includes peers of a release without
+`ClaimName.least_version`. If two puts of one name are both interrupted while they write, the repeat of the
+later one can be told that the name exists although its own entry wins.
 
 `p2p.files.service` does the I/O, and `p2p.files.name_files` stores the entries.
 
@@ -67,6 +68,7 @@ from p2p.reasons import FileReason
 
 __all__ = [
     "CLAIM_S",
+    "INPUTS",
     "REMOVAL_KEPT_S",
     "WRITE_WITHIN_S",
     "Catalogue",
@@ -74,6 +76,9 @@ __all__ = [
     "supersedes",
     "why_no_name",
 ]
+
+INPUTS = ".inputs/"
+"""Where `submit` puts the inputs that it uploads, under random names."""
 
 CLAIM_S = 10.0
 WRITE_WITHIN_S = 4.0
@@ -123,7 +128,7 @@ class Catalogue:
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
         self._entries: dict[str, Entry] = {}
-        self._files: dict[str, Entry] = {}
+        self._files: dict[str, dict[str, Entry]] = {}  # the loser of a conflict has two names for a while
         self._claims: dict[str, _Claim] = {}
         self._over: set[str] = set()
         self._state = 0
@@ -145,7 +150,7 @@ class Catalogue:
 
     def of_file(self, file: str) -> Entry | None:
         """Return the entry by which a file has a name."""
-        return self._files.get(file)
+        return next(iter(self._files.get(file, {}).values()), None)
 
     def learn(self, entry: Entry, wall_s: float = 0.0) -> bool:
         """Add an entry, hiding it if it has expired at `wall_s`; return False if it is not newer."""
@@ -158,27 +163,29 @@ class Catalogue:
             insort(self._sorted, entry.name)
         self._entries[entry.name] = entry
         self._state ^= _mark(entry)
-        if not entry.is_removal:
-            self._files[entry.file] = entry
+        self._show(entry)
         if _is_over(entry, wall_s):
             self._hide(entry)
         return True
 
-    def expire(self, wall_s: float) -> list[Entry]:
-        """Hide expired entries. Drop and return those that no longer need to be remembered."""
+    def expire(self, wall_s: float, *, forgets: bool = True) -> list[Entry]:
+        """Hide expired entries. If it `forgets`, drop and return those that need not be remembered."""
         if wall_s < self._wall_s:  # the clock was corrected
             for entry in [one for one in self._entries.values() if not _is_over(one, wall_s)]:
                 self._show(entry)
         self._wall_s = wall_s
         over = [one for one in self._entries.values() if _is_over(one, wall_s)]
-        forgotten = [one for one in over if is_forgotten(one, wall_s)]
+        forgotten = [one for one in over if forgets and is_forgotten(one, wall_s)]
         for entry in over:
             self._hide(entry)
         for entry in forgotten:
-            self._leave(entry)
-            del self._entries[entry.name]
-            self._sorted = None
+            self.forget(entry.name)
         return forgotten
+
+    def forget(self, name: str) -> None:
+        """Drop a known name without a trace."""
+        self._leave(self._entries.pop(name))
+        self._sorted = None
 
     def entries(self, prefix: str = "", after: str = "") -> Iterator[Entry]:
         """Yield the entries whose names start with `prefix` and sort after `after`, in order."""
@@ -211,11 +218,24 @@ class Catalogue:
 
     def rows(self, after: str, count: int) -> list[NameRow]:
         """Return summaries of the first `count` entries after the name `after`."""
-        names = [name for name in self._names() if name > after][:count]
+        first = bisect_right(self._names(), after)
+        names = self._names()[first : first + count]
         return [
             NameRow(name=name, version=self._entries[name].version, file=self._entries[name].file)
             for name in names
         ]
+
+    def knows_below(self, prefix: str) -> bool:
+        """Return whether any entry's name starts with `prefix`, even a removal's."""
+        names = self._names()
+        at = bisect_left(names, prefix)
+        return at < len(names) and names[at].startswith(prefix)
+
+    def between(self, after: str, last: str) -> list[Entry]:
+        """Return all entries for the names in (`after`, `last`]; "" is unbounded."""
+        names = self._names()
+        end = bisect_right(names, last) if last else len(names)
+        return [self._entries[name] for name in names[bisect_right(names, after) : end]]
 
     def compare(self, rows: Iterable[NameRow], after: str, last: str) -> tuple[list[Entry], list[str]]:
         """Compare our entries with another peer's rows for the names in (`after`, `last`]; "" is unbounded.
@@ -224,8 +244,7 @@ class Catalogue:
             Entries that it lacks, and names of which it has a better entry.
         """
         theirs = {row.name: row for row in rows}
-        ours = [name for name in self._names() if name > after and (not last or name <= last)]
-        better = [self._entries[name] for name in ours if supersedes(self._entries[name], theirs.get(name))]
+        better = [entry for entry in self.between(after, last) if supersedes(entry, theirs.get(entry.name))]
         wanted = [row.name for row in theirs.values() if supersedes(row, self._entries.get(row.name))]
         return better, wanted
 
@@ -319,13 +338,14 @@ class Catalogue:
 
     def _hide(self, entry: Entry) -> None:
         self._over.add(entry.name)
-        if self._files.get(entry.file) is entry:
+        names = self._files.get(entry.file, {})
+        if names.pop(entry.name, None) is not None and not names:
             del self._files[entry.file]
 
     def _show(self, entry: Entry) -> None:
         self._over.discard(entry.name)
         if not entry.is_removal:
-            self._files[entry.file] = entry
+            self._files.setdefault(entry.file, {})[entry.name] = entry
 
     def _names(self) -> list[str]:
         if self._sorted is None:

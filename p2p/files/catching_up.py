@@ -2,8 +2,10 @@
 
 A restarted peer's catalogue is stale, and a new peer has none. So a peer neither coordinates nor grants until
 it has compared its catalogue with every other member, which takes a round trip or two. A peer that is alone
-waits for its seeds to answer, and briefly for peers that may know it (longer after a restart). It never waits
-longer than `LONGEST_S`.
+waits for its seeds to answer, and briefly for peers that may know it (longer after a restart). It stops
+waiting when no comparison has made progress for `LONGEST_S`.
+
+This is all that protects names while the ring has no voters; otherwise see `p2p.files.confirming`.
 
 Pure: no clock, socket, file or process.
 """
@@ -43,6 +45,10 @@ class CatchingUp:
         """Note that we have all of a peer's entries."""
         self._compared.add(node)
         self._asked.pop(node, None)
+
+    def progressed(self, now: float) -> None:
+        """Note that a comparison is under way and has just got further."""
+        self._until = max(self._until, now + LONGEST_S)
 
     def look(self, others: Collection[NodeId], now: float, *, is_joining: bool) -> Iterable[NodeId]:
         """Check whether this peer may take part. If so, `is_done` stays true from then on.

@@ -17,7 +17,8 @@ from typing import Final
 
 from membership.view import NodeId
 from p2p.engine.context import Context
-from p2p.files.catalogue import Catalogue, is_forgotten
+from p2p.files import history
+from p2p.files.catalogue import Catalogue, is_forgotten, supersedes
 from p2p.files.claim_file import ClaimFile
 from p2p.files.name_files import NameFiles
 from p2p.messages import files as f
@@ -40,6 +41,7 @@ class NameWriting:
         names: the entries on disk; None: nothing is written.
         on_news: called with the files that have been named.
         now: in seconds.
+        is_outdated: tells whether the ring has replaced or removed one of our entries and forgotten that.
     """
 
     def __init__(
@@ -49,7 +51,9 @@ class NameWriting:
         names: NameFiles | None,
         on_news: Callable[[Iterable[str]], None],
         now: float,
+        is_outdated: Callable[[Entry], bool] = lambda _entry: False,
     ) -> None:
+        self._is_outdated = is_outdated
         self._context = context
         self._catalogue = catalogue
         self._names = names
@@ -104,6 +108,12 @@ class NameWriting:
         for message, sender in messages:
             name, put = message.name, message.put
             known = self._catalogue.known(name)
+            if known is not None and history.has_replaced(known, put):
+                answer = f.NameClaimed(
+                    number=message.number, version=known.version, reason=FileReason.BUSY, is_replaced=True
+                )
+                self._context.say(sender, answer)
+                continue
             is_late = known is not None and 0 < message.removes_version < known.version
             reason, version = self._catalogue.claim(
                 name, put, now, replaces=message.replaces and not is_late, least_version=message.least_version
@@ -115,7 +125,15 @@ class NameWriting:
         noted = {name for name, _, _ in granted}
         for message, sender, reason, version in answers:
             why = reason if is_written or message.name not in noted else FileReason.DISK
-            self._context.say(sender, f.NameClaimed(number=message.number, version=version, reason=why))
+            earlier, is_whole = history.after(self._catalogue.known(message.name), message.put)
+            answer = f.NameClaimed(
+                number=message.number,
+                version=version,
+                reason=why,
+                earlier=earlier,
+                has_whole_history=is_whole,
+            )
+            self._context.say(sender, answer)
 
     def _note(self, granted: Sequence[tuple[str, str, int]], now: float) -> bool:
         """Persist claims, or release them if that fails."""
@@ -152,13 +170,8 @@ class NameWriting:
         reasons = [self._why_not(message, now) for message, _ in messages]
         wanted = [message.entry for (message, _), reason in zip(messages, reasons, strict=True) if not reason]
         wanted = [entry for entry in wanted if self._is_news(entry, now)]
-        failed = self._names.save_all(wanted) if self._names is not None and wanted else {}
-        wall_s = self._context.clock.expires(now)
-        kept = [entry for entry in wanted if entry.name not in failed]
-        for entry in kept:
-            self._catalogue.learn(entry, wall_s)
-        if kept:
-            self._on_news(entry.file for entry in kept)
+        failed = self._keep_losers(wanted, now)
+        failed |= self._save([entry for entry in wanted if entry.name not in failed], now)
         for (message, sender), reason in zip(messages, reasons, strict=True):
             # Only now: until the entry is on disk, the claim is all that remembers its version.
             name = message.entry.name
@@ -169,6 +182,33 @@ class NameWriting:
                 self._context.say(sender, f.NameKept(number=message.number, reason=why))
         if messages:
             self.tidy_claims(now)
+
+    def _save(self, entries: Sequence[Entry], now: float) -> dict[str, OSError]:
+        """Store and learn entries; return the error for each name that failed."""
+        failed = self._names.save_all(entries) if self._names is not None and entries else {}
+        wall_s = self._context.clock.expires(now)
+        kept = [entry for entry in entries if entry.name not in failed]
+        for entry in kept:
+            self._catalogue.learn(entry, wall_s)
+        if kept:
+            self._on_news(entry.file for entry in kept)
+        return failed
+
+    def _keep_losers(self, winners: Sequence[Entry], now: float) -> dict[str, OSError]:
+        """Rename the files that these entries replace unknowingly; return errors by the winner's name."""
+        renamed: dict[str, Entry] = {}
+        for winner in winners:
+            loser = self._catalogue.known(winner.name)
+            if loser is None or not history.are_in_conflict(winner, loser) or self._is_outdated(loser):
+                continue
+            text = f"conflict: {winner.name} was changed on peers that could not reach each other"
+            if self._catalogue.get(winner.name) is not None:
+                renamed[winner.name] = history.renamed(loser)
+                self._context.warn(f"{text}; the earlier file is kept as {renamed[winner.name].name}")
+            elif loser.is_removal and not winner.is_removal:
+                self._context.warn(f"{text}; the later put overrides its removal")
+        failed = self._save([entry for entry in renamed.values() if self._is_news(entry, now)], now)
+        return {name: failed[entry.name] for name, entry in renamed.items() if entry.name in failed}
 
     def _why_not(self, message: f.KeepName, now: float) -> str:
         """Return why an entry may not be written, "" if it may."""
@@ -189,5 +229,6 @@ class NameWriting:
 
     def _is_news(self, entry: Entry, now: float) -> bool:
         known = self._catalogue.known(entry.name)
-        is_known = known is not None and known.file == entry.file and known.version >= entry.version
-        return not is_known and not is_forgotten(entry, self._context.clock.expires(now))
+        if known is None:
+            return not is_forgotten(entry, self._context.clock.expires(now))
+        return supersedes(entry, known)  # even a removal that is due to be forgotten

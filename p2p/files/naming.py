@@ -13,7 +13,9 @@ The same holds if a minority has another file of the name while other peers gran
 put's entry from an earlier try, so "exists" could be false; the coordinator compares catalogues with all
 of them before it tries again.
 If peers do not answer, it fails with "quorum" and names them. Retrying with the same entry is idempotent:
-peers recognise their own grants and entries.
+peers recognise their own grants and entries, and a put that has been replaced since (`p2p.files.history`).
+
+All members are asked, since any may hold blocks, but only the voters count (`p2p.files.voters`).
 
 Pure: no clock, socket, file or process.
 """
@@ -29,6 +31,7 @@ from msgspec.structs import replace
 
 from membership.view import NodeId
 from p2p.files.catalogue import WRITE_WITHIN_S
+from p2p.files.history import with_history
 from p2p.messages.entries import Entry
 from p2p.messages.files import ClaimName, KeepName, NameClaimed, NameKept, UnclaimName
 from p2p.reasons import FileReason
@@ -85,11 +88,24 @@ class Naming:
     versions: dict[NodeId, int] = field(default_factory=dict)
     least_version: int = 0
     reasons: list[str] = field(default_factory=list)
+    voters: tuple[NodeId, ...] = ()
+    grants: list[NameClaimed] = field(default_factory=list)
+    replaced_at: set[NodeId] = field(default_factory=set)
+
+    @property
+    def counting(self) -> tuple[NodeId, ...]:
+        """The peers whose answers count."""
+        return self.voters or self.peers
 
     @property
     def majority(self) -> int:
-        """How many peers have to agree."""
-        return len(self.peers) // 2 + 1
+        """How many of them have to agree."""
+        return len(self.counting) // 2 + 1
+
+    @property
+    def votes(self) -> set[NodeId]:
+        """Those of them that have agreed."""
+        return self.agreed.intersection(self.counting)
 
     @property
     def is_taken(self) -> bool:
@@ -126,6 +142,9 @@ class Namings:
         client: tuple[Connection, int],
         peers: Iterable[NodeId],
         now: float,
+        *,
+        voters: Iterable[NodeId] = (),
+        least_version: int = 0,
     ) -> list[Step]:
         """Begin to name a file; `entry.file` is the put's id, and its version will be chosen here.
 
@@ -133,6 +152,8 @@ class Namings:
             replaces: the entry may replace an existing one.
             client: receives the result.
             peers: all current members.
+            voters: those whose majority decides; none: all current members.
+            least_version: the entry gets a higher one.
         """
         if len(self._open) >= MAX_NAMINGS:
             return [
@@ -142,7 +163,9 @@ class Namings:
             if naming.entry.file == entry.file:
                 naming.client = client  # it asks again, perhaps over another connection
                 return []
-        return self._claim(self._opened(entry, replaces, client, tuple(peers), now), now)
+        naming = Naming(self._fresh_number(), entry, replaces, client, tuple(peers), now, now + ROUND_LIMIT_S)
+        naming.voters, naming.least_version = tuple(voters), least_version
+        return self._claim(naming, now)
 
     def on_claimed(self, message: NameClaimed, sender: NodeId, now: float) -> list[Step]:
         """A peer has granted the name, or not."""
@@ -152,10 +175,15 @@ class Namings:
         naming.waiting.discard(sender)
         # Peers of earlier releases ignore `least_version`; asking them again would not end.
         naming.versions[sender] = max(naming.least_version, message.version)
-        if message.reason:
-            naming.reasons.append(message.reason)
-        else:
+        if not message.reason:
             naming.agreed.add(sender)
+        if sender in naming.counting:
+            if message.is_replaced:
+                naming.replaced_at.add(sender)
+            if message.reason:
+                naming.reasons.append(message.reason)
+            else:
+                naming.grants.append(message)
         return self._go_on(naming, now)
 
     def on_kept(self, message: NameKept, sender: NodeId, now: float) -> list[Step]:
@@ -187,10 +215,8 @@ class Namings:
             if naming.due_at > now:
                 continue
             if naming.is_paused:
-                del self._open[naming.number]
-                again = self._opened(naming.entry, naming.replaces, naming.client, here, now)
-                again.tries = naming.tries + 1
-                out += self._claim(again, now)
+                naming.tries += 1
+                out += self._claim_again(naming, here, naming.least_version if naming.voters else 0, now)
             else:
                 out += self._ended_round(naming, now)
         return out
@@ -201,20 +227,17 @@ class Namings:
 
     # -- inside ----------------------------------------------------------------------------------------
 
-    def _opened(
-        self,
-        entry: Entry,
-        replaces: bool,
-        client: tuple[Connection, int],
-        peers: tuple[NodeId, ...],
-        now: float,
-    ) -> Naming:
-        number = self._fresh_number()
-        naming = Naming(number, entry, replaces, client, peers, now, now + ROUND_LIMIT_S)
-        self._open[number] = naming
-        return naming
+    def _claim_again(self, old: Naming, peers: tuple[NodeId, ...], version: int, now: float) -> list[Step]:
+        """Begin a new round under a new number, so that late replies to the old one do not count."""
+        del self._open[old.number]
+        new = Naming(
+            self._fresh_number(), old.entry, old.replaces, old.client, peers, now, now + ROUND_LIMIT_S
+        )
+        new.tries, new.voters, new.least_version = old.tries, old.voters, version
+        return self._claim(new, now)
 
     def _claim(self, naming: Naming, now: float) -> list[Step]:
+        self._open[naming.number] = naming
         entry = naming.entry
         naming.waiting = set(naming.peers)
         claim = ClaimName(
@@ -233,7 +256,7 @@ class Namings:
         """End the round as soon as its outcome is known."""
         if naming.is_taken or not naming.waiting:
             return self._ended_round(naming, now)
-        is_kept = naming.is_writing and len(naming.agreed) >= naming.majority
+        is_kept = naming.is_writing and len(naming.votes) >= naming.majority
         if is_kept and not self._lacking(naming.entry, naming.agreed):
             return self._ended_round(naming, now)
         return []
@@ -241,18 +264,22 @@ class Namings:
     def _ended_round(self, naming: Naming, now: float) -> list[Step]:
         if naming.is_writing:
             return self._ended_writing(naming)
+        if len(naming.replaced_at) >= naming.majority:
+            return self._refused(naming, FileReason.NONE)  # it has succeeded before
+        if naming.replaced_at:
+            return self._contested(naming, now)  # the later entry has yet to reach a majority
         if FileReason.EXISTS in naming.reasons and naming.entry.is_removal:
             text = f"{naming.entry.name} has just been replaced: try again to remove the new file"
             return self._refused(naming, FileReason.BUSY, text)
         if FileReason.EXISTS in naming.reasons and not naming.is_taken:
-            if naming.agreed:
+            if naming.votes:
                 return self._contested(naming, now)
             if len(naming.reasons) < naming.majority:
                 return self._refused(naming, FileReason.QUORUM, self._missing(naming))
         if FileReason.EXISTS in naming.reasons:
             text = f"{naming.entry.name} exists already: choose another name, or replace it with --force"
             return self._refused(naming, FileReason.EXISTS, text)
-        if len(naming.agreed) < naming.majority:
+        if len(naming.votes) < naming.majority:
             if FileReason.BUSY in naming.reasons and naming.tries < TRIES:
                 return self._contested(naming, now)
             if FileReason.DISK in naming.reasons:
@@ -266,13 +293,12 @@ class Namings:
         if lacking := self._lacking(naming.entry, naming.peers):
             return self._refused(naming, FileReason.LACKING, lacking=lacking)
         version = max(naming.versions.values())
-        if sum(naming.versions[node] == version for node in naming.agreed) < naming.majority:
-            del self._open[naming.number]
-            again = self._opened(naming.entry, naming.replaces, naming.client, naming.peers, now)
-            again.tries, again.least_version = naming.tries, version
-            return self._claim(again, now)
+        if sum(naming.versions[node] == version for node in naming.votes) < naming.majority:
+            return self._claim_again(naming, naming.peers, version, now)
         naming.is_writing = True
         naming.entry = replace(naming.entry, version=version + 1)
+        if naming.voters:
+            naming.entry = with_history(naming.entry, naming.grants, was_alone=len(naming.voters) == 1)
         naming.agreed = set()
         naming.waiting = set(naming.peers)
         naming.reasons = []
@@ -292,7 +318,7 @@ class Namings:
 
     def _ended_writing(self, naming: Naming) -> list[Step]:
         del self._open[naming.number]
-        if len(naming.agreed) >= naming.majority:
+        if len(naming.votes) >= naming.majority:
             lacking = self._lacking(naming.entry, naming.agreed)
             reason = FileReason.LACKING if lacking else FileReason.NONE
             return [Named(naming.client, naming.entry, reason, lacking=lacking)]
@@ -303,9 +329,9 @@ class Namings:
 
     def _missing(self, naming: Naming) -> str:
         answered = naming.agreed if naming.is_writing else naming.versions
-        silent = ", ".join(sorted(set(naming.peers).difference(answered))) or "none"
+        silent = ", ".join(sorted(set(naming.counting).difference(answered))) or "none"
         return (
-            f"no majority of the {len(naming.peers)} peers has agreed to the name {naming.entry.name} "
+            f"no majority of the {len(naming.counting)} peers has agreed to the name {naming.entry.name} "
             f"(no answer from: {silent}): try again"
         )
 

@@ -13,7 +13,8 @@ copies are and decides independently, by the same rules. A block's *places* are 
 * A copy outside the block's places may be dropped once all places have continuously been known to hold the
   block for `SURPLUS_S`. Each place reports only its own blocks, so a copy is dropped only if R others remain.
 * The blocks of an unnamed file are dropped after `UNNAMED_S`, the longest that a put may be silent between a
-  block's arrival and the naming. Those of a removed file are dropped sooner, but not while a job reads it.
+  block's arrival and the naming. Those of a removed file are dropped sooner.
+* A file that an unfinished job reads counts as named (`p2p.files.job_inputs`).
 
 Where peers differ in their view for a while, a block may be sent twice, which is harmless.
 
@@ -34,6 +35,7 @@ from membership.ring import Ring
 from membership.view import NodeId
 from p2p.blocks import places
 from p2p.messages.entries import Entry
+from p2p.messages.files import FileInUse
 
 __all__ = [
     "BLOCKS_PER_SLICE",
@@ -125,7 +127,7 @@ def state_of(held: Mapping[str, int]) -> bytes:
 def due_copies(
     me: NodeId,
     mine: Mapping[str, int],
-    entries: Iterable[Entry],
+    entries: Iterable[Entry | FileInUse],
     holdings: Holdings,
     ring: Ring,
     staying: Collection[NodeId],
@@ -136,7 +138,7 @@ def due_copies(
 
     Args:
         mine: {file: bitmap} of our blocks.
-        entries: of the named files that have blocks here.
+        entries: of the files that have blocks here, and are named or read by a job.
         ring: of the peers that accept copies.
         staying: the members that are not leaving.
         is_leaving: this peer is leaving, so each block needs R copies elsewhere.

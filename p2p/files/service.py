@@ -2,8 +2,8 @@
 
 `p2p.files.naming` assigns names by the protocol in `p2p.files.catalogue`, and `p2p.files.block_keeper`
 manages blocks. This module connects the two and answers queries. Requests about names wait until this peer
-may take part (`p2p.files.catching_up`). To keep catalogues equal, each peer compares its own with one other
-peer's every `COMPARE_EVERY_S`, and with a new member's immediately.
+knows that it is not behind (`p2p.files.questions`). To keep catalogues equal, each peer compares its own with
+one other peer's every `COMPARE_EVERY_S`, and with a new member's immediately.
 
 It also marks this peer's gossiped meta when the disk is full (`placement.FULL`) or failing
 (`placement.FAILING`). The peer is then not chosen for copies until there is space again or a disk probe
@@ -15,26 +15,35 @@ Reads and writes entries on disk.
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from math import inf
 from typing import Any, assert_never
 
 from msgspec.structs import replace
 
 from mapreduce.copies.placement import DRAINING, FAILING, FULL, why_no_holder
 from mapreduce.worker.worker import Worker
+from membership.features import supports
 from membership.view import NodeId
 from p2p.engine.context import Context
 from p2p.engine.part import JobPart
 from p2p.engine.service import Origin
 from p2p.engine.table import JobTable
+from p2p.files import history
 from p2p.files.block_keeper import BlockKeeper
 from p2p.files.catalogue import Catalogue, why_no_name
 from p2p.files.catching_up import CatchingUp
+from p2p.files.comparing import Comparisons
+from p2p.files.confirming import Confirming
+from p2p.files.job_inputs import JobInputs
 from p2p.files.name_files import NameFiles
 from p2p.files.name_writing import NameWriting
 from p2p.files.naming import Named, Namings, Step, Told
+from p2p.files.questions import HeldQuestions, Question
+from p2p.files.voter_file import VoterFile
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
+from p2p.messages.keys import DISK_META
 from p2p.messages.ring import AskScrub
 from p2p.reasons import FileReason
 from p2p.storage.store import Store
@@ -48,7 +57,8 @@ COMPARE_EVERY_S = 5.0
 MARKS_EVERY_S = 1.0
 PROBE_DISK_EVERY_S = 30.0
 MAX_WAITING = 4_096
-NO_STATE = b"\xff" * 16  # matches no catalogue, so the receiver sends its names
+FORGETS_AFTER_S = 30.0  # of being in touch, in which a voter that missed a removal learns of it
+MAX_LEAST_VERSION = 1 << 60
 
 _FROM_CLIENTS = (
     f.BeginPut,
@@ -58,6 +68,7 @@ _FROM_CLIENTS = (
     f.AskFiles,
     f.AskFile,
     f.AskHolders,
+    f.ForgetAbsent,
     AskScrub,
 )
 _AMONG_PEERS = (
@@ -73,6 +84,9 @@ _AMONG_PEERS = (
     f.CompareBlocks,
     f.AskBlocks,
     f.PutsGoOn,
+    f.CheckNames,
+    f.NamesChecked,
+    f.FilesInUse,
 )
 
 
@@ -81,10 +95,13 @@ class RingFiles(JobPart):
 
     Args:
         context: this peer.
-        table, worker, transfers, repairs: see `BlockKeeper`.
+        table: its jobs, which may read files of the ring.
+        worker: knows which of them have ended since this peer's start.
+        transfers, repairs: see `BlockKeeper`.
         store: holds the blocks.
         names: entries on disk; None: they are kept in memory only.
         rng: the only source of randomness.
+        has_ended: tells whether a job has ended by what this peer has stored.
     """
 
     handles = frozenset((*_FROM_CLIENTS, *_AMONG_PEERS))
@@ -101,6 +118,7 @@ class RingFiles(JobPart):
         rng: random.Random,
         *,
         now: float,
+        has_ended: Callable[[str], bool] = lambda _job: False,
     ) -> None:
         self._context = context
         self._store = store
@@ -108,12 +126,26 @@ class RingFiles(JobPart):
         self.catalogue = Catalogue(names.load() if names is not None else ())
         self._catching_up = CatchingUp(had_life=bool(self.catalogue.rows("", 1)), now=now)
         self._view_version = -1
-        self._waiting: list[tuple[f.NameFile | f.ClaimName, Origin]] = []
+        self._waiting: list[tuple[f.ClaimName, Origin]] = []
+        self._comparisons = Comparisons(context, self.catalogue, self._drop_outdated)
+        voter_file = VoterFile(
+            None if names is None else names.directory, dict(context.swim.me.meta).get(DISK_META, "")
+        )
+        self.confirming = Confirming(
+            context, self.catalogue, self._comparisons, voter_file, lambda: self._catching_up.is_done, now
+        )
+        self._questions = HeldQuestions(context, self._catching_up, self.confirming, self._answer)
+        self._inputs = JobInputs(
+            context,
+            table,
+            store,
+            self.catalogue,
+            lambda job: worker.fate_of(job) is not None or has_ended(job),
+        )
         keeps_unnamed = names is not None and bool(names.unknown)
         self.blocks = BlockKeeper(
             context,
-            table,
-            worker,
+            self._inputs,
             store,
             transfers,
             repairs,
@@ -121,14 +153,18 @@ class RingFiles(JobPart):
             now,
             keeps_unnamed=keeps_unnamed,
         )
-        self._writing = NameWriting(context, self.catalogue, names, self.blocks.names_changed, now)
+        self._writing = NameWriting(
+            context, self.catalogue, names, self._names_changed, now, self.confirming.is_outdated
+        )
         self._namings = Namings(rng, context.fresh_number, self.blocks.lacking)
         self._compare_at = now
         self._known_peers: frozenset[NodeId] = frozenset()
         self._marks_at = now
         self._probe_disk_at = now
         self._is_draining = False
-        self._ticked_at = now
+        self._ticked_at = self._out_of_touch_at = now
+        self._has_voters = supports(context.view, "names")
+        self._features_version = context.swim.version
 
     @property
     def has_names(self) -> bool:
@@ -139,7 +175,7 @@ class RingFiles(JobPart):
 
     def receive(self, message: Any, origin: Origin, now: float) -> None:
         """Take a message of a type in `handles`."""
-        if isinstance(message, f.NameFile | f.ClaimName) and not self._catching_up.is_done:
+        if isinstance(message, f.ClaimName) and not (self._catching_up.is_done or self._votes()):
             if len(self._waiting) < MAX_WAITING:  # otherwise the sender retries
                 self._waiting.append((message, origin))
             return
@@ -152,8 +188,13 @@ class RingFiles(JobPart):
     def _on_client(self, question: Any, connection: Connection, now: float) -> None:
         number = question.number
         match question:
-            case f.BeginPut():
-                self._context.answer(connection, self._begun(question))
+            case f.BeginPut() if self.confirming.is_in_touch(now) and not self._begun(question).reason:
+                self._context.answer(connection, f.PutBegun(number=number))  # the naming is checked
+            case f.BeginPut() | f.NameFile() | f.AskFiles() | f.AskFile():
+                self._questions.take(question, connection, now)
+            case f.ForgetAbsent():
+                absent = self.confirming.forget_absent(now) if self._votes() else []
+                self._context.answer(connection, f.AbsentForgotten(number=number, nodes=tuple(absent)))
             case f.AskPlaces(file=file, first=first):
                 rows = self.blocks.places(file, question.blocks, question.replicas)
                 rows = rows[first : first + f.PLACES_AT_A_TIME]
@@ -161,14 +202,6 @@ class RingFiles(JobPart):
                 self._context.answer(connection, f.PlacesAre(number=number, first=first, rows=found))
             case f.PutBlock():
                 self.blocks.puts.on_put(question, connection, now)
-            case f.NameFile():
-                self._name(question, connection, now)
-            case f.AskFiles():
-                self._context.answer(connection, self._list(question, now))
-            case f.AskFile(name=name):
-                entry = self.catalogue.get(name)
-                near = self.catalogue.near(name) if entry is None else ""
-                self._context.answer(connection, f.FileIs(number=number, entry=entry, near=near))
             case f.AskHolders(file=file, first=first):
                 last = min(question.blocks, first + f.PLACES_AT_A_TIME)
                 held = [self._addresses(self.blocks.holders(file, block)) for block in range(first, last)]
@@ -183,41 +216,32 @@ class RingFiles(JobPart):
                 self.blocks.put_goes_on(put, now)
                 self._writing.take(message, sender)
             case f.NameClaimed():
-                if message.reason == FileReason.EXISTS:
+                if message.reason == FileReason.EXISTS or message.is_replaced:
                     # Catalogues may differ: the next tick compares ours with all.
                     self._known_peers = frozenset()
                 self._perform(self._namings.on_claimed(message, sender, now))
             case f.UnclaimName(name=name, put=put):
-                self._waiting = [
-                    (one, origin)
-                    for one, origin in self._waiting
-                    if not (isinstance(one, f.ClaimName) and one.put == put)
-                ]
+                self._waiting = [(one, origin) for one, origin in self._waiting if one.put != put]
                 self._writing.unclaim(name, put, now)
             case f.KeepName():
-                self._writing.take(message, sender)
+                self._on_entry(message, sender, now)
             case f.NameKept():
                 self._perform(self._namings.on_kept(message, sender, now))
-            case f.CompareNames(state=state):
-                if state != self.catalogue.state:
-                    self._tell_names("", sender)
-            case f.NamesHere():
-                better, wanted = self.catalogue.compare(message.rows, message.after, message.last)
-                for entry in better[: f.NAMES_AT_A_TIME]:
-                    self._context.say(sender, f.KeepName(number=-1, entry=entry))
-                if wanted or message.last:
-                    names = tuple(wanted[: f.NAMES_AT_A_TIME])
-                    self._context.say(sender, f.AskNames(names=names, more_after=message.last))
-                else:
-                    self._catching_up.compared(sender)
-                    self._catch_up(now)
-            case f.AskNames(names=names, more_after=more_after):
-                for name in names:
-                    known = self.catalogue.known(name)
-                    if known is not None:
-                        self._context.say(sender, f.KeepName(number=-1, entry=known))
-                if more_after:
-                    self._tell_names(more_after, sender)
+            case f.CompareNames():
+                self._comparisons.on_compare(message, sender)
+            case f.NamesHere() if self._takes_names(now):
+                self._comparisons.on_page(message, sender, now)
+                self._go_on(now)
+            case f.AskNames():
+                self._comparisons.on_ask(message, sender)
+            case f.CheckNames():
+                self.confirming.on_check(message, sender, now)
+            case f.NamesChecked():
+                self.confirming.on_checked(message, sender, now)
+                self._go_on(now)
+            case f.FilesInUse():
+                if self._inputs.hear(message, sender, now):
+                    self.blocks.names_changed()
             case f.HoldsBlocks():
                 self.blocks.on_holds(message, sender, now)
             case f.CompareBlocks():
@@ -231,9 +255,29 @@ class RingFiles(JobPart):
     def peer_is_gone(self, node: NodeId, now: float) -> None:
         """A peer has died or left."""
         self.blocks.peer_is_gone(node)
+        self._comparisons.peer_is_gone(node)
+        self._inputs.peer_is_gone(node, now)
         self._perform(self._namings.peer_is_gone(node, now))
 
     # -- names -----------------------------------------------------------------------------------------
+
+    def _answer(
+        self, question: Question, connection: Connection, voters: tuple[NodeId, ...], now: float
+    ) -> None:
+        """Answer a question about names, now that this peer is not behind."""
+        match question:
+            case f.BeginPut():
+                self._context.answer(connection, self._begun(question))
+            case f.NameFile():
+                self._name(question, connection, voters, now)
+            case f.AskFiles():
+                self._context.answer(connection, self._list(question, now))
+            case f.AskFile(name=name):
+                entry = self.catalogue.get(name)
+                near = self.catalogue.near(name) if entry is None else ""
+                self._context.answer(connection, f.FileIs(number=question.number, entry=entry, near=near))
+            case _:
+                assert_never(question)
 
     def _begun(self, question: f.BeginPut) -> f.PutBegun:
         number, name = question.number, question.name
@@ -250,39 +294,68 @@ class RingFiles(JobPart):
             return f.PutBegun(number=number, reason=FileReason.FULL, text=text)
         return f.PutBegun(number=number)
 
-    def _name(self, question: f.NameFile, connection: Connection, now: float) -> None:
+    def _name(
+        self, question: f.NameFile, connection: Connection, voters: tuple[NodeId, ...], now: float
+    ) -> None:
         entry = question.entry
-        reason, text = self._refusal(entry)
+        known = self.catalogue.known(entry.name)
+        is_repeat = known is not None and (
+            known.file == entry.file or history.has_replaced(known, entry.file)
+        )
+        reason, text = self._refusal(entry, is_repeat=is_repeat)
         if reason:
             self._context.answer(connection, f.FileNamed(number=question.number, reason=reason, text=text))
             return
         peers = [member.id for member in self._context.view.ring_members]
         client = (connection, question.number)
-        if lacking := self.blocks.lacking(entry, peers):
+        is_replaced = is_repeat and known is not None and known.file != entry.file  # its blocks may be gone
+        if not is_replaced and (lacking := self.blocks.lacking(entry, peers)):
             self._perform([Named(client, entry, FileReason.LACKING, lacking=lacking)])
             return
         # The peer sets the times, since the client's clock may be wrong.
         wall_s = self._context.clock.at(now)
         lasts_s = entry.expires_at_s - entry.made_at_s
         entry = replace(entry, made_at_s=wall_s, expires_at_s=wall_s + lasts_s if entry.expires_at_s else 0.0)
-        self._perform(self._namings.begin(entry, question.replaces, client, peers, now))
+        least = self._least_version(now) if voters and not is_repeat else 0
+        self._perform(
+            self._namings.begin(
+                entry, question.replaces, client, peers, now, voters=voters, least_version=least
+            )
+        )
 
-    def _refusal(self, entry: Entry) -> tuple[FileReason, str]:
+    def _least_version(self, now: float) -> int:
+        """Return the ring time in milliseconds, which is above the versions of all forgotten entries."""
+        return min(max(0, int(self._context.clock.at(now) * 1000)), MAX_LEAST_VERSION)
+
+    def _refusal(self, entry: Entry, *, is_repeat: bool) -> tuple[FileReason, str]:
         name = entry.name
         if why := why_no_name(name):
             return FileReason.NAME, f"{name!r} is not a valid file name: {why}"
-        known, standing = self.catalogue.known(name), self.catalogue.get(name)
-        is_said_again = known is not None and known.file == entry.file
-        if entry.is_removal and not is_said_again and standing is None:
+        if entry.is_removal and not is_repeat and self.catalogue.get(name) is None:
             near = self.catalogue.near(name)
             hint = f"; did you mean {near}?" if near else ""
             return FileReason.UNKNOWN, f"no file {name} is on the ring{hint}"
         return FileReason.NONE, ""
 
-    def _tell_names(self, after: str, to: NodeId) -> None:
-        rows = self.catalogue.rows(after, f.NAMES_AT_A_TIME)
-        last = rows[-1].name if len(rows) == f.NAMES_AT_A_TIME else ""
-        self._context.say(to, f.NamesHere(rows=tuple(rows), after=after, last=last))
+    def _on_entry(self, message: f.KeepName, sender: NodeId, now: float) -> None:
+        if message.number < 0:
+            if not self._takes_names(now):
+                return
+            is_refused = self._votes() and self.confirming.refuses(message.entry, sender)
+            self._comparisons.on_entry(message.entry, sender, now, is_refused=is_refused)
+            if is_refused:
+                return
+        self._writing.take(message, sender)
+
+    def _drop_outdated(self, page: f.NamesHere, sender: NodeId) -> None:
+        """Drop the names within a page that were removed while we were away, and forgotten since."""
+        theirs = {row.name for row in page.rows}
+        for entry in self.catalogue.between(page.after, page.last):
+            if entry.name not in theirs and self.confirming.is_outdated(entry, sender):
+                if self.catalogue.get(entry.name) is not None:
+                    self._context.warn(f"{entry.name} was removed while this peer was away")
+                self.catalogue.forget(entry.name)
+                self._remove(entry.name)
 
     def _list(self, question: f.AskFiles, now: float) -> f.FilesAre:
         here = [member.id for member in self._context.view.ring_members]
@@ -333,6 +406,13 @@ class RingFiles(JobPart):
         """Announce that this peer is leaving, and hand over its blocks."""
         self._is_draining = True
         self._say_marks(now)
+        self._inputs.look_soon()
+        if self._votes():
+            self.confirming.drain(now)
+
+    def has_handed_over(self, now: float) -> bool:
+        """Whether staying peers have our blocks and our names."""
+        return self.blocks.has_handed_over(now) and self.confirming.has_handed_over(now)
 
     def tick(self, now: float) -> None:
         """Do what is due."""
@@ -341,8 +421,10 @@ class RingFiles(JobPart):
         here = [member.id for member in self._context.view.ring_members]
         if self._namings.next_deadline() <= now:
             self._perform(self._namings.tick(here, now))
-        self._catch_up(now)
+        self._go_on(now)
         newcomers = frozenset(here) - self._known_peers
+        if newcomers:
+            self._inputs.look_soon()
         self._known_peers = frozenset(here)
         if now >= self._compare_at:
             self._compare_at = now + COMPARE_EVERY_S
@@ -353,15 +435,46 @@ class RingFiles(JobPart):
                 self._context.say(node, f.CompareNames(state=self.catalogue.state))
         if now >= self._marks_at:
             self._say_marks(now)
+        if self._inputs.tick(now):
+            self.blocks.names_changed()
+        self.blocks.is_behind = self._votes() and not self.confirming.is_in_touch(now)
+        if self.blocks.is_behind:
+            self._out_of_touch_at = now
         self.blocks.tick(now)
+
+    def _votes(self) -> bool:
+        """Whether all members follow the list of voters."""
+        if self._features_version != self._context.swim.version:
+            self._features_version = self._context.swim.version
+            self._has_voters = supports(self._context.view, "names")
+        return self._has_voters
+
+    def _takes_names(self, now: float) -> bool:
+        return not self._votes() or self.confirming.has_met_all(now)
+
+    def _go_on(self, now: float) -> None:
+        """Advance comparisons, checks and the questions that wait for them."""
+        self._comparisons.tick(now)
+        self._catch_up(now)
+        if self._votes():
+            self.confirming.tick(now)
+        else:
+            self.confirming.suspend()
+        self._questions.tick(now)
 
     def _catch_up(self, now: float) -> None:
         if self._catching_up.is_done:
             return
         self._view_version = self._context.swim.version
         others = [member.id for member in self._context.view.ring_members if member.id != self._context.me]
-        for node in self._catching_up.look(others, now, is_joining=self._context.swim.is_joining):
-            self._context.say(node, f.CompareNames(state=NO_STATE))
+        for node in filter(self._comparisons.has_all_of, others):
+            self._catching_up.compared(node)
+        self._catching_up.progressed(self._comparisons.progressed_at)
+        # The only voter need not wait for the peers that it has gone on without.
+        is_joining = self._context.swim.is_joining and self.confirming.voters.own.nodes != (self._context.me,)
+        self._catching_up.look(others, now, is_joining=is_joining)
+        for node in others if self._takes_names(now) else ():
+            self._comparisons.want(node, now)
         if self._catching_up.is_done:
             waiting, self._waiting = self._waiting, []
             for message, origin in waiting:
@@ -370,12 +483,21 @@ class RingFiles(JobPart):
     def _forget_old(self, now: float) -> None:
         self.catalogue.drop_claims(now)
         self._writing.tidy_claims(now)
-        for entry in self.catalogue.expire(self._context.clock.expires(now)):
-            try:
-                self._writing.remove(entry.name)
-            except OSError as error:  # it reappears after a restart, still expired
-                self._context.warn(f"the entry of {entry.name} cannot be removed: {error.strerror or error}")
-            self.blocks.names_changed()
+        forgets = not self._votes() or now - self._out_of_touch_at >= FORGETS_AFTER_S
+        for entry in self.catalogue.expire(self._context.clock.expires(now), forgets=forgets):
+            self._remove(entry.name)
+        self._inputs.look_soon()  # a name may have expired
+
+    def _remove(self, name: str) -> None:
+        try:
+            self._writing.remove(name)
+        except OSError as error:  # it reappears after a restart
+            self._context.warn(f"the entry of {name} cannot be removed: {error.strerror or error}")
+        self._names_changed()
+
+    def _names_changed(self, named: Iterable[str] = ()) -> None:
+        self.blocks.names_changed(named)
+        self._inputs.look_soon()
 
     def _say_marks(self, now: float) -> None:
         """Gossip whether this peer accepts copies."""
@@ -413,5 +535,9 @@ class RingFiles(JobPart):
             self._compare_at,
             self._marks_at,
             self._catching_up.next_deadline(now),
+            self._comparisons.next_deadline(),
+            self.confirming.next_deadline(now) if self._votes() else inf,
+            self._questions.next_deadline(),
+            self._inputs.next_deadline(),
             self.blocks.next_deadline(now),
         )

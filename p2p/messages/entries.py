@@ -1,4 +1,4 @@
-"""The entry that describes a ring file in the catalogue, on disk and in messages."""
+"""What peers store and exchange about names: entries, and the list of the peers that vote on them."""
 
 from __future__ import annotations
 
@@ -6,11 +6,16 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from membership.bounds import Finite
+from membership.bounds import Finite, Many, MemberId, UInt
 from p2p.blocks import DIGEST_BYTES, block_count
 from p2p.bounds import MAX_BLOCKS, FileId, FileName, Replicas, Version
 
-__all__ = ["Entry", "NameRow"]
+__all__ = ["MARK_BYTES", "MAX_EARLIER", "Earlier", "Entry", "NameRow", "Parting", "VoterList"]
+
+MARK_BYTES = 8
+MAX_EARLIER = 64
+Earlier = Annotated[bytes, Meta(max_length=MARK_BYTES * MAX_EARLIER)]
+"""Short hashes of put ids, concatenated, the latest first (`p2p.files.history`)."""
 
 
 class Entry(Struct, frozen=True, kw_only=True, array_like=True):
@@ -25,6 +30,9 @@ class Entry(Struct, frozen=True, kw_only=True, array_like=True):
         digests: the xxh3-128 digests of the blocks, concatenated.
         replicas: how many peers shall hold each block.
         made_at_s, expires_at_s: ring time; 0 in the latter: never.
+        earlier: the puts and removals of this name that it replaces.
+        has_whole_history: `earlier` goes back to the name's first entry.
+        was_alone: a single voter accepted it.
     """
 
     name: FileName
@@ -37,6 +45,9 @@ class Entry(Struct, frozen=True, kw_only=True, array_like=True):
     replicas: Replicas = 1
     made_at_s: Finite = 0.0
     expires_at_s: Finite = 0.0
+    earlier: Earlier = b""
+    has_whole_history: bool = False
+    was_alone: bool = False
 
     def __post_init__(self) -> None:
         if self.block_bytes < 1 or len(self.digests) != DIGEST_BYTES * self.blocks:
@@ -58,3 +69,25 @@ class NameRow(Struct, frozen=True, kw_only=True, array_like=True):
     name: FileName
     version: Version
     file: FileId
+
+
+class VoterList(Struct, frozen=True, kw_only=True, array_like=True):
+    """The peers whose majority decides about names, sorted; `epoch` grows with each change."""
+
+    epoch: UInt = 0
+    nodes: Many[MemberId] = ()
+
+
+class Parting(Struct, frozen=True, kw_only=True, array_like=True):
+    """Records that a voter was dropped. Times are ring time.
+
+    Attributes:
+        dropped_at_s: the remaining voters have every entry that it accepted with others until then.
+        shared_at_s: they have every entry that it accepted alone until then.
+        heard_at_s: when it last answered; 0 if that is not known.
+    """
+
+    node: MemberId
+    dropped_at_s: Finite
+    shared_at_s: Finite
+    heard_at_s: Finite

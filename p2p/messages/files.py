@@ -10,7 +10,10 @@ NameFile       FileNamed: all peers will know it, or why not               submi
 AskFiles       FilesAre: some names, in order                              observe
 AskFile        FileIs: what a name stands for                              observe
 AskHolders     HoldersAre: the addresses of who holds each block           observe
+ForgetAbsent   AbsentForgotten: the voters that no longer count            peer
 -------------  ----------------------------------------------------------  --------------------------
+CheckNames     NamesChecked: whether the receiver knows more               peer
+FilesInUse     nothing: unfinished jobs read these unnamed files           peer
 ClaimName      NameClaimed: granted, or why not (`p2p.files.catalogue`)          peer
 UnclaimName    nothing                                                     peer
 KeepName       NameKept: the entry is on disk here                         peer
@@ -21,6 +24,10 @@ CompareBlocks  AskBlocks, where this is not what was heard before          peer
 AskBlocks      HoldsBlocks, with all of them                               peer
 PutsGoOn       nothing: more of these files is on its way                  peer
 =============  ==========================================================  ==========================
+
+A peer answers questions about names only when it knows that it is not behind (`p2p.files.confirming`). Their
+field `patience_s` says how long it may hold a question; then it answers BUSY with `is_behind` (ask again) or
+QUORUM. With 0, as from clients of 0.2, a read that cannot be answered gets `Refused`.
 
 Blocks are read as parts of results are, by `ReadPart` (`p2p.messages.jobs`) and `FetchSegment`
 (`p2p.messages.inquiries`).
@@ -33,9 +40,9 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from mapreduce.specs.bounds import LongText
-from membership.bounds import Finite, Many, UInt
+from membership.bounds import Finite, Many, MemberId, UInt
 from p2p.bounds import Addresses, BlockBits, BlockCount, Chunk, FileId, FileName, Replicas, State, Version
-from p2p.messages.entries import Entry, NameRow
+from p2p.messages.entries import Earlier, Entry, NameRow, Parting, VoterList
 from p2p.messages.roles import Role
 from p2p.messages.wire import Kind
 from p2p.reasons import FileReason
@@ -45,6 +52,7 @@ __all__ = [
     "FILE_KINDS",
     "NAMES_AT_A_TIME",
     "PLACES_AT_A_TIME",
+    "AbsentForgotten",
     "AskBlocks",
     "AskFile",
     "AskFiles",
@@ -53,13 +61,17 @@ __all__ = [
     "AskPlaces",
     "BeginPut",
     "BlockPut",
+    "CheckNames",
     "ClaimName",
     "CompareBlocks",
     "CompareNames",
+    "FileInUse",
     "FileIs",
     "FileNamed",
     "FileRow",
     "FilesAre",
+    "FilesInUse",
+    "ForgetAbsent",
     "HeldFile",
     "HoldersAre",
     "HoldsBlocks",
@@ -67,6 +79,7 @@ __all__ = [
     "NameClaimed",
     "NameFile",
     "NameKept",
+    "NamesChecked",
     "NamesHere",
     "PlaceRow",
     "PlacesAre",
@@ -74,6 +87,7 @@ __all__ = [
     "PutBlock",
     "PutsGoOn",
     "UnclaimName",
+    "VoterReport",
 ]
 
 NAMES_AT_A_TIME = 1_000
@@ -125,6 +139,7 @@ class BeginPut(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     name: FileName
     replaces: bool
+    patience_s: Finite = 0.0
 
 
 class PutBegun(Struct, frozen=True, kw_only=True, array_like=True):
@@ -133,6 +148,7 @@ class PutBegun(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     reason: FileReason = FileReason.NONE
     text: LongText = ""
+    is_behind: bool = False
 
 
 class AskPlaces(Struct, frozen=True, kw_only=True, array_like=True):
@@ -192,6 +208,7 @@ class NameFile(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     entry: Entry
     replaces: bool
+    patience_s: Finite = 0.0
 
 
 class FileNamed(Struct, frozen=True, kw_only=True, array_like=True):
@@ -205,6 +222,7 @@ class FileNamed(Struct, frozen=True, kw_only=True, array_like=True):
     reason: FileReason = FileReason.NONE
     text: LongText = ""
     lacking: BlockBits = b""
+    is_behind: bool = False
 
 
 class AskFiles(Struct, frozen=True, kw_only=True, array_like=True):
@@ -213,6 +231,7 @@ class AskFiles(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     prefix: FileName
     after: FileName
+    patience_s: Finite = 0.0
 
 
 class FilesAre(Struct, frozen=True, kw_only=True, array_like=True):
@@ -221,6 +240,9 @@ class FilesAre(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     rows: Many[FileRow]
     more: bool
+    reason: FileReason = FileReason.NONE
+    text: LongText = ""
+    is_behind: bool = False
 
 
 class AskFile(Struct, frozen=True, kw_only=True, array_like=True):
@@ -228,6 +250,7 @@ class AskFile(Struct, frozen=True, kw_only=True, array_like=True):
 
     number: UInt
     name: FileName
+    patience_s: Finite = 0.0
 
 
 class FileIs(Struct, frozen=True, kw_only=True, array_like=True):
@@ -236,6 +259,9 @@ class FileIs(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     entry: Entry | None
     near: FileName = ""
+    reason: FileReason = FileReason.NONE
+    text: LongText = ""
+    is_behind: bool = False
 
 
 class AskHolders(Struct, frozen=True, kw_only=True, array_like=True):
@@ -255,7 +281,69 @@ class HoldersAre(Struct, frozen=True, kw_only=True, array_like=True):
     rows: Many[PlaceRow]
 
 
+class ForgetAbsent(Struct, frozen=True, kw_only=True, array_like=True):
+    """An operator declares the voters that are not in the ring lost."""
+
+    number: UInt
+
+
+class AbsentForgotten(Struct, frozen=True, kw_only=True, array_like=True):
+    """These voters no longer count."""
+
+    number: UInt
+    nodes: Many[MemberId]
+
+
 # -- peers ----------------------------------------------------------------------------------------------
+
+
+class VoterReport(Struct, frozen=True, kw_only=True, array_like=True):
+    """What a peer says of itself in each check (`p2p.files.voters`).
+
+    Attributes:
+        state: the digest of its catalogue.
+        returned_s: it has caught up with its own partings until then.
+        parting: the receiver's, if the sender has one.
+        forgets_before_s: the sender may have forgotten removals from before this ring time.
+    """
+
+    voters: VoterList
+    state: State
+    returned_s: Finite = 0.0
+    parting: Parting | None = None
+    forgets_before_s: Finite = 0.0
+
+
+class CheckNames(Struct, frozen=True, kw_only=True, array_like=True):
+    """Do you have a later entry than `row`, or other entries below `prefix`? None asks nothing."""
+
+    number: UInt
+    report: VoterReport
+    row: NameRow | None = None
+    prefix: FileName | None = None
+
+
+class NamesChecked(Struct, frozen=True, kw_only=True, array_like=True):
+    """`has_more` if it may have. `partings` are sent only to a peer that has another list of voters."""
+
+    number: UInt
+    report: VoterReport
+    has_more: bool
+    partings: Many[Parting] = ()
+
+
+class FileInUse(Struct, frozen=True, kw_only=True, array_like=True):
+    """A file that a job reads, with what is needed to place its blocks."""
+
+    file: FileId
+    blocks: BlockCount
+    replicas: Replicas
+
+
+class FilesInUse(Struct, frozen=True, kw_only=True, array_like=True):
+    """These files have no name, but unfinished jobs read them."""
+
+    rows: Annotated[tuple[FileInUse, ...], Meta(max_length=FILES_AT_A_TIME)]
 
 
 class ClaimName(Struct, frozen=True, kw_only=True, array_like=True):
@@ -275,11 +363,19 @@ class ClaimName(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class NameClaimed(Struct, frozen=True, kw_only=True, array_like=True):
-    """Granted (`reason` NONE), or not; `version` is that of the name as far as it is known here."""
+    """Granted (`reason` NONE), or not; `version` is that of the name as far as it is known here.
+
+    Attributes:
+        earlier, has_whole_history: for the put's entry, see `Entry`.
+        is_replaced: the put has taken effect before, and a later entry has replaced it.
+    """
 
     number: UInt
     version: Version
     reason: FileReason = FileReason.NONE
+    earlier: Earlier = b""
+    has_whole_history: bool = False
+    is_replaced: bool = False
 
 
 class UnclaimName(Struct, frozen=True, kw_only=True, array_like=True):
@@ -304,9 +400,10 @@ class NameKept(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class CompareNames(Struct, frozen=True, kw_only=True, array_like=True):
-    """The digest of the sender's catalogue, for comparison."""
+    """The digest of the sender's catalogue, for comparison. The pages repeat `number`."""
 
     state: State
+    number: UInt = 0
 
 
 class NamesHere(Struct, frozen=True, kw_only=True, array_like=True):
@@ -315,6 +412,7 @@ class NamesHere(Struct, frozen=True, kw_only=True, array_like=True):
     rows: Annotated[tuple[NameRow, ...], Meta(max_length=NAMES_AT_A_TIME)]
     after: FileName
     last: FileName
+    number: UInt = 0
 
 
 class AskNames(Struct, frozen=True, kw_only=True, array_like=True):
@@ -322,6 +420,7 @@ class AskNames(Struct, frozen=True, kw_only=True, array_like=True):
 
     names: Annotated[tuple[FileName, ...], Meta(max_length=NAMES_AT_A_TIME)]
     more_after: FileName = ""
+    number: UInt = 0
 
 
 class HoldsBlocks(Struct, frozen=True, kw_only=True, array_like=True):
@@ -350,6 +449,8 @@ class PutsGoOn(Struct, frozen=True, kw_only=True, array_like=True):
 # -- the table ------------------------------------------------------------------------------------------
 
 FILE_KINDS: tuple[Kind, ...] = (
+    Kind(tag=88, message=ForgetAbsent, role=Role.PEER),
+    Kind(tag=89, message=AbsentForgotten, role=Role.PEER),
     Kind(tag=106, message=BeginPut, role=Role.SUBMIT),
     Kind(tag=107, message=PutBegun, role=Role.PEER),
     Kind(tag=108, message=AskPlaces, role=Role.OBSERVE),
@@ -376,4 +477,7 @@ FILE_KINDS: tuple[Kind, ...] = (
     Kind(tag=140, message=CompareBlocks, role=Role.PEER),
     Kind(tag=141, message=AskBlocks, role=Role.PEER),
     Kind(tag=142, message=PutsGoOn, role=Role.PEER),
+    Kind(tag=181, message=CheckNames, role=Role.PEER),
+    Kind(tag=182, message=NamesChecked, role=Role.PEER),
+    Kind(tag=183, message=FilesInUse, role=Role.PEER),
 )

@@ -1,0 +1,473 @@
+"""Confirms with the voters that this peer is not behind, before it answers a question about names.
+
+Theory of operation
+-------------------
+A peer can miss entries without noticing: it was off, paused or cut off, or a message was lost. So each
+question starts a *check*. The peer asks all members whether they know more about the name, or the names below
+a prefix. If one does, the two compare their catalogues (`p2p.files.comparing`). A member *counts* once it has
+answered and we have what it knew.
+
+========================================================  ===================================================
+a check passes when                                       why that suffices
+========================================================  ===================================================
+a majority of our voters counts and has our list          it overlaps the majority of every earlier put
+all that answer count, and they have a deciding list      the same, for that list (`p2p.files.voters`)
+reads only: the other of two voters is silent             we had to accept every put, unless it went on alone
+reads only: all other voters were killed or have left     none can write, and we were in touch until then
+========================================================  ===================================================
+
+The last row keeps files readable on the last peer that runs. It can miss a put that was acknowledged in the
+seconds before the others were killed, if it also lost that put's messages.
+
+The peer checks by itself every `CHECK_EVERY_S`, and when members or their lists change. If its own list needs
+a change, that check is a *whole* one, of all names, and `p2p.files.voters` says what follows.
+
+Writes the list of voters to disk.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from math import inf, nextafter
+from typing import Final
+
+from mapreduce.copies.placement import DRAINING
+from membership.view import Member, NodeId, Status
+from p2p.engine.context import Context
+from p2p.files.catalogue import REMOVAL_KEPT_S, Catalogue, supersedes
+from p2p.files.comparing import Comparisons
+from p2p.files.voter_file import VoterFile
+from p2p.files.voters import Voters, covers, latest
+from p2p.messages import files as f
+from p2p.messages.entries import Entry, NameRow, Parting, VoterList
+
+__all__ = ["Check", "Confirming"]
+
+CHECK_EVERY_S: Final = 5.0
+PAUSE_S: Final = 0.05
+ASK_AGAIN_S: Final = 0.5
+SILENT_S: Final = 1.0  # a check waits this long for members that it may not need
+IN_TOUCH_S: Final = CHECK_EVERY_S + 2.0
+HAND_OVER_S: Final = 3.0
+CLOCK_MARGIN_S: Final = 3600.0
+NO_FILE: Final = "0" * 40
+WAITS_ALONE: Final = ("alone", "wait")  # in a member's meta
+
+
+@dataclass(slots=True)
+class Check:
+    """A check of one name (`row`), of the names below a `prefix`, or of the list of voters alone."""
+
+    number: int
+    began_at: float
+    row: NameRow | None
+    prefix: str | None
+    asked_at: dict[NodeId, float] = field(default_factory=dict)
+    answers: dict[NodeId, f.NamesChecked] = field(default_factory=dict)
+    to_compare: set[NodeId] = field(default_factory=set)
+
+
+class Confirming:
+    """The checks of one peer, and its list of voters.
+
+    Args:
+        context: this peer.
+        catalogue: its entries, which are only read.
+        comparisons: fetches what other peers know.
+        file: stores the list.
+        has_waited: tells whether the peer has waited for others after its start (`p2p.files.catching_up`).
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        catalogue: Catalogue,
+        comparisons: Comparisons,
+        file: VoterFile,
+        has_waited: Callable[[], bool],
+        now: float,
+    ) -> None:
+        self._context = context
+        self._catalogue = catalogue
+        self._comparisons = comparisons
+        self._file = file
+        self._has_waited = has_waited
+        self.voters = Voters(context.me, file.load())
+        self._checks: dict[int, Check] = {}
+        self._own: Check | None = None
+        self._due_at = now
+        self._checked_at = self._passed_at = -inf
+        self._leaves_at = self._met_at = inf
+        self._reports: dict[NodeId, f.VoterReport] = {}  # the latest of each member
+        self._rumoured: dict[NodeId, Parting] = {}  # known to others; we may still lack their entries
+        self._heard_at_s: dict[NodeId, float] = {}
+        self._shared_at_s: dict[NodeId, float] = {}
+        self._killed: set[NodeId] = set()
+        self._seen: tuple[int, frozenset[NodeId]] = (-1, frozenset())
+        self._save_error = ""
+
+    # -- checks ----------------------------------------------------------------------------------------
+
+    def begin(self, now: float, *, name: str | None = None, prefix: str | None = None) -> Check:
+        """Ask all members about a name, or the names below a prefix. The caller must `end` the check."""
+        row = None
+        if name is not None:
+            known = self._catalogue.known(name)
+            row = NameRow(
+                name=name, version=known.version if known else 0, file=known.file if known else NO_FILE
+            )
+        check = Check(self._context.fresh_number(), now, row, prefix)
+        self._checks[check.number] = check
+        self._ask(check, now)
+        return check
+
+    def end(self, check: Check) -> None:
+        """Forget a check."""
+        del self._checks[check.number]
+
+    def on_check(self, message: f.CheckNames, sender: NodeId, now: float) -> None:
+        """Answer another peer's check."""
+        self._take_report(message.report, sender, now)
+        known = None if message.row is None else self._catalogue.known(message.row.name)
+        has_more = known is not None and supersedes(known, message.row)
+        if message.prefix is not None and message.report.state != self._catalogue.state:
+            has_more |= self._catalogue.knows_below(message.prefix)
+        is_other = message.report.voters != self.voters.own
+        answer = f.NamesChecked(
+            number=message.number,
+            report=self._report(sender, now),
+            has_more=has_more,
+            partings=tuple(self.voters.partings.values()) if is_other else (),
+        )
+        self._context.say(sender, answer)
+
+    def on_checked(self, message: f.NamesChecked, sender: NodeId, now: float) -> None:
+        """Take an answer to one of our checks."""
+        self._take_report(message.report, sender, now)
+        self._rumoured.update({parting.node: parting for parting in message.partings})
+        check = self._checks.get(message.number)
+        if check is None or sender in check.answers:
+            return
+        check.answers[sender] = message
+        has_parted = self._is_new(message.report.parting) and message.report.state != self._catalogue.state
+        if message.has_more or has_parted:
+            check.to_compare.add(sender)
+        self._compare(check, now)
+
+    def deciding(self, check: Check, now: float) -> VoterList | None:
+        """Return the voters whose majority a check has reached, None while it has not."""
+        lists = self._counting(check)
+        own = self.voters.own
+        others = [answer.report.voters for answer in check.answers.values()]
+        if self.voters.is_unanimous(lists) and latest([own, *others]) == own and not self._outsiders(lists):
+            found: VoterList | None = own
+        else:
+            found = self.voters.deciding(lists) if self._has_all_answers(check, now) else None
+        is_alone = found is not None and set(found.nodes) <= {self._context.me}
+        is_founding = found is not None and not found.nodes
+        return None if (is_alone or is_founding) and not self._has_waited() else found
+
+    def may_read(self, check: Check, now: float) -> bool:
+        """Return whether this peer has every acknowledged entry that a check asks about."""
+        if self.deciding(check, now) is not None:
+            return True
+        lists, own = self._counting(check), self.voters.own
+        if (
+            not self.voters.is_settled
+            or latest(lists.values()) != own
+            or not self._has_all_answers(check, now)
+        ):
+            return False
+        missing = {node for node in own.nodes if node not in lists}
+        if len(own.nodes) == 2 and self._context.me in own.nodes:
+            return missing.isdisjoint(member.id for member in self._context.view.alive)
+        return missing <= self._killed | self._left()
+
+    def absent(self) -> list[NodeId]:
+        """Return the voters of the latest known list that are not in the ring."""
+        return sorted(set(self._latest_known().nodes) - self._context.here())
+
+    def is_hopeless(self) -> bool:
+        """Return whether no check can pass until a peer returns or an operator steps in."""
+        nodes, absent = self._latest_known().nodes, self.absent()
+        is_shrinking = self._may_shrink(dict.fromkeys(self._context.here(), self.voters.own))
+        return bool(absent) and 2 * len(absent) >= len(nodes) and not is_shrinking
+
+    def is_in_touch(self, now: float) -> bool:
+        """Return whether this peer's own check has passed lately."""
+        return self.voters.is_settled and now - self._passed_at <= IN_TOUCH_S
+
+    def _ask(self, check: Check, now: float) -> None:
+        for node in sorted(self._context.here() - {self._context.me} - check.answers.keys()):
+            if now - check.asked_at.get(node, -inf) >= ASK_AGAIN_S:
+                check.asked_at[node] = now
+                report = self._report(node, now)
+                question = f.CheckNames(
+                    number=check.number, report=report, row=check.row, prefix=check.prefix
+                )
+                self._context.say(node, question)
+
+    def _compare(self, check: Check, now: float) -> None:
+        if check.to_compare and self.has_met_all(now):
+            for node in sorted(check.to_compare & self._context.here()):
+                self._comparisons.want(node, now, check.number)
+
+    def _counting(self, check: Check) -> dict[NodeId, VoterList]:
+        """Return the lists of the peers that count for a check, ours included."""
+        check.to_compare -= {
+            one for one in check.to_compare if self._comparisons.has_all_of(one, check.number)
+        }
+        lists = {
+            one: answer.report.voters for one, answer in check.answers.items() if one not in check.to_compare
+        }
+        return {**lists, self._context.me: self.voters.own}
+
+    def _has_all_answers(self, check: Check, now: float) -> bool:
+        if not check.to_compare.isdisjoint(self._context.here()):
+            return False
+        alive = {member.id for member in self._context.view.alive} - {self._context.me}
+        return alive <= check.answers.keys() or now - check.began_at >= SILENT_S
+
+    def _outsiders(self, lists: dict[NodeId, VoterList]) -> bool:
+        """Return whether a member does not count yet that may have given names without our voters."""
+        return any(
+            member.id not in self._reports or self._reports[member.id].voters.nodes
+            for member in self._context.view.alive
+            if member.id not in lists and member.id not in self.voters.own.nodes
+        )
+
+    # -- reports ---------------------------------------------------------------------------------------
+
+    def _report(self, to: NodeId, now: float) -> f.VoterReport:
+        return f.VoterReport(
+            voters=self.voters.own,
+            state=self._catalogue.state,
+            returned_s=self.voters.returned_s,
+            parting=self.voters.partings.get(to),
+            forgets_before_s=self._context.clock.at(now) - REMOVAL_KEPT_S + CLOCK_MARGIN_S,
+        )
+
+    def _take_report(self, report: f.VoterReport, sender: NodeId, now: float) -> None:
+        before = self._reports.get(sender)
+        self._reports[sender] = report
+        self._heard_at_s[sender] = self._context.clock.at(now)
+        if report.state == self._catalogue.state:
+            self._shared_at_s[sender] = self._heard_at_s[sender]
+        self._killed.discard(sender)
+        is_news = before is None or (before.voters, before.parting) != (report.voters, report.parting)
+        if is_news and self._needs_change():
+            self._check_soon()
+
+    def _latest_known(self) -> VoterList:
+        return latest([self.voters.own, *(report.voters for report in self._reports.values())])
+
+    # -- peers that return -----------------------------------------------------------------------------
+
+    def has_met_all(self, now: float) -> bool:
+        """Return whether we know which members have been away. Until then we take no names."""
+        if self.voters.is_settled:
+            return True
+        others = {member.id for member in self._context.view.alive} - {self._context.me}
+        return others <= self._reports.keys() or now - self._met_at >= SILENT_S
+
+    def refuses(self, entry: Entry, sender: NodeId) -> bool:
+        """Return whether an entry from a returning peer may be one whose removal we have forgotten."""
+        if self._catalogue.known(entry.name) is not None:
+            return False
+        returned_s = self._reports[sender].returned_s if sender in self._reports else 0.0
+        partings = (self.voters.partings.get(sender), self._rumoured.get(sender))
+        return any(
+            one is not None and one.dropped_at_s > returned_s and covers(one, entry) for one in partings
+        )
+
+    def is_outdated(self, entry: Entry, by: NodeId | None = None) -> bool:
+        """Return whether a peer (or any) once knew our entry, and may have forgotten what became of it."""
+        for node, report in self._reports.items():
+            parting = report.parting
+            if by not in (None, node) or parting is None or not self._is_new(parting):
+                continue
+            # Without a list we come from a backup, which may be much older than our parting.
+            missed_from_s = parting.heard_at_s if self.voters.own.nodes else 0.0
+            if max(missed_from_s, entry.made_at_s) < report.forgets_before_s and covers(parting, entry):
+                return True
+        return False
+
+    def _is_new(self, parting: Parting | None) -> bool:
+        return parting is not None and parting.dropped_at_s > self.voters.returned_s
+
+    # -- changing the list -----------------------------------------------------------------------------
+
+    def forget_absent(self, now: float) -> list[NodeId]:
+        """Make the members the voters, on an operator's word; return the voters that no longer count."""
+        absent = self.absent()
+        if absent:
+            self.voters.own = self._latest_known()
+            self.voters.change(self._context.here())
+            self._context.warn(f"names: an operator has declared {', '.join(absent)} lost")
+            self._changed(now)
+        return absent
+
+    def drain(self, now: float) -> None:
+        """Begin to hand our names over."""
+        self._leaves_at = min(self._leaves_at, now)
+        self._save()
+        self._check_soon()
+
+    def has_handed_over(self, now: float) -> bool:
+        """Return whether a staying voter has all our names, or we have waited long enough for that."""
+        staying = self._staying()
+        has_all = any(
+            one in self._reports and self._reports[one].state == self._catalogue.state for one in staying
+        )
+        return has_all or not staying or now - self._leaves_at >= HAND_OVER_S
+
+    def suspend(self) -> None:
+        """Drop the list, since a peer of release 0.2 has joined and puts no longer follow it."""
+        if self.voters.own.nodes:
+            self.voters.own, self.voters.is_settled = VoterList(), False
+            self._save()
+        self._reports.clear()
+
+    def _needs_change(self) -> bool:
+        own = self.voters.own
+        is_missing = self._context.me not in own.nodes and self._leaves_at == inf
+        has_parted = any(self._is_new(report.parting) for report in self._reports.values())
+        is_old = self._latest_known() != own or bool(self.absent())
+        return not self.voters.is_settled or is_missing or has_parted or is_old
+
+    def _check_soon(self) -> None:
+        self._due_at = min(self._due_at, self._checked_at + PAUSE_S)
+
+    def _settle(self, check: Check, now: float) -> bool:
+        """Act on our own check; return whether it has passed."""
+        found, lists = self.deciding(check, now), self._counting(check)
+        if check.prefix is None:
+            return found is not None
+        is_sole = found is None and self._has_all_answers(check, now) and self._may_shrink(lists)
+        if found is None and not is_sole:
+            return False
+        voters, time_s = self.voters, self._context.clock.at(now)
+        before = voters.own
+        answers = [answer for node, answer in check.answers.items() if node in lists]
+        ours = [one.report.parting.dropped_at_s for one in answers if one.report.parting is not None]
+        voters.returned_s = max([voters.returned_s, *ours])
+        voters.adopt(found or before, [parting for answer in answers for parting in answer.partings])
+        self._shared_at_s.update(dict.fromkeys(lists, time_s))
+        if self._leaves_at == inf:
+            self._follow_ring(lists, time_s, is_sole=is_sole)
+        if voters.own != before:
+            self._changed(now)
+        self._save()
+        return True
+
+    def _follow_ring(self, lists: dict[NodeId, VoterList], time_s: float, *, is_sole: bool) -> None:
+        """Add ourselves to the list, and drop the voters that are gone."""
+        nodes = set(self.voters.own.nodes or lists)
+        gone = sorted(nodes - self._context.here())
+        # A peer's partings must be ordered, even if they are made by peers whose clocks differ.
+        earlier = [self.voters.partings[node].dropped_at_s for node in gone if node in self.voters.partings]
+        time_s = max(time_s, nextafter(max(earlier, default=0.0), inf))
+        partings = [
+            Parting(
+                node=node,
+                dropped_at_s=time_s,
+                # The other of two may have gone on alone before we did.
+                shared_at_s=self._shared_at_s.get(node, 0.0) if is_sole else time_s,
+                heard_at_s=self._heard_at_s.get(node, 0.0),
+            )
+            for node in gone
+        ]
+        self.voters.change(nodes.difference(gone) | {self._context.me}, partings)
+        for node in gone:
+            self._shared_at_s.pop(node, None)
+            self._heard_at_s.pop(node, None)
+
+    def _may_shrink(self, lists: dict[NodeId, VoterList]) -> bool:
+        if self._leaves_at < inf:
+            return False
+        members = [self._context.swim.get(node) for node in self.voters.own.nodes]
+        waits = any(member is not None and WAITS_ALONE in member.meta for member in members)
+        return self.voters.goes_on_without(lists, self._left(), () if waits else self.absent())
+
+    def _left(self) -> set[NodeId]:
+        return {member.id for member in self._context.view if member.status is Status.LEFT}
+
+    def _staying(self) -> list[NodeId]:
+        members = [one for one in self._context.view.ring_members if one.id in self.voters.own.nodes]
+        return [one.id for one in members if one.id != self._context.me and not _is_draining(one)]
+
+    def _changed(self, now: float) -> None:
+        self._save()
+        self._checked_at = now
+        self._check_soon()  # which tells the others
+
+    def _save(self) -> None:
+        hands_over = self._leaves_at < inf and bool(self._staying())
+        try:
+            self._file.save(self.voters.remembered(hands_over=hands_over))
+            self._save_error = ""
+        except OSError as error:  # tried again at each check
+            if not self._save_error:
+                self._context.warn(f"the list of voters cannot be saved: {error.strerror or error}")
+            self._save_error = str(error)
+
+    # -- time ------------------------------------------------------------------------------------------
+
+    def tick(self, now: float) -> None:
+        """Repeat what is unanswered, and keep our own check going."""
+        if self._has_news():
+            self._look_around(now)
+        own = self._own
+        is_comparing = own is not None and not own.to_compare.isdisjoint(self._context.here())
+        if now >= self._due_at and not is_comparing:
+            self._begin_own(now)
+        for check in self._checks.values():
+            self._ask(check, now)
+            self._compare(check, now)
+        self._finish_own(now)
+
+    def _begin_own(self, now: float) -> None:
+        if self._own is not None:
+            self.end(self._own)
+        is_leaving = self._leaves_at < inf and not self.has_handed_over(now)
+        self._checked_at, self._due_at = now, now + (ASK_AGAIN_S if is_leaving else CHECK_EVERY_S)
+        self._own = self.begin(now, prefix="" if self._needs_change() or is_leaving else None)
+        self._save()
+
+    def _finish_own(self, now: float) -> None:
+        if self._own is not None and self._settle(self._own, now):
+            self._passed_at = now
+            self.end(self._own)
+            self._own = None
+            if self._leaves_at < inf:
+                self._due_at = min(self._due_at, now + 2 * PAUSE_S)
+
+    def _has_news(self) -> bool:
+        return self._seen != (self._context.swim.version, self._context.swim.refusing)
+
+    def _look_around(self, now: float) -> None:
+        """Membership has news."""
+        swim, here = self._context.swim, self._context.here()
+        self._seen = swim.version, swim.refusing
+        if self.is_in_touch(now):
+            self._killed |= swim.refusing
+        self._killed &= set(self.voters.own.nodes)
+        self._reports = {node: report for node, report in self._reports.items() if node in here}
+        if len(here) > 1:
+            self._met_at = min(self._met_at, now)
+        if self._needs_change() or here - {self._context.me} != self._reports.keys():
+            self._check_soon()
+        self._save()
+
+    def next_deadline(self, now: float) -> float:
+        """When to be ticked again."""
+        if self._has_news():
+            return now
+        again_at = now + ASK_AGAIN_S / 2 if self._checks else inf
+        # Our own check is not replaced while it compares, however overdue the next one is.
+        return min(again_at, self._due_at if self._due_at > now or self._own is None else inf)
+
+
+def _is_draining(member: Member) -> bool:
+    return any(name == DRAINING for name, _ in member.meta)

@@ -1,0 +1,90 @@
+"""The history in a name's entry: it makes a repeated put harmless, and reveals conflicts.
+
+Each entry lists the last `MAX_EARLIER` puts and removals of its name that it replaces. The coordinator
+collects them from the voters that grant the name. Majorities overlap, so the list has every put that
+succeeded before, as far as it reaches.
+
+*Repeats.* A client repeats a put or a removal whose coordinator fell silent. If the name's entry lists it, it
+has taken effect and was replaced since. It is reported as done and not written again.
+
+*Conflicts.* If an entry overrides another that it does not list, the two were written without knowledge of
+each other: on both sides of a cut ring of two, after an operator's override, or by a put that was
+interrupted. Each peer that has the loser stores it under `CONFLICTS` before it stores the winner. The new
+name depends only on the loser, so all peers agree on it. It lies outside the loser's directory, since a job
+that reads the directory must not read both files.
+
+A list that was cut short, or passed on by release 0.2, proves no conflict. Then the loser is kept only if a
+single voter accepted it.
+
+Pure: no clock, socket, file or process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import Final
+
+from msgspec.structs import replace
+
+from p2p.bounds import MAX_NAME_CHARS
+from p2p.messages.entries import MARK_BYTES, MAX_EARLIER, Entry
+from p2p.messages.files import NameClaimed
+
+__all__ = ["CONFLICTS", "after", "are_in_conflict", "has_replaced", "renamed", "with_history"]
+
+CONFLICTS: Final = ".conflicts/"
+
+
+def after(known: Entry | None, put: str) -> tuple[bytes, bool]:
+    """Return the history of a put that follows the entry `known`, and whether it is whole."""
+    if known is None:
+        return b"", True
+    marks = _marks(known.earlier) if known.file == put else [_mark(known.file), *_marks(known.earlier)]
+    return b"".join(marks[:MAX_EARLIER]), known.has_whole_history and len(marks) <= MAX_EARLIER
+
+
+def with_history(entry: Entry, grants: Sequence[NameClaimed], *, was_alone: bool) -> Entry:
+    """Return an entry that lists what any of the granting voters knows, the latest first."""
+    columns = [_marks(grant.earlier) for grant in grants]
+    ranked = sorted((age, mark) for marks in columns for age, mark in enumerate(marks))
+    marks = list(dict.fromkeys(mark for _, mark in ranked))
+    is_whole = all(grant.has_whole_history for grant in grants) and len(marks) <= MAX_EARLIER
+    earlier = b"".join(marks[:MAX_EARLIER])
+    return replace(entry, earlier=earlier, has_whole_history=is_whole, was_alone=was_alone)
+
+
+def has_replaced(entry: Entry, put: str) -> bool:
+    """Return whether a put or removal took effect before this entry."""
+    return _mark(put) in _marks(entry.earlier)
+
+
+def are_in_conflict(winner: Entry, loser: Entry) -> bool:
+    """Return whether an entry overrides one of other content that its writer did not know."""
+    if _content(winner) == _content(loser) or winner.file == loser.file or _lists(winner, loser):
+        return False
+    return winner.has_whole_history or (loser.was_alone and bool(winner.earlier))
+
+
+def renamed(loser: Entry) -> Entry:
+    """Return the entry under which the loser of a conflict stays. A long name loses its beginning."""
+    directory = f"{CONFLICTS}{loser.file[:12]}/"
+    room = MAX_NAME_CHARS - len(directory)
+    name = loser.name if len(loser.name) <= room else "_" + loser.name[1 - room :]
+    return replace(loser, name=directory + name, earlier=b"", has_whole_history=False)
+
+
+def _lists(winner: Entry, loser: Entry) -> bool:
+    return _mark(loser.file) in _marks(winner.earlier)
+
+
+def _content(entry: Entry) -> tuple[bool, int, bytes, bool]:
+    return entry.is_removal, entry.size_bytes, entry.digests, bool(entry.expires_at_s)
+
+
+def _mark(put: str) -> bytes:
+    return blake2b(put.encode(), digest_size=MARK_BYTES).digest()
+
+
+def _marks(earlier: bytes) -> list[bytes]:
+    return [earlier[at : at + MARK_BYTES] for at in range(0, len(earlier), MARK_BYTES)]

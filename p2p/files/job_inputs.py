@@ -1,0 +1,138 @@
+"""Tracks the ring files that unfinished jobs read, so that they last even without a name.
+
+A job refers to its inputs by id. If a name is replaced, removed or expires, the job still needs the blocks,
+and they must be repaired and handed over like those of a named file. The holders of the blocks may not know
+the job: only the record keepers know a queued one. So each peer that has an unfinished job's spec tells all
+others, every `TELL_EVERY_S`, which of its inputs have no name. Usually there are none, and nothing is sent.
+
+Such a notice lasts `NOTICE_S`. If its sender is gone, it lasts `ORPHAN_S`, in which the job gets new keepers.
+
+Pure, except for look-ups in the store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+from mapreduce.specs.spec import JobPlan
+from membership.features import supports
+from membership.view import NodeId
+from p2p.blocks import RingPath, block_count, is_file_id
+from p2p.engine.context import Context
+from p2p.engine.table import JobTable
+from p2p.files.catalogue import Catalogue
+from p2p.messages.files import FILES_AT_A_TIME, FileInUse, FilesInUse
+from p2p.storage.store import Store
+
+__all__ = ["JobInputs"]
+
+TELL_EVERY_S: Final = 5.0
+PAUSE_S: Final = 0.25
+NOTICE_S: Final = 30.0
+ORPHAN_S: Final = 600.0
+LEAST_REPLICAS: Final = 2  # the file's own number went with its entry
+MOST_REPLICAS: Final = 8
+
+
+class JobInputs:
+    """The files that unfinished jobs read, as far as one peer knows.
+
+    Args:
+        context: this peer.
+        table: its jobs.
+        store: holds their specs.
+        catalogue: the names, which are only read.
+        is_over: tells whether a job is known to have ended.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        table: JobTable,
+        store: Store,
+        catalogue: Catalogue,
+        is_over: Callable[[str], bool],
+    ) -> None:
+        self._context = context
+        self._table = table
+        self._store = store
+        self._catalogue = catalogue
+        self._is_over = is_over
+        self._by_job: dict[str, dict[str, FileInUse]] = {}  # a job's plan does not change
+        self._ours: dict[str, FileInUse] = {}  # those without a name
+        self._notices: dict[str, tuple[FileInUse, NodeId, float]] = {}  # with sender and end
+        self._looked_at = self._due_at = -inf
+
+    def get(self, file: str) -> FileInUse | None:
+        """Describe an unnamed file if an unfinished job reads it."""
+        notice = self._notices.get(file)
+        return self._ours.get(file) or (notice[0] if notice is not None else None)
+
+    def hear(self, message: FilesInUse, sender: NodeId, now: float) -> bool:
+        """Take another peer's notice; return whether it names a new file."""
+        is_news = any(self.get(row.file) is None for row in message.rows)
+        self._notices.update({row.file: (row, sender, now + NOTICE_S) for row in message.rows})
+        return is_news
+
+    def peer_is_gone(self, node: NodeId, now: float) -> None:
+        """Prolong the notices of a peer that cannot repeat them."""
+        for file, (row, sender, _) in self._notices.items():
+            if sender == node:
+                self._notices[file] = row, sender, now + ORPHAN_S
+
+    def look_soon(self) -> None:
+        """Names or members have changed."""
+        self._due_at = min(self._due_at, self._looked_at + PAUSE_S)
+
+    def tick(self, now: float) -> bool:
+        """Find and announce the unnamed inputs if that is due; return whether there is a new one."""
+        if now < self._due_at:
+            return False
+        self._looked_at, self._due_at = now, now + TELL_EVERY_S
+        self._notices = {file: notice for file, notice in self._notices.items() if notice[2] > now}
+        before, self._ours = self._ours, self._unnamed_inputs()
+        if self._ours and supports(self._context.view, "names"):
+            self._announce(tuple(self._ours.values()))
+        return not self._ours.keys() <= before.keys()
+
+    def next_deadline(self) -> float:
+        """When to be ticked again."""
+        return self._due_at
+
+    def _unfinished(self) -> list[str]:
+        """Return the queued and running jobs whose specs may be here."""
+        jobs = dict.fromkeys((*self._store.jobs, *self._table.heard))
+        return [job for job in jobs if not is_file_id(job) and not self._is_over(job)]
+
+    def _unnamed_inputs(self) -> dict[str, FileInUse]:
+        before, self._by_job = self._by_job, {}
+        for job in self._unfinished():
+            if job in before:
+                self._by_job[job] = before[job]
+            elif (plan := self._table.plan(job)) is not None:
+                self._by_job[job] = _inputs_of(plan)
+        return {
+            file: row
+            for inputs in self._by_job.values()
+            for file, row in inputs.items()
+            if self._catalogue.of_file(file) is None
+        }
+
+    def _announce(self, rows: tuple[FileInUse, ...]) -> None:
+        for node in sorted(self._context.here() - {self._context.me}):
+            for at in range(0, len(rows), FILES_AT_A_TIME):
+                self._context.say(node, FilesInUse(rows=rows[at : at + FILES_AT_A_TIME]))
+
+
+def _inputs_of(plan: JobPlan) -> dict[str, FileInUse]:
+    paths = {file.path for step in plan.steps for split in step.splits for file in split.files or (split,)}
+    replicas = min(max(plan.replicas, LEAST_REPLICAS), MOST_REPLICAS)
+    found = [path for text in sorted(paths) if (path := RingPath.parse(text)) is not None]
+    return {
+        path.file: FileInUse(
+            file=path.file, blocks=block_count(path.size_bytes, path.block_bytes), replicas=replicas
+        )
+        for path in found
+    }

@@ -1,0 +1,155 @@
+"""Holds clients' questions about names until this peer may answer them, or says why it cannot.
+
+A question waits for its check (`p2p.files.confirming`), or, in a ring without voters, until the peer has
+caught up (`p2p.files.catching_up`). When its patience is over, the client is told to ask again if the peer is
+still catching up. If too many voters are absent, it is told which, and what to do.
+
+The names of uploaded inputs are random, so no other put can compete for one. They need no voters, and a job
+can be submitted to any peer that runs.
+
+Pure: no clock, socket, file or process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
+from typing import Any, Final, assert_never
+
+from membership.features import supports
+from membership.view import NodeId
+from p2p.engine.context import Context
+from p2p.files.catalogue import INPUTS
+from p2p.files.catching_up import CatchingUp
+from p2p.files.confirming import Check, Confirming
+from p2p.messages import files as f
+from p2p.messages.questions import Refused
+from p2p.reasons import FileReason
+from p2p.transport.interface import Connection
+
+__all__ = ["HeldQuestions", "Question"]
+
+MAX_HELD: Final = 4_096
+LONGEST_S: Final = 12.0
+# Clients of release 0.2 wait 3 s for most answers, and 15 s for a naming.
+UNSTATED_S: Final = 2.7
+
+Question = f.BeginPut | f.NameFile | f.AskFile | f.AskFiles
+
+
+@dataclass(slots=True)
+class _Held:
+    question: Question
+    connection: Connection
+    until: float
+    check: Check | None = None
+
+
+class HeldQuestions:
+    """The questions that wait at one peer.
+
+    Args:
+        context: this peer.
+        catching_up, confirming: know whether it is behind.
+        answer: answers a question; it gets the voters for a put, none if the ring has none.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        catching_up: CatchingUp,
+        confirming: Confirming,
+        answer: Callable[[Question, Connection, tuple[NodeId, ...], float], None],
+    ) -> None:
+        self._context = context
+        self._catching_up = catching_up
+        self._confirming = confirming
+        self._answer = answer
+        self._held: list[_Held] = []
+
+    def take(self, question: Question, connection: Connection, now: float) -> None:
+        """Answer a question now if possible, or else hold it."""
+        patience_s = question.patience_s or (LONGEST_S if isinstance(question, f.NameFile) else UNSTATED_S)
+        held = _Held(question, connection, now + min(patience_s, LONGEST_S))
+        if len(self._held) >= MAX_HELD:
+            self._refuse(held)
+        elif not self._try(held, now):
+            self._held.append(held)
+
+    def tick(self, now: float) -> None:
+        """Answer the questions whose checks have passed or whose time is over."""
+        self._held = [held for held in self._held if not self._try(held, now)]
+
+    def next_deadline(self) -> float:
+        """When to be ticked again, unless a message comes first."""
+        return min(held.until for held in self._held) if self._held else inf
+
+    def _try(self, held: _Held, now: float) -> bool:
+        voters = self._voters_for(held, now)
+        if voters is None and now < held.until:
+            return False
+        if held.check is not None:
+            self._confirming.end(held.check)
+        if voters is None:
+            self._refuse(held)
+        else:
+            self._answer(held.question, held.connection, voters, now)
+        return True
+
+    def _voters_for(self, held: _Held, now: float) -> tuple[NodeId, ...] | None:
+        """Return None while a question must wait. Otherwise, for a naming, the voters that decide it."""
+        question, view = held.question, self._context.view
+        if not supports(view, "names"):
+            return () if self._catching_up.is_done else None
+        name = _subject(question)
+        if f"{name}/".startswith(INPUTS):
+            is_ready = self._catching_up.is_done or self._confirming.voters.is_settled
+            return tuple([member.id for member in view.alive]) if is_ready else None
+        if held.check is None:
+            is_listing = isinstance(question, f.AskFiles)
+            held.check = self._confirming.begin(now, **{"prefix" if is_listing else "name": name})
+        if isinstance(question, f.AskFile | f.AskFiles):
+            return () if self._confirming.may_read(held.check, now) else None
+        found = self._confirming.deciding(held.check, now)
+        return found.nodes if found is not None and found.nodes else None
+
+    def _refuse(self, held: _Held) -> None:
+        question = held.question
+        is_final = self._catching_up.is_done and self._confirming.is_hopeless()
+        text = "this peer has not yet caught up with the names on the ring: try again"
+        if is_final:
+            absent = ", ".join(node[:8] for node in self._confirming.absent())
+            text = (
+                f"too few of the peers that keep the ring's names are here (absent: {absent}): start them, "
+                "or run 'ringreduce forget-absent' if they are lost for good"
+            )
+        is_behind = bool(question.patience_s) and not is_final
+        reason = FileReason.BUSY if is_behind else FileReason.QUORUM
+        fields: dict[str, Any] = {
+            "number": question.number,
+            "reason": reason,
+            "text": text,
+            "is_behind": is_behind,
+        }
+        answer: object
+        match question:
+            case f.BeginPut():
+                answer = f.PutBegun(**fields)
+            case f.NameFile():
+                answer = f.FileNamed(**fields)
+            case f.AskFile() | f.AskFiles() if not question.patience_s:
+                answer = Refused(number=question.number, kind="behind", text=text[:1024])
+            case f.AskFile():
+                answer = f.FileIs(entry=None, **fields)
+            case f.AskFiles():
+                answer = f.FilesAre(rows=(), more=False, **fields)
+            case _:
+                assert_never(question)
+        self._context.answer(held.connection, answer)
+
+
+def _subject(question: Question) -> str:
+    if isinstance(question, f.NameFile):
+        return question.entry.name
+    return question.prefix if isinstance(question, f.AskFiles) else question.name

@@ -1,0 +1,70 @@
+"""Durable storage for the list of voters (`p2p.files.voters`).
+
+The file names the disk id under which it was written. A peer that starts from a backup takes a new one. It
+may have lost entries that it accepted, so it starts without a list, as a new peer does. The same holds if the
+file is damaged or of a later format.
+
+This module reads, writes and syncs a file.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from msgspec import MsgspecError, Struct, json
+
+from mapreduce.durable import write_durably
+from p2p.files.voters import Remembered
+
+__all__ = ["VoterFile"]
+
+FILE: Final = "voters.json"
+FORMAT: Final = 1
+
+
+class _Content(Struct, frozen=True):
+    format: int
+    disk: str
+    remembered: Remembered
+
+
+class VoterFile:
+    """The file in a directory of names.
+
+    Args:
+        directory: None stores nothing.
+        disk: this peer's disk id.
+    """
+
+    def __init__(self, directory: str | None, disk: str) -> None:
+        self._path = None if directory is None else os.path.join(directory, FILE)
+        self._disk = disk
+        self._stored = Remembered()
+
+    def load(self) -> Remembered:
+        """Return what was saved.
+
+        Raises:
+            OSError: the file is there and cannot be read.
+        """
+        if self._path is None:
+            return self._stored
+        try:
+            with open(self._path, "rb") as file:
+                content = json.decode(file.read(), type=_Content)
+        except (FileNotFoundError, MsgspecError, UnicodeError, RecursionError):
+            return self._stored
+        if (content.format, content.disk) == (FORMAT, self._disk):
+            self._stored = content.remembered
+        return self._stored
+
+    def save(self, remembered: Remembered) -> None:
+        """Make it durable, if it has changed.
+
+        Raises:
+            OSError: the disk is full or broken.
+        """
+        if self._path is not None and remembered != self._stored:
+            write_durably(self._path, json.encode(_Content(FORMAT, self._disk, remembered)).decode() + "\n")
+        self._stored = remembered
