@@ -350,7 +350,9 @@ class Confirming:
         voters, time_s = self.voters, self._context.clock.at(now)
         before = voters.own
         answers = [answer for node, answer in check.answers.items() if node in lists]
-        ours = [one.report.parting.dropped_at_s for one in answers if one.report.parting is not None]
+        # We have returned only when we are on their lists: then a further absence makes a new parting.
+        reports = [one.report for one in answers if self._context.me in one.report.voters.nodes]
+        ours = [report.parting.dropped_at_s for report in reports if report.parting is not None]
         voters.returned_s = max([voters.returned_s, *ours])
         voters.adopt(found or before, [parting for answer in answers for parting in answer.partings])
         self._shared_at_s.update(dict.fromkeys(lists, time_s))
