@@ -8,7 +8,7 @@
     python -m tools.bench grow            # how the cost grows with input, partitions, tasks and peers
 
 *Sides.*  `ours` is `ringreduce run`, from the start of the process to its end.  `single` is one thread of
-plain Python, `pair` two processes that share the work by hand (`tools/bench_scripts.py`); each is the
+plain Python, `pair` two processes that share the work by hand (`tools/benchmarks/scripts.py`); each is the
 form that a careful person writes on an afternoon, taking lines apart as our job does.  All start a cold
 interpreter, read the same files, and write the whole answer to the same disk, as lines of key, tab and
 value; the sort writes records, ours within msgpack.  Ours adds what the others leave out: output in key
@@ -22,7 +22,7 @@ to `single`.
 order.  A side that gives another answer ends the benchmark.
 
 This module runs processes and writes files; what it measures, and how, stands in
-`tools/bench_measure.py`."""
+`tools/benchmarks/processes.py`."""
 
 from __future__ import annotations
 
@@ -39,18 +39,19 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from tools.bench_inputs import InputSpec, made_apart, read_through
-from tools.bench_measure import CommandFailed, Usage, measure
-from tools.bench_output import Answer, digest
 from tools.benchmarks import command as comparison
 from tools.benchmarks.arguments import one_or_more, positive, size
 from tools.benchmarks.checkouts import Checkout, conditions
 from tools.benchmarks.compare import AnswersDiffer
+from tools.benchmarks.digests import Answer, digest
 from tools.benchmarks.growth import real
+from tools.benchmarks.inputs import InputSpec, made_apart, read_through
+from tools.benchmarks.processes import CommandFailed, Usage, measure
+from tools.benchmarks.rounds import in_turns
 from tools.benchmarks.tables import condition_lines
 
 REPOSITORY = Path(__file__).resolve().parents[1]
-JOBS = REPOSITORY / "tools" / "bench_jobs.py"
+JOBS = REPOSITORY / "tools" / "benchmarks" / "jobs.py"
 SIDES = ("single", "pair", "ours")
 STARTUP_ROUNDS = 20
 
@@ -74,9 +75,9 @@ class Row:
 
     Attributes:
         title: for people.
-        kind: of the input, see `tools.bench_inputs`.
-        job: the name of our job in `tools/bench_jobs.py`.
-        script: the name of the other sides' functions in `tools/bench_scripts.py`.
+        kind: of the input, see `tools.benchmarks.inputs`.
+        job: the name of our job in `tools/benchmarks/jobs.py`.
+        script: the name of the other sides' functions in `tools/benchmarks/scripts.py`.
         options: what our command gets besides.
         ordered: the answer's order counts.
     """
@@ -141,25 +142,24 @@ def run_row(name: str, inputs: list[Path], sides: Sequence[str], rounds: int, ou
         AnswersDiffer: they do not agree.
     """
     row = ROWS[name]
-    usages: dict[str, list[Usage]] = {side: [] for side in sides}
-    agreed: Answer | None = None
-    for number in range(rounds):
-        for place in range(len(sides)):
-            side = sides[(number + place) % len(sides)]
-            try:
-                usage = measure(
-                    command_of(side, row, inputs, out),
-                    environment={"PYTHONPATH": str(REPOSITORY)},
-                    directory=inputs[0].parent,
-                )
-                answer = digest(out, ordered=row.ordered, packed=side == "ours" and row.ordered)
-            finally:
-                shutil.rmtree(out, ignore_errors=True)
-            if agreed is not None and answer != agreed:
-                raise AnswersDiffer(f"{name}: {side} gave {answer}, others before it {agreed}")
-            agreed = answer
-            usages[side].append(usage)
-            say(f"{name} {side}: {usage.wall_s:.2f} s, {usage.cpu_s:.2f} s of processor time")
+    answers: list[Answer] = []
+
+    def run(side: str) -> Usage:
+        try:
+            usage = measure(
+                command_of(side, row, inputs, out),
+                environment={"PYTHONPATH": str(REPOSITORY)},
+                directory=inputs[0].parent,
+            )
+            answers.append(digest(out, ordered=row.ordered, packed=side == "ours" and row.ordered))
+        finally:
+            shutil.rmtree(out, ignore_errors=True)
+        if answers[-1] != answers[0]:
+            raise AnswersDiffer(f"{name}: {side} gave {answers[-1]}, others before it {answers[0]}")
+        say(f"{name} {side}: {usage.wall_s:.2f} s, {usage.cpu_s:.2f} s of processor time")
+        return usage
+
+    usages = in_turns(sides, rounds, run)
     single = median(usage.wall_s for usage in usages["single"]) if "single" in usages else None
     return [summarised(name, side, usages[side], single) for side in sides]
 
@@ -185,7 +185,7 @@ def command_of(side: str, row: Row, inputs: Sequence[Path], out: Path) -> list[s
     if side == "ours":
         command = [sys.executable, "-m", "p2p.cli", "run", f"{JOBS}:{row.job}", *names]
         return [*command, "-o", str(out), "--quiet", *row.options]
-    return [sys.executable, "-m", "tools.bench_scripts", side, row.script, str(out), *names]
+    return [sys.executable, "-m", "tools.benchmarks.scripts", side, row.script, str(out), *names]
 
 
 def measure_startup(cache: Path, rounds: int) -> list[Line]:
@@ -200,13 +200,13 @@ def measure_startup(cache: Path, rounds: int) -> list[Line]:
         "single": [sys.executable, "-c", bare],
         "ours": [sys.executable, "-m", "p2p.cli", "run", "job.py", "input.txt", "-o", str(out), "--quiet"],
     }
-    usages: dict[str, list[Usage]] = {side: [] for side in commands}
-    for _ in range(rounds):
-        for side, command in commands.items():
-            usages[side].append(
-                measure(command, environment={"PYTHONPATH": str(REPOSITORY)}, directory=folder)
-            )
-            shutil.rmtree(out, ignore_errors=True)
+
+    def run(side: str) -> Usage:
+        usage = measure(commands[side], environment={"PYTHONPATH": str(REPOSITORY)}, directory=folder)
+        shutil.rmtree(out, ignore_errors=True)
+        return usage
+
+    usages = in_turns(commands, rounds, run)
     single = median(usage.wall_s for usage in usages["single"])
     return [summarised("startup", side, usages[side], single) for side in commands]
 

@@ -14,7 +14,7 @@ import pytest
 from p2p.client.local_peers import LocalPeers
 from p2p.transport.key_source import KeySource
 from tests.p2p.transfer_pair import Pair
-from tools.measure_membership import Watchtower
+from tools.benchmarks.detection import Watchtower
 
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
 

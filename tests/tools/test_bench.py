@@ -16,9 +16,9 @@ import pytest
 
 from mapreduce.examples.log_hits import LINE
 from tools import bench
-from tools.bench_inputs import InputSpec, log_lines, make, read_books, sort_records, text_lines
-from tools.bench_measure import CommandFailed, TookTooLong, Usage, measure
-from tools.bench_output import digest
+from tools.benchmarks.digests import digest
+from tools.benchmarks.inputs import InputSpec, log_lines, make, read_books, sort_records, text_lines
+from tools.benchmarks.processes import CommandFailed, TookTooLong, Usage, measure
 
 
 @pytest.fixture

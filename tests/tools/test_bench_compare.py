@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from tools import bench
-from tools.bench_inputs import InputSpec, make
-from tools.bench_measure import CommandFailed, TookTooLong
 from tools.benchmarks.checkouts import Checkout
 from tools.benchmarks.compare import ONCE_ABOVE_S, AnswersDiffer, compare, difference_of, last_words
 from tools.benchmarks.environments import Engine, EngineMissing, interpreter_of
 from tools.benchmarks.growth import strikes
 from tools.benchmarks.growth.strikes import Strike
+from tools.benchmarks.inputs import InputSpec, make
+from tools.benchmarks.processes import CommandFailed, TookTooLong
 from tools.benchmarks.questions import QUESTIONS, Question
 from tools.benchmarks.results import Recovery, Results, as_json, line_of, read
 from tools.benchmarks.sides import REPOSITORY, ByHand, Embedded, Run, Side, WarmClient, parse_swarm

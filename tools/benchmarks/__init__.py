@@ -1,4 +1,4 @@
-"""The comparison and the growth curves of `python -m tools.bench compare` and `grow`.
+"""Benchmarks: the parts of `python -m tools.bench`, and commands of their own.
 
 =================  ====================================================================================
 ``questions``      what is asked: the questions, their inputs, and the job of ours that answers each
@@ -14,6 +14,12 @@
 ``plots``          pictures
 ``growth/``        how the cost grows with input, tasks and peers, real or simulated; lost peers
 ``micro/``         the hot paths one by one, with pytest-benchmark
-``RESULTS.md``     what was measured last, with ``plots/``
+``rounds``         the measuring loop; ``processes``: what one run of a command costs
+``inputs``         seeded inputs; ``digests``: answers reduced to what can be compared
+``jobs``           our jobs; ``scripts``: the same questions in plain Python
 =================  ====================================================================================
+
+Each of these is a command, `python -m tools.benchmarks.NAME --help`: ``small_jobs``, ``swarm_jobs``,
+``stages``, ``pairs``, ``reading``, ``records``, ``streaming``, ``detection`` (of failed peers) and
+``leftovers`` (of many jobs).
 """

@@ -1,4 +1,4 @@
-"""Two joins and PageRank as a careful person writes them without any engine; see `tools/bench_scripts.py`.
+"""Two joins and PageRank as a careful person writes them without any engine; see `scripts.py`.
 
     python -m tools.benchmarks.by_hand single|pair join|similarity|pagerank OUT INPUT...
 
@@ -20,8 +20,8 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
-from tools.bench_scripts import SIDES, Chunk, half_of, in_two_processes, lines_in, write_part
 from tools.benchmarks.questions import DAMPING, PAGERANK_ROUNDS
+from tools.benchmarks.scripts import SIDES, Chunk, half_of, in_two_processes, lines_in, write_part
 from tools.benchmarks.similarity import answer_lines
 
 CUSTOMER_FIELDS = 3

@@ -18,8 +18,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tools.bench_measure import CommandFailed, measure
 from tools.benchmarks.growth.strikes import Strike
+from tools.benchmarks.processes import CommandFailed, measure
 from tools.benchmarks.questions import Question
 from tools.benchmarks.sides import NOTHING, REPOSITORY, Embedded, OurSwarm, Run
 

@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Any
 
 from mapreduce.columns import INSTALL, has_arrow
-from tools.bench_inputs import InputSpec, made_apart, read_through
 from tools.benchmarks.arguments import one_or_more, positive, size
 from tools.benchmarks.checkouts import Checkout, InCheckout, checkout_at, conditions
 from tools.benchmarks.compare import compare
 from tools.benchmarks.environments import ENGINES, EngineMissing, interpreter_of
+from tools.benchmarks.inputs import InputSpec, made_apart, read_through
 from tools.benchmarks.plots import draw_comparison, why_not
 from tools.benchmarks.questions import QUESTIONS
 from tools.benchmarks.results import Results, as_json, read, this_machine

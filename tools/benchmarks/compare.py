@@ -21,11 +21,12 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from statistics import median
 
-from tools.bench_measure import CommandFailed, TookTooLong
-from tools.bench_output import Answer, digest, raw_digest
+from tools.benchmarks.digests import Answer, digest, raw_digest
 from tools.benchmarks.growth.strikes import Strike
+from tools.benchmarks.processes import CommandFailed, TookTooLong
 from tools.benchmarks.questions import QUESTIONS, Answers, Question
 from tools.benchmarks.results import Recovery, Results
+from tools.benchmarks.rounds import in_turns
 from tools.benchmarks.sides import Side
 
 # Sums of the same floats in different orders differ in their last digits, and rounds add to that.
@@ -141,25 +142,27 @@ def compare(
     question = QUESTIONS[name]
     able = [side for side in sides if question.asked not in side.cannot]
     agreement = Agreement(question)
-    slow: set[str] = set()
-    for number in range(rounds):
-        for side in turned([side for side in able if side.name not in slow], number):
-            try:
-                run = side.answer(question, inputs, out)
-                agreement.hold(side.name, out, packed=side.packs_records)
-            except CommandFailed as error:
-                if not side.is_foreign:
-                    raise
-                able.remove(side)
-                results.left_out.append(f"{side.name} is left out of {question.title}: {last_words(error)}")
-                say(results.left_out[-1])
-                continue
-            finally:
-                shutil.rmtree(out, ignore_errors=True)
-            results.add(name, side.name, run)
-            if side.is_foreign and run.job_s > ONCE_ABOVE_S:
-                slow.add(side.name)
-            say(f"{name} {side.name}: {run.job_s:.2f} s, {run.cpu_s:.2f} s of processor time")
+    by_name = {side.name: side for side in able}
+
+    def ask(side_name: str) -> float | None:
+        side = by_name[side_name]
+        try:
+            run = side.answer(question, inputs, out)
+            agreement.hold(side.name, out, packed=side.packs_records)
+        except CommandFailed as error:
+            if not side.is_foreign:
+                raise
+            able.remove(side)
+            results.left_out.append(f"{side.name} is left out of {question.title}: {last_words(error)}")
+            say(results.left_out[-1])
+            return None
+        finally:
+            shutil.rmtree(out, ignore_errors=True)
+        results.add(name, side.name, run)
+        say(f"{name} {side.name}: {run.job_s:.2f} s, {run.cpu_s:.2f} s of processor time")
+        return None if side.is_foreign and run.job_s > ONCE_ABOVE_S else run.job_s
+
+    in_turns(by_name, rounds, ask)
     for side in able if kill else ():
         undisturbed_s = median(run.job_s for run in results.runs[name][side.name])
         for victim in side.victims:
@@ -169,12 +172,6 @@ def compare(
                 say(f"{name} {side.name}, {victim} killed: {recovery.wall_s:.2f} s {recovery.note}")
                 if not recovery.survived:
                     break  # another job would be lost in the same way
-
-
-def turned(sides: Sequence[Side], number: int) -> list[Side]:
-    """Return the sides in the order of a round: each round begins with another one."""
-    place = number % len(sides) if sides else 0
-    return [*sides[place:], *sides[:place]]
 
 
 def struck(

@@ -15,7 +15,7 @@ from enum import Enum
 
 PAGERANK_ROUNDS = 5
 DAMPING = 0.85
-JOBS = "tools/bench_jobs.py"
+JOBS = "tools/benchmarks/jobs.py"
 STARTUP = "startup"
 TARGET_SIDES = ("embedded", "swarm-2x2")
 TARGET_BYTES = 256_000_000
@@ -35,7 +35,7 @@ class Question:
 
     Attributes:
         title: for people.
-        kind: of its input, see `tools.bench_inputs`.
+        kind: of its input, see `tools.benchmarks.inputs`.
         job: what `ringreduce run` and `submit` are given as JOB, from the repository's directory on.
         asked: the name that scripts and engines know the question by.
         options: what our command gets besides.

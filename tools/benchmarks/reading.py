@@ -26,6 +26,7 @@ from pathlib import Path
 from p2p.client.local_swarm import LocalSwarm
 from tools.benchmarks.arguments import positive, size
 from tools.benchmarks.checkouts import Checkout, checkout_at
+from tools.benchmarks.rounds import in_turns
 
 JOBS = """
 from mapreduce import Csv, Job
@@ -49,13 +50,13 @@ def _children_cpu_s() -> float:
 def _medians(sides: Sequence[Callable[[], bytes]], rounds: int, clock: Callable[[], float]) -> list[float]:
     if len({side() for side in sides}) > 1:  # this also warms the caches
         sys.exit("the outputs differ")
-    seconds: list[list[float]] = [[] for _ in sides]
-    for turn in range(rounds):
-        for index in sorted(range(len(sides)), reverse=bool(turn % 2)):
-            start = clock()
-            sides[index]()
-            seconds[index].append(clock() - start)
-    return [statistics.median(column) for column in seconds]
+
+    def seconds(side: Callable[[], bytes]) -> float:
+        start = clock()
+        side()
+        return clock() - start
+
+    return [statistics.median(column) for column in in_turns(sides, rounds, seconds).values()]
 
 
 def _small_files(options: argparse.Namespace, directory: Path) -> None:

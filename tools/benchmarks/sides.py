@@ -36,10 +36,10 @@ from typing import Protocol
 from p2p.client.local_peers import LocalPeers
 from p2p.client.swarm import Swarm
 from p2p.messages.questions import AskMembers, MembersAre
-from tools.bench_measure import CommandFailed, Usage, measure
 from tools.benchmarks.by_hand import SINGLE
 from tools.benchmarks.environments import Engine
 from tools.benchmarks.growth.strikes import PEER, VICTIMS, Strike
+from tools.benchmarks.processes import CommandFailed, Usage, measure
 from tools.benchmarks.questions import Question
 
 REPOSITORY = Path(__file__).resolve().parents[2]
@@ -129,7 +129,7 @@ class Side(Protocol):
 def script_command(side: str, question: Question, inputs: Sequence[Path], out: Path) -> list[str]:
     """Return the command of one of the two sides by hand; it runs in the directory of the inputs."""
     names = [path.name for path in inputs]
-    module = "tools.benchmarks.by_hand" if question.asked in SINGLE else "tools.bench_scripts"
+    module = "tools.benchmarks.by_hand" if question.asked in SINGLE else "tools.benchmarks.scripts"
     return [sys.executable, "-m", module, side, question.asked, str(out), *names]
 
 

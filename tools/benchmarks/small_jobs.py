@@ -18,8 +18,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections import defaultdict
 from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 TARGETS_MS = {"run": 160, "script": 160, "submit": 180, "handle": 50}
@@ -66,8 +66,9 @@ def _cpu_s() -> float:
 
 def measure(pythons: dict[str, str], rounds: int) -> dict[tuple[str, str], list[tuple[float, ...]]]:
     """Return the wall and CPU milliseconds of each round, by way and installation."""
+    from tools.benchmarks.rounds import in_turns  # a driver has no `tools` of this checkout
+
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
-    times = defaultdict(list)
     with tempfile.TemporaryDirectory(prefix="ringreduce-small-") as folder, ExitStack() as stack:
         Path(folder, "count.py").write_text(JOB)
         Path(folder, "input.txt").write_text("a few words, and a few more\n" * 10)
@@ -84,14 +85,16 @@ def measure(pythons: dict[str, str], rounds: int) -> dict[tuple[str, str], list[
             )
             for side, python in pythons.items()
         }
-        for way in [*TARGETS_MS] * (rounds + 1):
-            for side, driver in drivers.items():
-                assert driver.stdout is not None
-                print(way, file=driver.stdin, flush=True)
-                if not (answer := driver.stdout.readline()):
-                    sys.exit(f"{way} failed with {pythons[side]}")
-                times[way, side].append(tuple(map(float, answer.split())))
-    return {key: runs[1:] for key, runs in times.items()}
+
+        def run(row: tuple[str, str]) -> tuple[float, ...]:
+            way, driver = row[0], drivers[row[1]]
+            assert driver.stdout is not None
+            print(way, file=driver.stdin, flush=True)
+            if not (answer := driver.stdout.readline()):
+                sys.exit(f"{way} failed with {pythons[row[1]]}")
+            return tuple(map(float, answer.split()))
+
+        return in_turns(product(TARGETS_MS, drivers), rounds, run, warm_up=1)
 
 
 def main() -> None:

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from itertools import cycle, islice
 from pathlib import Path
 
-from tools import bench_inputs
+from tools.benchmarks import inputs as bench_inputs
 from tools.chaos.options import count, size
 from tools.chaos.scenarios import VICTIMS, Blow, Setup, Trial, run_trials, shortfall, table
 from tools.chaos.workloads import JOBS, Workload, expected_of

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tools import bench_inputs
+from tools.benchmarks import inputs as bench_inputs
 
 __all__ = [
     "JOBS",

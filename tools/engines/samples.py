@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tools.bench_inputs import InputSpec, make
+from tools.benchmarks.inputs import InputSpec, make
 
 KINDS = {
     "crawl_summary": "crawl",

@@ -28,7 +28,7 @@ from p2p.process.system import raise_descriptor_limit
 from p2p.transport.key_source import KeySource
 from p2p.transport.keys import KeyPair, KeySet, generate
 from p2p.transport.zmq_transport import new_key_pair
-from tools.measure_membership import Watchtower
+from tools.benchmarks.detection import Watchtower
 
 pytestmark = pytest.mark.slow
 

@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from p2p.client.local_peers import LocalPeers, PeerProcess
-from tools.measure_membership import Watchtower
+from tools.benchmarks.detection import Watchtower
 
 pytestmark = pytest.mark.slow
 

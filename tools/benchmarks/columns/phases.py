@@ -21,8 +21,8 @@ from pathlib import Path
 from types import FrameType
 
 from mapreduce.loading.finding import load
-from tools.bench_inputs import InputSpec, made_apart
 from tools.benchmarks.arguments import one_or_more, size
+from tools.benchmarks.inputs import InputSpec, made_apart
 from tools.benchmarks.questions import QUESTIONS, Question
 from tools.benchmarks.sides import REPOSITORY
 from tools.benchmarks.tables import Row, written

@@ -22,10 +22,10 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from tools.bench_inputs import InputSpec, made_apart
-from tools.bench_measure import Usage, measure
 from tools.benchmarks.arguments import one_or_more, positive, positives, size, sizes
 from tools.benchmarks.growth.curves import Curves, Point, curve_tables, curves_json, slope
+from tools.benchmarks.inputs import InputSpec, made_apart
+from tools.benchmarks.processes import Usage, measure
 from tools.benchmarks.questions import QUESTIONS
 from tools.benchmarks.results import this_machine
 from tools.benchmarks.sides import ENVIRONMENT, RUN_LIMIT_S, ringreduce, standing

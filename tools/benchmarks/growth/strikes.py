@@ -22,7 +22,7 @@ from pathlib import Path
 from p2p.client.local_peers import LocalPeers
 from p2p.client.swarm import Swarm
 from p2p.errors import PeerError
-from tools.bench_measure import Process, tree
+from tools.benchmarks.processes import Process, tree
 
 WORKER, COORDINATOR, PEER = "worker", "coordinator", "peer"
 VICTIMS = (WORKER, COORDINATOR)

@@ -1,7 +1,7 @@
 """Measure what membership promises, on real peers of this machine.
 
-    python -m tools.measure_membership --peers 16
-    python -m tools.measure_membership --peers 32 --loaded 300
+    python -m tools.benchmarks.detection --peers 16
+    python -m tools.benchmarks.detection --peers 32 --loaded 300
 
 Starts peers (`p2p.client.local_peers.LocalPeers`), watches the events of all of them at once, does something
 to one of

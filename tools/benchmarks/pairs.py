@@ -1,7 +1,7 @@
 """What it costs to collect, combine and write the pairs of a map task, against another checkout.
 
-    git clone . /tmp/before && git -C /tmp/before checkout b7ea9ba
-    python -m tools.measure_pairs --against /tmp/before --rounds 10
+    git clone . /tmp/before && git -C /tmp/before checkout HEAD~1
+    python -m tools.benchmarks.pairs --against /tmp/before --rounds 10
 
 Both sides run in turn, each round in a new process; shown are medians of CPU time and their ratio.  The jobs
 yield numbers, strings and tuples of them, which is what most jobs yield.
@@ -14,8 +14,11 @@ import random
 import statistics
 import subprocess
 import sys
+from functools import partial
 from itertools import accumulate
 from pathlib import Path
+
+from tools.benchmarks.rounds import in_turns
 
 __all__ = ["main"]
 
@@ -106,19 +109,18 @@ def _seconds(side: Path, name: str, text: str) -> float:
 
 def main() -> None:
     """Measure, and print a line a job."""
-    parser = argparse.ArgumentParser(prog="python -m tools.measure_pairs", description=__doc__.split("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog="python -m tools.benchmarks.pairs", description=__doc__.split("\n")[0]
+    )
     parser.add_argument("--against", type=Path, required=True, metavar="DIR", help="the other checkout")
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
-    here, other = Path(__file__).resolve().parents[1], options.against.resolve()
+    here, other = Path(__file__).resolve().parents[2], options.against.resolve()
     text = _text(options.seed)
     print(f"{'pairs of':10}{'other':>9}{'here':>9}{'ratio':>8}")
     for name in JOBS:
-        taken: dict[Path, list[float]] = {here: [], other: []}
-        for turn in range(options.rounds):
-            for side in (here, other) if turn % 2 else (other, here):
-                taken[side].append(_seconds(side, name, text))
+        taken = in_turns((other, here), options.rounds, partial(_seconds, name=name, text=text))
         new, old = (statistics.median(taken[side]) for side in (here, other))
         print(f"{name:10}{old:7.3f} s{new:7.3f} s{new / old:8.2f}", flush=True)
 

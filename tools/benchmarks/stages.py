@@ -1,6 +1,6 @@
 """Measure what a stage with many maps and partitions costs the peers that run it.
 
-    python -m tools.measure_stages 28x5000 178x3000 1000x5000
+    python -m tools.benchmarks.stages 28x5000 178x3000 1000x5000
 
 Each map task of `MAPSxPARTITIONS` gives one pair to every partition, which is the most that a stage can ask
 of its peers.  Prints for each stage how long it took, and of each peer the most memory, its processor time
@@ -25,7 +25,7 @@ from p2p.client.connection import Client
 from p2p.client.local_swarm import LocalSwarm
 from p2p.messages.questions import AskMembers, MembersAre
 from tools.benchmarks.arguments import positive, size
-from tools.measure_membership import Report
+from tools.benchmarks.detection import Report
 
 LIMIT_S = 3_600.0
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
@@ -112,7 +112,7 @@ def _stage(text: str) -> tuple[int, int]:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the stages that were asked for; return the exit code."""
     parser = argparse.ArgumentParser(
-        prog="python -m tools.measure_stages", description=(__doc__ or "").partition("\n")[0]
+        prog="python -m tools.benchmarks.stages", description=(__doc__ or "").partition("\n")[0]
     )
     parser.add_argument("stages", nargs="+", type=_stage, metavar="MAPSxPARTITIONS")
     parser.add_argument("--peers", type=positive, default=3, help="how many (3)")

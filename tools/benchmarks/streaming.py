@@ -1,7 +1,7 @@
 """How fast jobs of Hadoop Streaming and mrjob run here: word counts, against what else runs them.
 
-    python -m tools.measure_streaming --size 256MB --rounds 5 [--books DIR]
-    python -m tools.measure_streaming --size 16MB --rounds 5 --mrjob PYTHON
+    python -m tools.benchmarks.streaming --size 256MB --rounds 5 [--books DIR]
+    python -m tools.benchmarks.streaming --size 16MB --rounds 5 --mrjob PYTHON
 
 Without --mrjob the same two Python scripts run as a streaming job and in a shell's pipeline around
 `LC_ALL=C sort`.  With it the same file runs here and under mrjob's own local runner; PYTHON is one that
@@ -25,7 +25,8 @@ import time
 from pathlib import Path
 
 from mapreduce.cli.settings import parse_size
-from tools.bench_inputs import InputSpec, made_apart
+from tools.benchmarks.inputs import InputSpec, made_apart
+from tools.benchmarks.rounds import in_turns
 
 __all__ = ["main"]
 
@@ -107,7 +108,7 @@ def _children_s() -> float:
 def main() -> None:
     """Measure, and print a line a side."""
     parser = argparse.ArgumentParser(
-        prog="python -m tools.measure_streaming", description=(__doc__ or "").split("\n")[0]
+        prog="python -m tools.benchmarks.streaming", description=(__doc__ or "").split("\n")[0]
     )
     parser.add_argument("--size", type=parse_size, default=64 << 20, help="of the input")
     parser.add_argument("--rounds", type=int, default=3)
@@ -126,14 +127,16 @@ def main() -> None:
                 joined.writelines(path.read_bytes() for path in files)
             files = [place / "input.txt"]
         commands = _commands(files, place, options.mrjob, options.reduces)
-        taken: dict[str, list[tuple[float, float]]] = {side: [] for side in commands}
-        for turn in range(options.rounds):
-            lines = []
-            for side in list(commands)[:: -1 if turn % 2 else 1]:
-                taken[side].append(_run(commands[side], place / "output"))
-                lines.append(sorted((place / "output").read_bytes().split(b"\n")))
-            if lines[0] != lines[1]:
+        outputs: set[int] = set()
+
+        def run(side: str) -> tuple[float, float]:
+            times = _run(commands[side], place / "output")
+            outputs.add(hash(tuple(sorted((place / "output").read_bytes().split(b"\n")))))
+            if len(outputs) > 1:
                 sys.exit("the outputs differ")
+            return times
+
+        taken = in_turns(commands, options.rounds, run)
     walls = []
     for side, times in taken.items():
         wall_s, cpu_s = (statistics.median(column) for column in zip(*times, strict=True))

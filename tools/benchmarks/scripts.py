@@ -1,6 +1,6 @@
 """What a careful person writes without us, one function a row: the other sides of the benchmark.
 
-    python -m tools.bench_scripts single|pair ROW OUT INPUT...
+    python -m tools.benchmarks.scripts single|pair ROW OUT INPUT...
 
 `single` is one thread that holds everything in dictionaries.  `pair` is the usual next step by hand: two
 processes map half of the input each, divide what they found by the hash of the key into a blob of text

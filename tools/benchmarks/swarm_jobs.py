@@ -1,9 +1,9 @@
 """Measure how fast jobs run on a swarm of real peers of this machine.
 
-    python -m tools.measure_jobs tasks                          # 1,000 empty map tasks on 4 peers
-    python -m tools.measure_jobs small --rounds 20              # a job of ten lines on a standing swarm
-    python -m tools.measure_jobs large --size 256MB --rounds 5  # beside the embedded engine
-    python -m tools.measure_jobs large --rows sort --cache DIR --books DIR-OF-BOOKS
+    python -m tools.benchmarks.swarm_jobs tasks  # 1,000 empty map tasks on 4 peers
+    python -m tools.benchmarks.swarm_jobs small --rounds 20  # a job of ten lines on a standing swarm
+    python -m tools.benchmarks.swarm_jobs large --size 256MB --rounds 5  # beside the embedded engine
+    python -m tools.benchmarks.swarm_jobs large --rows sort --cache DIR --books DIR-OF-BOOKS
 
 *Tasks*: from a handle's `submit` to the job's end, as that client hears of it; so vetting, birth and the
 last commit count.
@@ -11,7 +11,7 @@ last commit count.
 *Small*: the whole process of `ringreduce submit`, and the same job through a standing `Swarm`, from `submit`
 until its pairs are here.  Each kind's first run finds peers that have never run a job; it is told apart.
 
-*Large*: the jobs of `tools/bench_jobs.py`, R=2, as `ringreduce submit`, in turns with `ringreduce run`; both
+*Large*: the jobs of `jobs.py`, R=2, as `ringreduce submit`, in turns with `ringreduce run`; both
 as whole processes that write the same parts to the same disk.  Their bytes are compared after every pair of
 runs.  The ratio is that of the medians.
 
@@ -43,10 +43,11 @@ from tools.bench import (
     TEN_LINE_JOB,
     command_of,
 )
-from tools.bench_inputs import InputSpec, made_apart
-from tools.bench_measure import CommandFailed, measure
 from tools.benchmarks.arguments import one_or_more, positive, size
-from tools.measure_membership import Report
+from tools.benchmarks.detection import Report
+from tools.benchmarks.inputs import InputSpec, made_apart
+from tools.benchmarks.processes import CommandFailed, measure
+from tools.benchmarks.rounds import in_turns
 
 LIMIT_S = 600.0
 TTL_S = 10.0  # results are fetched at once; kept longer they would fill the page cache
@@ -71,7 +72,6 @@ job = Job(mapper=mapper)
 
 def measure_tasks(options: argparse.Namespace, report: Report) -> None:
     """How many empty map tasks a second a swarm gets through."""
-    per_s: list[float] = []
     with (
         tempfile.TemporaryDirectory(prefix="ringreduce-measure-") as folder,
         LocalSwarm(peers=options.peers, slots=options.slots) as swarm,
@@ -80,15 +80,13 @@ def measure_tasks(options: argparse.Namespace, report: Report) -> None:
         path.write_bytes(b"0123456\n" * options.tasks)
         (Path(folder) / "empty.py").write_text(EMPTY_JOB)
         job, code, _ = finding.load(str(Path(folder) / "empty.py"), {})
-        for _ in range(options.rounds + 1):
-            began_at = time.monotonic()
+
+        def run() -> None:
             with swarm.submit(job, str(path), split_bytes=8, code=code) as handle:
-                view = handle.wait(LIMIT_S)
-                took_s = time.monotonic() - began_at
-                done = sum(stage.done for stage in view.stages)
+                done = sum(stage.done for stage in handle.wait(LIMIT_S).stages)
             assert done == options.tasks, f"{done} tasks of {options.tasks} were run"
-            per_s.append(options.tasks / took_s)
-            say(f"{options.tasks} tasks in {took_s:.2f} s")
+
+        per_s = [options.tasks / took_s for took_s in _timed(options.rounds, run)]
     first, *later = per_s
     median = statistics.median(later)
     measured = f"{median:,.0f}/s (first: {first:,.0f}/s)"
@@ -128,12 +126,13 @@ def _command(swarm: LocalSwarm, folder: Path) -> None:
 
 def _timed(rounds: int, run: Callable[[], None]) -> list[float]:
     """Run something once, and then so many times more; return what each took in seconds."""
-    walls_s: list[float] = []
-    for _ in range(rounds + 1):
+
+    def seconds(side: Callable[[], None]) -> float:
         began_at = time.monotonic()
-        run()
-        walls_s.append(time.monotonic() - began_at)
-    return walls_s
+        side()
+        return time.monotonic() - began_at
+
+    return in_turns([run], rounds + 1, seconds)[run]
 
 
 def _add_small(report: Report, what: str, walls_s: Sequence[float], most_s: float) -> None:
@@ -154,7 +153,7 @@ def measure_large(options: argparse.Namespace, report: Report) -> None:
             tempfile.TemporaryDirectory(prefix="out-", dir=options.cache.absolute()) as out,
             LocalSwarm(peers=options.peers, slots=options.slots) as swarm,
         ):
-            embedded_s, swarm_s = _in_turns(name, inputs, swarm, Path(out), options.rounds)
+            embedded_s, swarm_s = _both_walls(name, inputs, swarm, Path(out), options.rounds)
         ratio = statistics.median(swarm_s) / statistics.median(embedded_s)
         most = MOST_RATIO.get(name, MOST_RATIO_ELSE)
         walls = f"{statistics.median(swarm_s):.2f} s / {statistics.median(embedded_s):.2f} s"
@@ -162,7 +161,7 @@ def measure_large(options: argparse.Namespace, report: Report) -> None:
         report.add(what, f"{ratio:.2f} ({walls})", f"<= {most:.1f}", ratio <= most)
 
 
-def _in_turns(
+def _both_walls(
     name: str, inputs: Sequence[Path], swarm: LocalSwarm, out: Path, rounds: int
 ) -> tuple[list[float], list[float]]:
     """Return the walls of both sides, in seconds.
@@ -177,21 +176,23 @@ def _in_turns(
         "embedded": command_of("ours", row, inputs, out / "embedded"),
         "swarm": [*submit, *row.options],
     }
-    walls_s: dict[str, list[float]] = {side: [] for side in commands}
-    for number in range(rounds):
-        for side in sorted(commands, reverse=bool(number % 2)):
-            usage = measure(
-                commands[side],
-                environment={"PYTHONPATH": str(REPOSITORY), "RINGREDUCE_KEYS": str(swarm.keys_directory)},
-                directory=inputs[0].parent,
-                limit_s=LIMIT_S,
-                beside=[peer.pid for peer in swarm.local.peers] if side == "swarm" else (),
-            )
-            walls_s[side].append(usage.wall_s)
-            say(f"{name} {side}: {usage.wall_s:.2f} s, {usage.cpu_s:.2f} s of processor time")
-        _compare(out / "embedded", out / "swarm")
-        for side in commands:
-            shutil.rmtree(out / side)
+
+    def run(side: str) -> float:
+        usage = measure(
+            commands[side],
+            environment={"PYTHONPATH": str(REPOSITORY), "RINGREDUCE_KEYS": str(swarm.keys_directory)},
+            directory=inputs[0].parent,
+            limit_s=LIMIT_S,
+            beside=[peer.pid for peer in swarm.local.peers] if side == "swarm" else (),
+        )
+        say(f"{name} {side}: {usage.wall_s:.2f} s, {usage.cpu_s:.2f} s of processor time")
+        if all((out / each).exists() for each in commands):
+            _compare(out / "embedded", out / "swarm")
+            for each in commands:
+                shutil.rmtree(out / each)
+        return usage.wall_s
+
+    walls_s = in_turns(commands, rounds, run)
     return walls_s["embedded"], walls_s["swarm"]
 
 
@@ -209,7 +210,7 @@ def say(text: str) -> None:
 def parser() -> argparse.ArgumentParser:
     """Return the parser of the command line."""
     top = argparse.ArgumentParser(
-        prog="python -m tools.measure_jobs", description=(__doc__ or "").partition("\n")[0]
+        prog="python -m tools.benchmarks.swarm_jobs", description=(__doc__ or "").partition("\n")[0]
     )
     commands = top.add_subparsers(dest="command", required=True)
 

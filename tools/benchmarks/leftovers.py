@@ -1,7 +1,7 @@
 """Measure what a long life leaves on peers: memory, descriptors, threads and files after hundreds of jobs.
 
-    python -m tools.measure_growth                       # 300 small jobs, a row for each peer after every 100
-    python -m tools.measure_growth --jobs 1000 --every 250
+    python -m tools.benchmarks.leftovers  # 300 small jobs, a row for each peer after every 100
+    python -m tools.benchmarks.leftovers --jobs 1000 --every 250
 
 The jobs run one after another on a swarm of their own.  Before each row everything expires: results live for
 `--ttl` seconds, and what is left of a job goes with them.  The exit code is 1 if a peer has more files or
@@ -71,7 +71,7 @@ class Size:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command; returns its exit code."""
     parser = argparse.ArgumentParser(
-        prog="python -m tools.measure_growth", description=__doc__.split("\n")[0]
+        prog="python -m tools.benchmarks.leftovers", description=__doc__.split("\n")[0]
     )
     parser.add_argument("--jobs", type=int, default=300, metavar="N", help="one after another (300)")
     parser.add_argument("--every", type=int, default=100, metavar="N", help="a row after so many (100)")
