@@ -1,4 +1,4 @@
-"""The commands about the ring's own files: put, get, ls, rm.
+"""The commands about the ring's own files: put, get, ls, rm, forget-absent.
 
 Only click and the console are imported here; what a command needs is imported when it runs.  Results go to
 stdout, everything else to stderr.
@@ -27,10 +27,12 @@ from p2p.cli.options import (
 )
 
 if TYPE_CHECKING:
+    from p2p.cli.file_progress import FileProgress
     from p2p.client.files import FileClient
+    from p2p.client.many_files import ToPut
     from p2p.messages.entries import Entry
 
-__all__ = ["get", "ls", "put", "rm"]
+__all__ = ["forget_absent", "get", "ls", "put", "rm"]
 
 _quiet = click.option("-q", "--quiet", is_flag=True, help="Show no progress.")
 
@@ -81,12 +83,15 @@ def put(
     One FILE becomes NAME; several, and the files of a directory, become NAME/… by their own names.
     - is standard input.  Of a directory those files are put that a job would read: empty directories, names
     that begin with . or _, and links to what is put anyway are left out.
+
+    Of several files, each appears by itself.  If the command is interrupted, repeat it: files that are on the
+    ring with the same content are skipped.
     """
-    from mapreduce.cli.console import interruptible
+    from mapreduce.cli.console import INTERRUPTED, interruptible
     from mapreduce.inputs.remarks import Remarks
     from p2p.cli.file_progress import FileProgress
     from p2p.client.local_files import named_sources
-    from p2p.client.many_files import ToPut, put_all
+    from p2p.client.many_files import ToPut
 
     remarks = Remarks()
     sources = named_sources(files, name, hidden, remarks)
@@ -104,13 +109,39 @@ def put(
             for path, target, size in sources
         ]
         options = {"replicas": replicas, "replaces": force, "ttl_s": ttl}
-        for entry, copies in put_all(client, found, on_progress=progress.add, **options):
-            if copies < replicas:
-                text = f"{copies} of {replicas} copies are made; the others follow as peers join"
+        done: list[str] = []
+        try:
+            _put_and_report(client, found, progress, done, options)
+        except BaseException as error:
+            is_interrupted = isinstance(error, KeyboardInterrupt)
+            if len(found) < 2 or not (done or is_interrupted):
+                raise
+            stack.close()  # which takes the progress bar down
+            text = f"{len(done)} of {len(found)} files were put, and jobs would read only those"
+            if not is_interrupted:
+                click.echo(f"warning: {text}", err=True)
+                raise
+            click.echo(f"interrupted: {text}; repeat the command to put the rest", err=True)
+            return INTERRUPTED
+    return 0
+
+
+def _put_and_report(
+    client: FileClient, files: list[ToPut], progress: FileProgress, done: list[str], options: dict[str, Any]
+) -> None:
+    """Put files, with a line for each. However this ends, `done` has the names that were put."""
+    from p2p.client.many_files import put_all
+
+    results = put_all(
+        client, files, on_progress=progress.add, on_done=done.append, resumes=len(files) > 1, **options
+    )
+    with contextlib.closing(results):
+        for entry, copies in results:
+            if copies < options["replicas"]:
+                text = f"{copies} of {options['replicas']} copies are made; the others follow as peers join"
                 progress.message(f"warning: {entry.name}: {text}")
             blocks = f"{entry.blocks} block{'s' if entry.blocks != 1 else ''}"
             progress.message(f"{entry.name}: {entry.size_bytes:,} bytes, {blocks}")
-    return 0
 
 
 @contextlib.contextmanager
@@ -208,11 +239,19 @@ def ls(prefix: str, format: str, **given: Any) -> int:
     `copies` shows actual and wanted copies of the least replicated block.
     """
     from p2p.client.local_files import ring_name
+    from p2p.files.history import CONFLICTS
 
     prefix = ring_name(prefix)
     with _client(given) as client:
+        rows = client.files(prefix)
+    if not prefix:
+        if lost := sum(row.name.startswith(CONFLICTS) for row in rows):
+            files = "1 file has" if lost == 1 else f"{lost} files have"
+            click.echo(
+                f"warning: {files} lost a name in a conflict: see  {same_swarm('ls', CONFLICTS)}", err=True
+            )
         # Names that begin with "." are the swarm's own (inputs that were brought for a job), or meant so.
-        rows = [row for row in client.files(prefix) if prefix or not row.name.startswith(".")]
+        rows = [row for row in rows if not row.name.startswith(".")]
     if format == "json":
         print_json(
             [
@@ -264,4 +303,22 @@ def rm(names: tuple[str, ...], **given: Any) -> int:
             found.update(dict.fromkeys(row.name for row in client.files_below(name)))
         for name in found:
             client.remove(name)
+    return 0
+
+
+# ---- forget-absent --------------------------------------------------------------------------------------
+
+
+@click.command("forget-absent", cls=Command, short_help="Serve files without peers that are lost.")
+@asked_options
+def forget_absent(**given: Any) -> int:
+    """Let the peers that are in the ring serve and name files without those that are absent.
+
+    Use it when 'put', 'get' or 'ls' says that too few peers are here, and the others are lost for good.  What
+    only they knew is missing: a name may stand for an older file.  If they do return, their names are merged,
+    and a file that loses its name stays below .conflicts/.  Needs a key of role peer.
+    """
+    with _client(given) as client:
+        nodes = client.forget_absent()
+    click.echo(f"going on without {', '.join(nodes)}" if nodes else "no peer is missed", err=True)
     return 0

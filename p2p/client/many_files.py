@@ -5,20 +5,26 @@ concurrent writes (`p2p.files.name_writing`, `p2p.storage.syncing`), so small fi
 threads, each with its own connection. A large file alone saturates disks and network, and its blocks use
 memory, so it is put by itself.
 
+Each file gets its name by itself, so an interrupted put leaves some of them. A repeat can `resume`: it
+accepts a file that exists already if it has the same content.
+
 Has threads while files are put or removed.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Generator, Iterator, Sequence
+import os
+from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from queue import SimpleQueue
 from typing import Any, BinaryIO, TypeVar
 
-from p2p.client.files import FileClient
+import xxhash
+
+from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileExists, FileUnknown
 from p2p.errors import PeerError
 from p2p.messages.entries import Entry
 
@@ -50,14 +56,18 @@ def put_all(
     files: Sequence[ToPut],
     *,
     on_progress: Callable[[int], Any] = lambda _bytes: None,
+    on_done: Callable[[str], Any] = lambda _name: None,
+    resumes: bool = False,
     **options: Any,
-) -> Iterator[tuple[Entry, int]]:
+) -> Generator[tuple[Entry, int], None, None]:
     """Put files on the ring; yields what `FileClient.put` returns for each, in their order.
 
     Args:
         client: puts the large ones.
         files: what is to be put.
         on_progress: told how many more bytes are safe.
+        on_done: told the name of each file as soon as it is on the ring, from any thread.
+        resumes: a file that exists with the same content counts as put.
         options: as of `FileClient.put`.
 
     Raises:
@@ -65,20 +75,47 @@ def put_all(
         PeerError: the ring does not take one; any of the others may be there.
     """
 
-    def put(by: FileClient, file: ToPut, **more: Any) -> tuple[Entry, int]:
+    def put(by: FileClient, file: ToPut, progress: Callable[[int], Any] = int) -> tuple[Entry, int]:
         with file.open() as source:
-            return by.put(source, file.name, **options, **more)
+            try:
+                done = by.put(source, file.name, on_progress=progress, **options)
+            except FileExists:
+                entry = _is_there(by, source, file.name, options) if resumes else None
+                if entry is None:
+                    raise
+                progress(entry.size_bytes)
+                done = entry, entry.replicas
+        on_done(file.name)
+        return done
 
     with contextlib.closing(
         _side_by_side(client, put, [file for file in files if file.size_bytes <= SMALL_BYTES])
     ) as small:
         for file in files:
             if file.size_bytes > SMALL_BYTES:
-                yield put(client, file, on_progress=on_progress)
+                yield put(client, file, on_progress)
                 continue
             entry, copies = next(small)
             on_progress(entry.size_bytes)
             yield entry, copies
+
+
+def _is_there(client: FileClient, source: BinaryIO, name: str, options: dict[str, Any]) -> Entry | None:
+    """Return a name's entry if it has this content, and lasts as well as the options ask."""
+    try:
+        entry = client.file(name)
+    except FileUnknown:
+        return None
+    is_kept_alike = bool(entry.expires_at_s) == (options.get("ttl_s") is not None)
+    if not is_kept_alike or entry.replicas < options.get("replicas", DEFAULT_REPLICAS):
+        return None
+    if source.seek(0, os.SEEK_END) != entry.size_bytes:
+        return None
+    source.seek(0)
+    for block in range(entry.blocks):
+        if xxhash.xxh3_128_digest(source.read(entry.block_bytes)) != entry.digest(block):
+            return None
+    return entry
 
 
 def remove_all(client: FileClient, names: Sequence[str]) -> None:
