@@ -1,0 +1,96 @@
+"""The rules of a ring of two: which rings count as two, who wins a meeting, and what `submit` warns of."""
+
+from __future__ import annotations
+
+from itertools import product
+from random import Random
+
+import pytest
+
+from mapreduce.protocol.generations import is_another_generation
+from mapreduce.protocol.record import JobStatus, born
+from membership.consensus.register import AcceptorId, Group, Place, Record
+from membership.features import said_of_us
+from membership.view import Member, NodeId, Status, View
+from p2p.jobs.groups import first_group, shortfall
+from p2p.jobs.pair_rules import Move, Standing, generation_after, may_replace, obstacle, on_meeting
+from p2p.messages.keys import DISK_META, JOB_KEY
+
+JOB = "0123456789abcdef0123456789abcdef"
+A, B, C = (AcceptorId(NodeId(name), "00") for name in "abc")
+
+
+def member(name: str, status: Status = Status.ALIVE, *, host: str = "", **meta: str) -> Member:
+    said = {**dict(said_of_us()), DISK_META: "00", **meta}
+    return Member(NodeId(name), f"{host or name}:1", status=status, meta=tuple(sorted(said.items())))
+
+
+@pytest.mark.parametrize(
+    ("members", "replicas", "keepers", "warning"),
+    [
+        ([member("b")], 2, 2, ""),
+        ([member("b")], 1, 1, ""),
+        ([member("b", level="1")], 2, 1, "upgrade all peers"),
+        ([member("b", alone="wait")], 2, 2, "--when-alone wait"),
+        ([member("b"), member("c")], 2, 3, ""),
+        ([member("b"), member("c")], 3, 3, "surviving 2 takes 5 peers"),
+        ([member("b"), member("c", Status.LEFT)], 2, 2, ""),
+        ([member("b"), member("c", Status.DEAD)], 2, 1, "too few of the ring's 3 peers"),
+        ([member("b"), member("c", Status.DEAD, host="b")], 2, 2, ""),
+        ([member("b", given_up="c"), member("c", Status.DEAD)], 2, 2, ""),
+    ],
+)
+def test_only_a_ring_of_two_forms_a_pair_and_a_weak_group_is_warned_of(
+    members: list[Member], replicas: int, keepers: int, warning: str
+) -> None:
+    view = View.of([member("a"), *members])
+    group = first_group(JOB, replicas, view, {one.id for one in view.ring_members})
+    said = shortfall(group, replicas, view)
+    assert (len(group), warning in said, bool(said)) == (keepers, True, bool(warning))
+
+
+@pytest.mark.parametrize(
+    ("sealed_to", "others", "may_continue"),
+    [
+        ((), [], True),
+        ((A,), [], True),
+        ((A, B, C), [member("c")], False),
+        ((), [member("c")], True),
+        ((), [member("c", Status.DEAD)], False),
+    ],
+)
+def test_a_survivor_waits_if_other_peers_may_have_continued(
+    sealed_to: tuple[AcceptorId, ...], others: list[Member], may_continue: bool
+) -> None:
+    vote = Record(generation=0, epoch=0, members=(A, B), sealed_to=sealed_to)
+    view = View.of([member("a"), member("b", Status.DEAD), *others])
+    assert (not obstacle(vote, born(JOB, "00", 0.0), member("a"), view)) == may_continue
+
+
+def test_the_two_sides_never_number_their_attempts_alike() -> None:
+    rng = Random(0)
+    for _ in range(500):
+        bases = rng.randrange(1 << 24), rng.randrange(1 << 24)
+        drawn = generation_after(bases[0], A.node, B.node, rng), generation_after(bases[1], B.node, A.node, rng)
+        assert is_another_generation(*sorted(drawn))
+        assert all(map(is_another_generation, bases, drawn))
+
+
+def branch(me: AcceptorId, other: AcceptorId, generation: int, status: JobStatus, done: int) -> Standing:
+    group = Group(key=JOB_KEY + JOB, place=Place(generation, 0), members=(me,))
+    return Standing(job=JOB, acceptor=me, group=group, status=status, done=done, absent=(other.node,))
+
+
+def test_of_two_branches_exactly_one_merges_and_the_other_admits_its_record() -> None:
+    for first, second, done, generation in product(JobStatus, JobStatus, (0, 1, 2), (1, 3)):
+        one, other = branch(A, B, generation, first, done), branch(B, A, 2, second, 1)
+        moves = on_meeting(one, other), on_meeting(other, one)
+        assert set(moves) == {Move.MERGE, Move.REPLY}
+        winner, loser = (one, other) if moves[0] is Move.MERGE else (other, one)
+        assert may_replace(loser.status, winner.status)
+
+
+def test_a_running_branch_does_not_replace_a_generation_whose_locks_may_be_held() -> None:
+    group = Group(key=JOB_KEY + JOB, place=Place(1, 0), members=(A, B))
+    locking = Standing(job=JOB, acceptor=A, group=group, uses_locks=True)
+    assert on_meeting(branch(C, B, 2, JobStatus.RUNNING, 9), locking) is Move.NONE
