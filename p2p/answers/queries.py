@@ -165,16 +165,24 @@ class ResultQueries:
     short_circuits: bool
 
     def ask_holders(self, ask: q.AskParts, connection: Connection, now: float) -> None:
-        """Ask all record keepers and take the first that knows: any one of them may have just died."""
+        """Ask all record keepers and take the first that knows: any one of them may have just died.
+
+        If none knows, ask all peers: the record of an ended job is copied to peers outside its group.
+        """
         failpoint("result.list")
 
-        def answer(gathering: Gathering, _now: float) -> None:
+        question = iq.ReadParts(number=0, job=ask.job, first=ask.first)
+
+        def answer(others: set[NodeId], gathering: Gathering, now: float) -> None:
             known = next(filter(_knows, gathering.replies.values()), None)
+            if known is None and others:
+                self.gatherings.ask(others, question, partial(answer, set()), now, _knows)
+                return
             total, rows = (-1, ()) if known is None else (known.total, known.rows)
             self.context.answer(connection, q.PartsAre(number=ask.number, total=total, rows=rows))
 
         peers = self.keepers(ask.job) or self.context.here()
-        self.gatherings.ask(peers, iq.ReadParts(number=0, job=ask.job, first=ask.first), answer, now, _knows)
+        self.gatherings.ask(peers, question, partial(answer, self.context.here() - set(peers)), now, _knows)
 
     def tell_peer(self, read: iq.ReadParts, sender: NodeId, now: float) -> None:
         """Tell a peer the holders of some parts, once the job's record is known to be chosen."""

@@ -7,6 +7,7 @@ the leader             its record: the truth
 a member, job running  its own vote, which may be old or never chosen (`is_fresh` is False)
 a member, job queued   the same, and that nobody leads the job yet
 a member, job over     the record, once it is known to be chosen (`FinalRecords`)
+a peer with a copy     of an ended job's record: the same (`p2p.jobs.result_records`)
 who has the spec       that there is such a job, and that nobody who keeps its record answers
 anybody else           nothing
 =====================  ==================================================================================
@@ -22,8 +23,9 @@ member whose vote holds it knows what was chosen.  (Failures may be proposed by 
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable, Iterable
+
+from msgspec.structs import replace
 
 from mapreduce.protocol.record import JobRecord, JobStatus
 from mapreduce.worker.worker import Worker
@@ -36,6 +38,7 @@ from p2p.jobs.admission import JobAdmission
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.locks import JobLocks
 from p2p.jobs.pairs import JobPairs
+from p2p.jobs.result_records import ResultRecords
 from p2p.jobs.views import MOVES, Waits, quorum_lost, row_of, view_of
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY
@@ -47,7 +50,6 @@ MAX_ROWS = 1_000
 QUEUED: Waits = (Condition.QUEUED, "queued: it starts when a peer has capacity")
 NOBODY_ANSWERS = "waiting for the peers that keep its record: none of them answers"
 
-MAX_FINAL = 1_024
 MAX_ASKERS = 64
 
 Answer = Callable[[], None]
@@ -61,20 +63,28 @@ class FinalRecords(JobPart):
         registers: where they are read.
         worker: knows which jobs' leaders have told of their end.
         leading: knows the jobs that this peer leads itself.
+        records: stores them.
     """
 
-    def __init__(self, table: JobTable, registers: JobRegisters, worker: Worker, leading: JobLeading) -> None:
+    def __init__(
+        self,
+        table: JobTable,
+        registers: JobRegisters,
+        worker: Worker,
+        leading: JobLeading,
+        records: ResultRecords,
+    ) -> None:
         self._table = table
         self._worker = worker
         self._registers = registers
         self._leading = leading
-        self._final: OrderedDict[str, JobRecord] = OrderedDict()
+        self.records = records
         # {job: the number of a read under way, and who waits for it}
         self._reads: dict[str, tuple[int, list[Answer]]] = {}
 
     def get(self, job: str) -> JobRecord | None:
         """Return the record of a job that is known to be over."""
-        return self._final.get(job)
+        return self.records.get(job)
 
     def when_known(self, job: str, answer: Answer, now: float) -> None:
         """Call `answer` when as much is known as can be: at once, or after the register was read.
@@ -85,7 +95,7 @@ class FinalRecords(JobPart):
         vote = self._registers.acceptor.get(JOB_KEY + job)
         if (
             self._leading.get(job) is not None
-            or job in self._final
+            or self.get(job) is not None
             or vote is None
             or not vote.record.terminal
         ):
@@ -107,11 +117,11 @@ class FinalRecords(JobPart):
         if leader is not None and leader.has_ended:
             return leader.record  # it need not ask the others
         self._believe_the_leader(job)
-        if job not in self._final and job not in self._reads:
+        if self.get(job) is None and job not in self._reads:
             number = self._registers.propose(job, _unchanged, now)
             if number is not None:
                 self._reads[job] = (number, [])
-        return self._final.get(job)
+        return self.get(job)
 
     def as_told(self, job: str) -> JobRecord | None:
         """Return our own final vote, if the job's announced end matches it; this reads no register."""
@@ -124,21 +134,16 @@ class FinalRecords(JobPart):
     def on_read(self, job: str, number: int, record: JobRecord) -> None:
         """A read of a register is done."""
         if record.status.is_final:
-            self._keep(job, record)
+            self.records.keep(record)
         self._read_ended(job, number)
-
-    def _keep(self, job: str, record: JobRecord) -> None:
-        self._final[job] = record
-        if len(self._final) > MAX_FINAL:
-            self._final.popitem(last=False)
 
     def _believe_the_leader(self, job: str) -> None:
         """Take the end in our own vote for the chosen one, if that is what the leader has told everybody."""
         fate = self._worker.fate_of(job)
-        if job in self._final or fate is None or fate.status is not JobStatus.COMMITTED:
+        if fate is None or fate.status is not JobStatus.COMMITTED or self.get(job) is not None:
             return
         if (record := self.as_told(job)) is not None:
-            self._keep(job, record)
+            self.records.keep(record)
 
     def on_abandoned(self, job: str, numbers: Iterable[int]) -> None:
         """Reads that came to nothing."""
@@ -152,13 +157,9 @@ class FinalRecords(JobPart):
             for answer in known[1]:
                 answer()
 
-    def forget_end(self, job: str) -> None:
-        """The job's register has a new generation: read it again."""
-        self._final.pop(job, None)
-
     def forget_job(self, job: str) -> None:
         """Answer whoever waits, too."""
-        self._final.pop(job, None)
+        self.records.forget(job)
         _, answers = self._reads.pop(job, (0, []))
         for answer in answers:
             answer()
@@ -273,6 +274,8 @@ class JobKnowledge:
             job = key.removeprefix(JOB_KEY)
             if key == job or not job.startswith(prefix) or len(rows) >= MAX_ROWS:
                 continue
+            if self._finals.records.row(job) is not None:
+                continue  # listed below, from its summary
             record = self.chosen(job)
             is_fresh = record is not None
             if record is None:
@@ -287,6 +290,10 @@ class JobKnowledge:
                 condition = Condition.QUEUED
             plan = self._table.plan(job)
             rows.append(row_of(record, plan, members, is_fresh=is_fresh, condition=condition))
+        for row in self._finals.records.newest_rows(prefix, MAX_ROWS - len(rows)):
+            group, plan = self._registers.job_group(row.job), self._table.plan(row.job)
+            members = [member.node for member in group.members] if group is not None else []
+            rows.append(replace(row, name=plan.name if plan is not None else "", members=tuple(members)))
         return rows + self._hearsay_rows(prefix, {row.job for row in rows})[: MAX_ROWS - len(rows)]
 
     def _hearsay_rows(self, prefix: str, kept: set[str]) -> list[q.JobRow]:

@@ -26,7 +26,11 @@ other peers instead would keep for ever the record of every job whose keepers ar
 requests the spec until it arrives, and does not expire the job by itself before the maximum time to live. A
 peer with both record and spec computes the expiry itself and ignores reports of an earlier one.
 
-Expiry uses ring time (`p2p.engine.ring_clock`). Nothing is forgotten while that clock is unsure.
+*A peer with a stored final record* (`p2p.jobs.result_records`) knows that the job has ended and when it
+expires, with or without a vote.
+
+Expiry uses ring time (`p2p.engine.ring_clock`). Nothing is forgotten while that clock is unsure. At most
+`MAX_EXPIRING` jobs are forgotten in one tick.
 """
 
 from __future__ import annotations
@@ -38,18 +42,20 @@ from typing import Protocol
 
 from mapreduce.failpoints import failpoint
 from mapreduce.protocol.effects import DropJob
-from mapreduce.protocol.record import JobRecord, JobStatus
+from mapreduce.protocol.record import JobRecord
 from mapreduce.specs.spec import MAX_TTL_S
 from mapreduce.worker.worker import Worker
 from membership.consensus.acceptor import Vote
-from membership.consensus.register import NO_BALLOT
+from membership.consensus.register import NO_BALLOT, Place
 from p2p.blocks import is_file_id
 from p2p.engine.arrivals import JobArrivals
 from p2p.engine.context import Context
+from p2p.engine.deadlines import Deadlines
 from p2p.engine.part import JobPart
 from p2p.engine.queue import EffectQueue
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
+from p2p.jobs.result_records import ResultRecords
 from p2p.messages.keys import JOB_KEY, LOCK_KEY
 from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
@@ -60,16 +66,15 @@ __all__ = ["JobLifetimes", "Remains"]
 ORPHAN_S = 3600.0
 SPEC_AGAIN_S = 30.0
 LISTENS_S = 3.0
+MAX_EXPIRING = 256
+KEPT_STAGES = 2  # of an ended job: the spec's and the result's
 
 
 class Remains(Protocol):
     """Maintains the stored data of ended jobs."""
 
-    def job_is_over(self, job: str, now: float, *, is_sure: bool = True) -> None:
-        """A job has ended with a result: just now if `is_sure`, otherwise before this peer's restart."""
-
-    def record_is_here(self, job: str, now: float) -> None:
-        """This peer may hold the record of an ended job."""
+    def job_is_over(self, job: str, now: float) -> None:
+        """A job has ended, and this peer may hold its record or parts of its result."""
 
 
 class JobLifetimes:
@@ -84,6 +89,7 @@ class JobLifetimes:
         runner: their tasks here.
         worker: knows which jobs have ended.
         arrivals: brings specs here.
+        records: the stored final records.
         parts: hear of the end of jobs; more may join the list later.
 
     Attributes:
@@ -102,6 +108,7 @@ class JobLifetimes:
         runner: TaskRunner,
         worker: Worker,
         arrivals: JobArrivals,
+        records: ResultRecords,
         parts: Iterable[JobPart],
     ) -> None:
         self._context = context
@@ -112,10 +119,11 @@ class JobLifetimes:
         self._runner = runner
         self._worker = worker
         self._arrivals = arrivals
+        self._records = records
         self._parts = parts
-        self._expiry: dict[str, float] = {}
+        self._expiry = Deadlines()
         # {job whose record is kept here without its spec: when to ask for that again}
-        self._unknown: dict[str, float] = {}
+        self._unknown = Deadlines()
         # Jobs whose end we know only from a peer that maintains their results.
         self._over: set[str] = set()
         self._listens_until = -inf
@@ -125,10 +133,28 @@ class JobLifetimes:
         self._listens_until = now + LISTENS_S
         for job in self._store.jobs:
             if not is_file_id(job):
-                self._expiry[job] = now + ORPHAN_S
-                self._worker.on_stored(job, now)  # it asks whether the job is over
+                self._queue.guard(job, partial(self._look_at_stored, job), now)
         for key in list(self._registers.acceptor):
             self._queue.guard(key, partial(self._look_at_vote, key), now)
+
+    def _look_at_stored(self, job: str, now: float) -> None:
+        self._expiry[job] = now + ORPHAN_S
+        self._records.load(job)
+        if self._records.stored_number(job):
+            self.record_arrived(job, now)
+        # Outputs of other stages remain if this peer missed the announcement of the end, or crashed.
+        if (
+            not self._records.stored_number(job)
+            or len({stage for stage, _ in self._store.held(job)}) > KEPT_STAGES
+        ):
+            self._worker.on_stored(job, now)  # it asks whether the job is over
+
+    def record_arrived(self, job: str, now: float) -> None:
+        """Keep and maintain a job whose final record and spec are stored here."""
+        if (end := self.own_end(job)) is not None:
+            self._unknown.pop(job, None)
+            self._expiry[job] = end
+        self.remains.job_is_over(job, now)
 
     def _look_at_vote(self, key: str, now: float) -> None:
         vote = self._registers.acceptor.get(key)
@@ -141,15 +167,14 @@ class JobLifetimes:
 
     def _keep_final(self, record: JobRecord, now: float) -> None:
         """Keep the record of an ended job for its time to live."""
-        job, end = record.job, self._end_of(record)
+        job = record.job
+        end = self.own_end(job) or self._end_of(job, record.ended_at_s)
         if end is not None:
             self._unknown.pop(job, None)
             self._expiry[job] = end
         else:
             self._want_spec(record, now)
-        if record.status is JobStatus.COMMITTED:
-            self.remains.job_is_over(job, now, is_sure=False)
-        self.remains.record_is_here(job, now)
+        self.remains.job_is_over(job, now)
 
     def _want_spec(self, record: JobRecord, now: float) -> None:
         """Fetch the spec to learn a job's time to live, and keep all its data until then."""
@@ -172,7 +197,7 @@ class JobLifetimes:
     def _look_again(self, job: str, now: float) -> None:
         vote = self._final_vote(job)
         if vote is None:
-            del self._unknown[job]
+            self._unknown.pop(job, None)
         else:
             self._keep_final(self._table.record_in(vote.record), now)
 
@@ -183,15 +208,17 @@ class JobLifetimes:
             return None
         return vote
 
-    def _end_of(self, record: JobRecord) -> float | None:
-        """When a job's time to live ends; None: without its spec nobody knows."""
-        plan = self._table.plan(record.job)
-        return None if plan is None else self._context.clock.moment(record.ended_at_s + plan.ttl_s)
+    def _end_of(self, job: str, ended_at_s: float) -> float | None:
+        """Return when a job's time to live ends; None without its spec."""
+        plan = self._table.plan(job)
+        return None if plan is None else self._context.clock.moment(ended_at_s + plan.ttl_s)
 
     def own_end(self, job: str) -> float | None:
         """Return a job's expiry according to our own record and spec; None if they do not determine it."""
+        if (row := self._records.row(job)) is not None:
+            return self._end_of(job, row.ended_at_s)
         vote = self._final_vote(job)
-        return None if vote is None else self._end_of(self._table.record_in(vote.record))
+        return None if vote is None else self._end_of(job, self._table.record_in(vote.record).ended_at_s)
 
     @property
     def has_jobs(self) -> bool:
@@ -201,25 +228,25 @@ class JobLifetimes:
     def clock_was_set(self) -> None:
         """Recompute the jobs' expiry times after a correction of ring time.
 
-        An expiry that was received as remaining seconds is more reliable and is kept.
+        An expiry that was received as remaining seconds is kept, unless the chosen record is stored here.
         """
-        for key in self._registers.acceptor:
-            job = key.removeprefix(JOB_KEY)
+        voted = (key.removeprefix(JOB_KEY) for key in self._registers.acceptor)
+        for job in dict.fromkeys((*self._expiry, *voted)):
             end = self.own_end(job)
-            if end is not None and not self._was_told(job):
+            if end is not None and (self._records.row(job) is not None or not self._was_told(job)):
                 self._expiry[job] = end
 
     def vote_saved(self, key: str, now: float) -> None:
         """Handle a saved vote, which may make this peer a keeper of an ended job's record.
 
-        The birth record of a later epoch was chosen. A merely accepted record may never be, so the job's
-        outcome is requested unless it is announced.
+        The birth record of a later epoch or generation was chosen. A merely accepted record may never be, so
+        the job's outcome is requested unless it is announced.
         """
         job = key.removeprefix(JOB_KEY)
         vote = self._final_vote(job)
         if vote is None or self._table.is_gone(job):
             return
-        is_born = vote.accepted == NO_BALLOT and vote.place.epoch > 0
+        is_born = vote.accepted == NO_BALLOT and vote.place > Place(0, 0)
         if is_born or (vote.place.epoch > 0 and job in self._over):
             self._keep_final(self._table.record_in(vote.record), now)
         elif job not in self._expiry:
@@ -251,7 +278,7 @@ class JobLifetimes:
     def goes_on(self, job: str) -> None:
         """The job has a leader or was just founded."""
         # A leader that was paused while its job ended still believes that it leads.
-        if not self._was_told(job):
+        if not self._was_told(job) and self._records.row(job) is None:
             self._expiry.pop(job, None)
 
     def until(self, job: str) -> float:
@@ -262,7 +289,7 @@ class JobLifetimes:
     def is_over(self, job: str) -> bool:
         """Whether a job is known to have ended."""
         # A minority of the group may never have been asked to accept the end, but everybody was told of it.
-        if self._was_told(job):
+        if self._was_told(job) or self._records.row(job) is not None:
             return True
         vote = self._registers.acceptor.get(JOB_KEY + job)
         return vote is not None and vote.record.terminal
@@ -273,22 +300,23 @@ class JobLifetimes:
 
     def tick(self, now: float) -> None:
         """Forget what is due."""
-        for job in [job for job, at in self._unknown.items() if at <= now]:
+        for job in self._unknown.pop_due(now, MAX_EXPIRING):
+            self._unknown[job] = now
             self._look_again(job, now)
         if not self._context.clock.is_sure:
             return
-        for job in [job for job, due in self._expiry.items() if due <= now]:
+        for job in self._expiry.pop_due(now, MAX_EXPIRING):
             if self._runs(job):
                 self._expiry[job] = now + ORPHAN_S
                 continue
             end = self.own_end(job)
             may_go_on = now < self._listens_until and len(self._context.here()) > 1
             if end is not None and may_go_on and not self._was_told(job):
+                self._expiry[job] = min(end, now)
                 continue
             if end is not None and end > now and not self._was_told(job):
                 self._expiry[job] = end  # it was a guess, from before this peer knew of the end
                 continue
-            del self._expiry[job]
             self._forget(job)
 
     def drop(self, effect: DropJob, now: float) -> None:
@@ -306,9 +334,8 @@ class JobLifetimes:
         keep = {SPEC_STAGE, effect.keep_stage} if effect.keep_stage >= 0 else {SPEC_STAGE}
         self._store.drop_job(job, keep)
         self._expiry[job] = now + effect.keep_s
-        if effect.keep_stage >= 0:
+        if effect.keep_stage >= 0 or is_over:
             self.remains.job_is_over(job, now)
-        self.remains.record_is_here(job, now)
         failpoint("drop.done")
 
     def _forget(self, job: str) -> None:

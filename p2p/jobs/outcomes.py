@@ -40,7 +40,7 @@ class JobOutcomes:
         fate = self.worker.fate_of(job)
         if fate is not None:  # we may know of the end without having voted for it
             self.context.say(sender, replace(fate, keep_s=self._left_s(job, fate.keep_s, now)))
-        elif vote is not None and vote.record.terminal:
+        elif (vote is not None and vote.record.terminal) or self.finals.get(job) is not None:
             self.finals.when_known(job, partial(self._tell_from_record, job, sender, now), now)
         elif self.table.is_gone(job):
             self.context.say(sender, TimeIsOver(job=job))

@@ -82,7 +82,6 @@ class JobPairs(JobPart):
         registers: its votes.
         worker: knows the leaderships of jobs, and hears of their ends.
         arrivals: brings specs here.
-        forget_end: drops what this peer has cached of a job's end.
     """
 
     def __init__(
@@ -93,8 +92,6 @@ class JobPairs(JobPart):
         registers: JobRegisters,
         worker: Worker,
         arrivals: JobArrivals,
-        *,
-        forget_end: Callable[[str], None],
     ) -> None:
         self._context = context
         self._table = table
@@ -102,7 +99,6 @@ class JobPairs(JobPart):
         self._registers = registers
         self._worker = worker
         self._arrivals = arrivals
-        self._forget_end = forget_end
         self._rng = random.Random(f"{context.me} {context.swim.me.session}")
         self._watched: dict[str, _Watched] = {}
         self._here: set[NodeId] = set()
@@ -129,13 +125,11 @@ class JobPairs(JobPart):
     def _watch(self, job: str, now: float, *, is_news: bool) -> None:
         vote, known = self._vote(job), self._watched.get(job)
         if vote is None:
-            if self._watched.pop(job, None) is not None:
-                self._forget_end(job)
+            self._watched.pop(job, None)
             return
         if known is None or known.generation != vote.place.generation:
             known = _Watched(vote.place.generation, self._registers.absent(job))
             if is_news and known.generation:
-                self._forget_end(job)
                 known.has_news = vote.record.terminal
         if known.absent or known.has_news or len(vote.record.members) == 2:
             self._watched[job] = known

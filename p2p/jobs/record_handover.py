@@ -2,6 +2,9 @@
 
 Theory
 ------
+Peers of release 0.2 keep a final record only as a vote. This module runs while the ring has such a peer;
+otherwise records are copied like parts (`p2p.jobs.result_keeper`).
+
 A running job's leader repairs its group. An ended job has no leader, so each departure brings its record
 closer to an unreadable minority. With R = 1 the only keeper would take it along. So a leaving member first
 seals the epoch in favour of the staying members and the next owners of the job's key
@@ -12,8 +15,8 @@ record.
 A new member of such a group holds a chosen record and acts like the former keeper (`p2p.jobs.lifetimes`): it
 keeps the record for its time to live and maintains the result.
 
-If too few peers would stay for a group that survives a failure, nothing is done. The staying peers have the
-record and remember it as long as they run.
+If too few peers would stay for a group that survives a failure, nothing is done. The staying members
+have read the record already.
 
 Bounds: `MAX_AT_A_TIME` records are handed over at once. After `AGAIN_S` without success a record goes to the
 back of the queue, for at most `MAX_TRIES` turns. The drain limit bounds the total time.

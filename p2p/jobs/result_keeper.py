@@ -1,54 +1,64 @@
-"""Keeps the result parts of ended jobs replicated until their time to live is over.
+"""Keeps the results of ended jobs replicated until their time to live is over.
 
 Theory
 ------
-An ended job has no leader. Only its record remains, with its group, and its parts, with their holders. So the
-members of the group maintain the parts:
+An ended job has no leader. What remains of it is immutable: its spec, its final record
+(`p2p.jobs.result_records`) and, if it was committed, its parts. So it needs copies, not agreement:
 
-1. Each member reads and remembers the record when the job ends, since too few may be left to read it later.
-2. No messages are sent while all holders are present and have not restarted. When a holder leaves, dies,
-   restarts, drains or reports damage (`KeptHurt`), a member starts a *look*: it asks all peers which parts
-   they hold (`AskKept`). A peer that does not answer within `ANSWER_LIMIT_S` counts as holding nothing and is
-   sent nothing.
-3. A part needs R copies, or one per peer that accepts copies if that is fewer. If it has too few, the member
-   asks its first holder to send it to the first owners of its key that lack it (`SendKept`). This happens a
-   few parts at a time, under the repair throttle, and is followed by another look. Requests are repeated
-   every `ORDER_AGAIN_S` until answered; a holder that is already sending continues. A fully replicated result
-   is left alone. One that lacks peers for R copies is checked again when peers join.
+=================  =========================================================================================
+each part          R copies; new ones go to the first owners of the part's key
+record and spec    a copy on the first 2R-1 owners of the job's key, and on every peer that holds a part
+=================  =========================================================================================
 
-Members are staggered by their order in the group, and one that sees another's request waits for `REST_S`. So
-usually one member does the work, and the others find it done and learn the new holders. Two at once may send
-a part twice, which is harmless: a store keeps the copy it has.
+Every peer with the record maintains the result, whether or not it was ever in the job's group. It runs a
+*check* soon after it gets the record or restarts, and when a holder leaves, dies, restarts, drains or reports
+damage (`KeptHurt`). If the ring was too small for all copies, it also runs one when the ring grows.
 
-The record itself is not re-replicated when a member dies. If all members die in turn, the list of the
-result's parts is lost, and a restarted member needs a majority to read it. A member that leaves gracefully
-hands the record over (`p2p.jobs.record_handover`).
+=========  ===================================  ==============================================================
+state      event                                action, next state
+=========  ===================================  ==============================================================
+idle       one of the events above              scheduled, staggered by this peer's rank among the owners
+scheduled  another peer checks                  an owner postpones once, by `REST_S`; any other peer is idle
+scheduled  due, and the record is known         ask all peers what they hold (`AskKept`): asking
+asking     all replied, or `ANSWER_LIMIT_S`     order the missing copies (`SendKept`, `KeepRecord`): copying;
+                                                idle if none is missing
+copying    `ORDER_AGAIN_S` without a reply      repeat the orders
+copying    all replied, or `SEND_LIMIT_S`       scheduled: at once if a copy was made, else after `RETRY_S`
+=========  ===================================  ==============================================================
 
-A peer learns the result's expiry before it is sent any part, so every copy is eventually deleted.
+*Why a result lasts.* A check ends only when it finds all copies on peers that stay. Losing R-1 peers then
+leaves a copy of each part, and each such holder has the record, notices the loss and restores the copies. A
+check only adds copies, so concurrent or repeated checks are harmless. A peer that does not reply counts as
+holding nothing and is sent nothing. A peer learns the result's expiry before it is sent anything, so every
+copy is eventually deleted.
 
-A leaving peer also starts a look, whether or not it is in the group. Its parts must have R other holders
-before it leaves, even if one has just died and is not yet replaced. For this it needs to know only its own
-parts.
+*A leaving peer* checks every result of which it holds anything, since another holder may just have died. It
+checks again if more arrives from a peer that has not yet heard of its leave.
 
-Bounds: `MAX_RESULTS` results are maintained, and the oldest are evicted first. There are `MAX_LOOKS` looks at
-a time, each sending `MAX_SENDING` parts. After `MAX_TRIES` looks without progress, only a membership change
-starts another.
+*Peers of release 0.2* hold parts but no stored records. While the ring has one, a leaving member of a job's
+group also hands over its vote (`p2p.jobs.record_handover`).
+
+Bounds: the number of results is not limited. A turn reviews at most `MAX_RESULTS` of them. There are
+`MAX_CHECKS` checks at a time, each sending `MAX_SENDING` parts under the repair throttle. After `MAX_TRIES`
+checks without progress, only a membership change starts another.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from functools import partial
 from math import inf
 
 from mapreduce.copies.placement import DRAINING
 from mapreduce.protocol.record import JobRecord, JobStatus
 from mapreduce.protocol.stages import StageGraph
 from mapreduce.specs.spec import JobPlan
+from membership.consensus.register import majority
+from membership.features import supports
 from membership.view import Member, NodeId
 from p2p.engine.context import Context
+from p2p.engine.deadlines import Deadlines
 from p2p.engine.part import JobPart
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
@@ -56,15 +66,13 @@ from p2p.files.block_keeper import BlockKeeper
 from p2p.jobs.knowledge import FinalRecords
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.record_handover import RecordHandover
+from p2p.jobs.result_holder import ResultHolder
 from p2p.messages import results as r
 from p2p.messages.keys import JOB_KEY
-from p2p.storage.store import Store
-from p2p.transfers.bulk import BulkEvent, Sent
-from p2p.transfers.outgoing import Transfers
 
 __all__ = ["ResultKeeper", "part_key"]
 
-READ_AFTER_S = 1.0
+FIRST_CHECK_S = 1.0
 SETTLE_S = 0.5
 STAGGER_S = 1.0
 REST_S = 10.0
@@ -73,11 +81,14 @@ SEND_LIMIT_S = 60.0
 ORDER_AGAIN_S = 5.0
 RETRY_S = 2.0
 MAX_TRIES = 30
-MAX_RESULTS = 1_024
-MAX_LOOKS = 4
-MAX_SENDING = 64
+MAX_TRIES_LEAVING = 2  # to read a record; then a leaving peer hands over its parts without it
+MAX_RESULTS = 256  # reviewed in one turn
+MAX_CHECKS = 16
+MAX_SENDING = 16
+MAX_GUESSED_HOLDERS = 12
 
-Life = tuple[NodeId, int]
+Process = tuple[NodeId, int]
+"""A peer and its session."""
 
 
 def part_key(job: str, part: int) -> str:
@@ -86,163 +97,124 @@ def part_key(job: str, part: int) -> str:
 
 
 @dataclass(slots=True)
-class _Look:
+class _Check:
     """One check of a result: first the pending replies, then the pending copies.
 
     Attributes:
-        orders: the pending copies by (attempt, to): the holder that was asked, and the request.
-        again_at: when to ask for that again.
+        held, records: from the replies, each peer's attempts and the number of its record.
+        orders: the pending copies by (attempt, to): the peer that was asked, and the request.
+        again_at: when to repeat the orders.
     """
 
     number: int
     until: float
     waiting: set[NodeId]
     held: dict[NodeId, frozenset[int]] = field(default_factory=dict)
-    orders: dict[tuple[int, NodeId], tuple[NodeId, r.SendKept]] = field(default_factory=dict)
+    records: dict[NodeId, int] = field(default_factory=dict)
+    orders: dict[tuple[int, NodeId], tuple[NodeId, r.SendKept | r.KeepRecord]] = field(default_factory=dict)
     again_at: float = inf
-    gained: bool = False
+    has_copied: bool = False
 
 
 @dataclass(slots=True)
 class _Result:
-    """A result that this peer looks after.
+    """A result that this peer maintains.
 
     Attributes:
-        until: when its time to live is over, once the job's record was read; None: it was not yet.
-        attempts: {attempt: part} of those that have any bytes.
-        held: the holders of the attempts, as of the last look.
-        relies_on: the holders, each identified by its current process.
-        is_short: copies are missing, perhaps: look whenever the membership changes.
-        due: when to look; inf: all is well.
+        record, spec_digest: the number of its final record, and its spec's digest; 0 and "" if unknown.
+        attempts: {attempt: part} for the parts that are not empty.
+        held: each peer's attempts, as of the last check.
+        relies_on: the processes that held parts or the record at the last check.
+        is_short: copies may be missing, so every membership change starts a check.
+        needs_peers: a ring of this size has room for more copies.
     """
 
-    due: float
-    until: float | None = None
+    record: int = 0
+    spec_digest: str = ""
     attempts: dict[int, int] = field(default_factory=dict)
     held: dict[NodeId, frozenset[int]] = field(default_factory=dict)
-    relies_on: frozenset[Life] = frozenset()
-    is_short: bool = False
+    relies_on: frozenset[Process] = frozenset()
+    is_short: bool = True
+    needs_peers: float = inf
     tries: int = 0
-    look: _Look | None = None
+    is_postponed: bool = False
 
 
 class ResultKeeper(JobPart):
-    """What this peer does about results.
+    """Maintains the results on one peer.
 
     Args:
         context: this peer.
         table: its jobs.
-        store: holds the parts.
-        transfers: sends copies.
         registers: its votes.
-        lifetimes: says when each job's time is over.
-        finals: reads the records of jobs that are over.
+        lifetimes: decides when each job expires.
+        finals: reads and stores final records.
         blocks: knows the ring of the peers that accept copies.
+        holder: performs other peers' requests.
     """
 
-    handles = frozenset((r.AskKept, r.KeptHere, r.SendKept, r.KeptSent, r.KeptHurt, r.TimeIsOver))
+    handles = frozenset(kind.message for kind in r.RESULT_KINDS)
 
     def __init__(
         self,
         context: Context,
         table: JobTable,
-        store: Store,
-        transfers: Transfers,
         registers: JobRegisters,
         lifetimes: JobLifetimes,
         finals: FinalRecords,
         blocks: BlockKeeper,
+        holder: ResultHolder,
     ) -> None:
         self._context = context
         self._table = table
-        self._store = store
-        self._transfers = transfers
         self._registers = registers
         self._lifetimes = lifetimes
         self._finals = finals
+        self._records = finals.records
         self._blocks = blocks
-        self._results: OrderedDict[str, _Result] = OrderedDict()
-        # Our outgoing copies: {(job, attempt, to): the latest request and its sender}.
-        self._sending: dict[tuple[str, int, NodeId], tuple[r.SendKept, NodeId]] = {}
+        self._holder = holder
+        self._results: dict[str, _Result] = {}
+        self._scheduled = Deadlines()
+        self._checks: dict[str, _Check] = {}
+        self._to_review: deque[str] = deque()  # since the last membership change
         self._view_version = -1
         self._is_leaving = False
-        self._records = RecordHandover(context, table, registers, lifetimes)
-        self._handing_over: set[str] = set()  # jobs with results here when this peer began to leave
-        self.copies_made = 0
+        self._votes = RecordHandover(context, table, registers, lifetimes)
+        self._to_hand_over: deque[str] = deque()
+        self._handing_over: set[str] = set()
+        # {job: the attempts and the record that were here when its handover began}
+        self._handed: dict[str, tuple[frozenset[int], int]] = {}
+
+    @property
+    def copies_made(self) -> int:
+        """How many parts this peer has sent."""
+        return self._holder.copies_made
 
     # ---- which results -------------------------------------------------------------------------------------
 
-    def job_is_over(self, job: str, now: float, *, is_sure: bool = True) -> None:
-        """A job has ended with a result; it is looked after if this peer keeps its record.
-
-        Args:
-            is_sure: it ended just now. Otherwise it ended before this peer restarted. All peers may have
-                restarted too, and the holders may then not know how long to keep their parts.
-        """
-        if job not in self._results and self._registers.acceptor.get(JOB_KEY + job) is not None:
-            due = now + READ_AFTER_S + self._stagger_s(job)
-            self._results[job] = _Result(due, is_short=not is_sure)
-            if len(self._results) > MAX_RESULTS:
-                self._results.popitem(last=False)
+    def job_is_over(self, job: str, now: float) -> None:
+        """Maintain an ended job if this peer has its record or votes on it. May be called repeatedly."""
+        told = self._finals.as_told(job)
+        if told is not None and told.status is JobStatus.COMMITTED:
+            self._finals.seek(job, now)  # stores it now, before this peer can crash; it needs no read
+        if self._records.row(job) is not None or self._is_member(job):
+            result = self._results.setdefault(job, _Result())
+            if not result.record or result.record != self._records.stored_number(job):
+                self._schedule(job, now + FIRST_CHECK_S + self._stagger_s(job))
         if self._is_leaving:
             self._hand_over(job, now)
+            if not supports(self._context.view, "results"):
+                self._votes.job_is_over(job, now)
 
-    def record_is_here(self, job: str, now: float) -> None:
-        """An ended job's record may be stored here. If this peer is leaving, hand it over too."""
-        if self._is_leaving:
-            self._records.job_is_over(job, now)
-
-    def clock_was_set(self, now: float) -> None:
-        """Update the results' expiry times after a correction of ring time."""
-        for job, result in self._results.items():
-            end = self._lifetimes.own_end(job)
-            if result.until is not None and end is not None:
-                if result.until <= now < end and result.look is None:
-                    result.due = now  # it was given up
-                result.until = end
+    def clock_was_set(self, _now: float) -> None:
+        """Review the results after a correction of ring time: some may have seemed expired."""
+        self._view_version = -1
 
     def forget_job(self, job: str) -> None:
-        """Its time to live is over."""
-        self._results.pop(job, None)
-
-    def drain(self, now: float) -> None:
-        """Start copying our result parts to other peers before this peer leaves."""
-        self._is_leaving = True
-        self._records.begin(now)
-        for job in self._store.jobs:
-            if self._lifetimes.is_over(job):
-                self._hand_over(job, now)
-
-    def has_handed_over(self) -> bool:
-        """Whether nothing more can be done for results and records here, when this peer is about to leave."""
-        if not self._records.is_done:
-            return False
-        results = [self._results.get(job) for job in self._handing_over]
-        return all(result is None or (result.look is None and result.due == inf) for result in results)
-
-    @property
-    def to_hand_over(self) -> int:
-        """How many results and records still have to be seen to, when this peer is about to leave."""
-        results = [self._results.get(job) for job in self._handing_over]
-        return self._records.count + sum(
-            result is not None and (result.look is not None or result.due < inf) for result in results
-        )
-
-    def _hand_over(self, job: str, now: float) -> None:
-        plan, until = self._table.plan(job), self._lifetimes.until(job)
-        is_enough = job in self._handing_over or len(self._handing_over) >= MAX_RESULTS
-        if plan is None or until == inf or is_enough:
-            return
-        held = self._held_here(job, StageGraph(plan).result_stage)
-        if not held:
-            return
-        self._handing_over.add(job)
-        result = self._results.setdefault(job, _Result(now))
-        if result.until is None:
-            result.until, result.attempts = until, held
-        result.tries = 0
-        if result.look is None:
-            result.due = now
+        """Forget an expired job."""
+        for by_job in (self._results, self._scheduled, self._checks, self._handed):
+            by_job.pop(job, None)
+        self._handing_over.discard(job)
 
     def holders(self, job: str, part: int, recorded: Iterable[NodeId]) -> list[NodeId]:
         """Return the possible holders of a part, the most likely first.
@@ -250,269 +222,355 @@ class ResultKeeper(JobPart):
         Args:
             recorded: its holders at commit.
         """
-        here, recorded = self._context.here(), list(recorded)
+        here = self._context.here()
         result, plan = self._results.get(job), self._table.plan(job)
         known: list[NodeId] = []
         if result is not None:
             wanted = {attempt for attempt, of in result.attempts.items() if of == part}
             known = sorted(node for node, attempts in result.held.items() if wanted & attempts)
         found = [node for node in dict.fromkeys((*known, *recorded)) if node in here]
-        ring = self._blocks.ring
-        if plan is not None and len(found) < plan.replicas and len(ring):
-            # Another member may have made copies, and would have chosen these peers.
-            found += ring.owners(part_key(job, part), 2 * plan.replicas).peers
+        if plan is not None and len(found) < plan.replicas:
+            # Another peer may have ordered copies, for the first owners of what may have been a smaller ring.
+            found += self._owners(part_key(job, part), max(2 * plan.replicas, MAX_GUESSED_HOLDERS))
         return list(dict.fromkeys(found))
+
+    # ---- leaving -------------------------------------------------------------------------------------------
+
+    def drain(self, now: float) -> None:
+        """Start copying our parts and records to other peers before this peer leaves."""
+        self._is_leaving = True
+        if not supports(self._context.view, "results"):
+            self._votes.begin(now)
+        self._to_hand_over = deque(self._holder.jobs)
+        self._hand_over_batch(now)
+
+    def has_handed_over(self) -> bool:
+        """Whether a leaving peer has done all it can for its results."""
+        return self._votes.is_done and not self._to_hand_over and not self._handing_over
+
+    @property
+    def to_hand_over(self) -> int:
+        """How many results and votes a leaving peer has yet to hand over."""
+        return self._votes.count + len(self._to_hand_over) + len(self._handing_over)
+
+    def _hand_over_batch(self, now: float) -> None:
+        for _ in range(min(MAX_RESULTS, len(self._to_hand_over))):
+            job = self._to_hand_over.popleft()
+            if self._lifetimes.is_over(job):
+                self._hand_over(job, now)
+
+    def _hand_over(self, job: str, now: float) -> None:
+        """Check a result at once, unless that was done and nothing has arrived since."""
+        parts, record = frozenset(self._holder.parts(job)), self._records.stored_number(job)
+        has_parts = bool(parts) and self._lifetimes.until(job) < inf
+        if self._table.plan(job) is None or not (has_parts or record or self._is_member(job)):
+            return
+        if self._handed.get(job) == (parts, record):
+            return
+        self._handed[job] = parts, record
+        self._handing_over.add(job)
+        self._results.setdefault(job, _Result()).tries = 0
+        self._checks.pop(job, None)  # its replies may predate the leave or the arrival
+        self._schedule(job, now)
+
+    def _hand_over_late_arrivals(self, job: str, now: float) -> None:
+        """A peer that has sent us copies checks again, and may count them although we are leaving."""
+        if self._is_leaving and self._lifetimes.is_over(job):
+            self._hand_over(job, now)
 
     # ---- messages ------------------------------------------------------------------------------------------
 
     def hear(self, message: object, sender: NodeId, now: float) -> None:
-        """Take a message of a type in `handles`."""
+        """Handle a message of a type in `handles`."""
         match message:
             case r.AskKept(job=job):
-                if self._table.is_gone(job):
-                    return  # nothing is to be sent here any more
-                result, asking = self._results.get(job), self._context.swim.get(sender)
-                # A leaving peer handles only its own parts, and has no time to wait.
-                is_seen_to = asking is not None and _stays(asking) and job not in self._handing_over
-                if result is not None and is_seen_to and result.look is None and now + REST_S > result.due:
-                    result.due = now + REST_S + self._stagger_s(job)
-                self._lifetimes.keep_result(job, now + message.left_s)
-                attempts = tuple(sorted(self._held_here(job, message.stage)))
-                self._context.say(sender, r.KeptHere(number=message.number, job=job, attempts=attempts))
-            case r.KeptHere(job=job, number=number, attempts=kept):
-                look = self._look_of(job, number)
-                if look is not None and sender in look.waiting:
-                    look.waiting.discard(sender)
-                    look.held[sender] = frozenset(kept)
-                    if not look.waiting:
-                        self._judge(job, now)
+                if not self._table.is_gone(job):  # without a reply, nothing is sent here
+                    self._holder.report(message, sender, now)
+                    self._defer_to(sender, message, now)
+                    self._hand_over_late_arrivals(job, now)
+            case r.KeptHere(job=job, number=number):
+                check = self._checks.get(job)
+                if check is not None and check.number == number and sender in check.waiting:
+                    check.waiting.discard(sender)
+                    check.held[sender], check.records[sender] = frozenset(message.attempts), message.record
+                    if not check.waiting:
+                        self._order_copies(job, check, now)
             case r.SendKept():
-                self._send(message, sender, now)
-            case r.KeptSent(job=job, number=number, attempt=attempt, to=to, reason=reason):
-                look = self._look_of(job, number)
-                if look is not None and (attempt, to) in look.orders:
-                    del look.orders[attempt, to]
-                    result = self._results[job]
-                    look.gained |= not reason
-                    if not look.orders:
-                        self._look_again(job, result, now)
+                self._holder.send_part(message, sender, now)
+            case r.KeepRecord():
+                self._holder.fetch_record(message, sender, now)
+            case r.KeptSent(job=job, number=number, attempt=attempt, to=to):
+                check = self._checks.get(job)
+                if check is not None and check.number == number and (attempt, to) in check.orders:
+                    del check.orders[attempt, to]
+                    check.has_copied |= not message.reason
+                    if not check.orders:
+                        self._check_again(job, now)
             case r.TimeIsOver(job=job):
                 self._lifetimes.time_is_over(job, now)
             case r.KeptHurt(job=job):
-                result = self._results.get(job)
-                if result is not None and result.look is None:
-                    result.tries = 0
-                    result.due = min(result.due, now + SETTLE_S + self._stagger_s(job))
+                if job in self._results:
+                    self._check_soon(job, now)
 
-    def _look_of(self, job: str, number: int) -> _Look | None:
-        result = self._results.get(job)
-        look = result.look if result is not None else None
-        return look if look is not None and look.number == number else None
-
-    def _held_here(self, job: str, stage: int) -> dict[int, int]:
-        """Return {attempt: part} for a stage's whole outputs that are stored here."""
-        return {
-            attempt: part
-            for of, covers in self._store.held(job)
-            if of == stage and not covers.partitions
-            for attempt, part in zip(covers.attempts, covers.tasks, strict=True)
-        }
-
-    def _send(self, order: r.SendKept, sender: NodeId, now: float) -> None:
-        sources = self._store.sources(order.job, order.stage, (order.attempt,), ())
-        if not sources or order.to not in self._context.here():
-            self._sent(order, sender, "it is not stored here, or no peer can take it")
+    def _defer_to(self, sender: NodeId, ask: r.AskKept, now: float) -> None:
+        """Postpone our check while another peer runs one."""
+        job, asking = ask.job, self._context.swim.get(sender)
+        # A leaving peer may not finish its check, and one without the record knows only its own parts.
+        if asking is None or not _stays(asking) or not ask.record or job in self._handing_over:
             return
-        what = (order.job, order.attempt, order.to)
-        is_under_way = what in self._sending
-        self._sending[what] = (order, sender)
-        if not is_under_way:  # a repeated request, from any member, gets the outcome of the first
-            key, ended = ("kept", *what), partial(self._copy_ended, *what)
-            self._transfers.send(order.job, order.stage, sources, order.to, key, ended, now, is_repair=True)
-
-    def _copy_ended(self, job: str, attempt: int, to: NodeId, event: BulkEvent, _now: float) -> None:
-        """A copy that this peer was asked to send has arrived, or has not."""
-        order, sender = self._sending.pop((job, attempt, to))
-        self._sent(order, sender, "" if isinstance(event, Sent) else event.reason)
-
-    def _sent(self, order: r.SendKept, sender: NodeId, reason: str) -> None:
-        self.copies_made += not reason
-        answer = r.KeptSent(
-            number=order.number, job=order.job, attempt=order.attempt, to=order.to, reason=reason[:1_000]
-        )
-        self._context.say(sender, answer)
+        if job not in self._scheduled or ask.record < self._records.stored_number(job):
+            return
+        result = self._results[job]
+        if self._context.me not in self._record_owners(job) and self._records.stored_number(job):
+            result.is_short = True
+            del self._scheduled[job]
+        elif not result.is_postponed:  # only once: the other peer may be retrying in vain
+            result.is_postponed = True
+            self._scheduled[job] = max(self._scheduled[job], now + REST_S + self._stagger_s(job))
 
     def hurt(self, job: str) -> None:
         """Report local damage to the peers that maintain the job's result, if the job has ended."""
         for node in sorted(self._context.here()):
             self._context.say(node, r.KeptHurt(job=job))
 
-    # ---- looking -------------------------------------------------------------------------------------------
+    # ---- scheduling ----------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> None:
         """Do what is due."""
-        self._records.tick(now)
+        self._votes.tick(now)
         if self._view_version != self._context.swim.version:
             self._view_version = self._context.swim.version
             self._members_changed(now)
-        for job, result in list(self._results.items()):
-            if result.look is not None and result.look.until <= now:
-                if result.look.orders:
-                    self._look_again(job, result, now)
-                else:
-                    self._judge(job, now)
-            elif result.look is not None and result.look.again_at <= now:
-                self._order(result.look, now)
-        room = MAX_LOOKS - sum(result.look is not None for result in self._results.values())
-        due = [job for job, result in self._results.items() if result.look is None and result.due <= now]
-        for job in due[: max(0, room)]:
+        if self._to_review:
+            self._review_batch(now)
+        self._hand_over_batch(now)
+        for job, check in list(self._checks.items()):
+            if check.until <= now and check.orders:
+                self._check_again(job, now)
+            elif check.until <= now:
+                self._order_copies(job, check, now)
+            elif check.again_at <= now:
+                self._send_orders(check, now)
+        for job in self._scheduled.pop_due(now, MAX_CHECKS - len(self._checks)):
             self._begin(job, self._results[job], now)
 
     def next_deadline(self) -> float:
         """When to be ticked again."""
-        due, next_look, looks = self._records.next_deadline(), inf, 0
-        for result in self._results.values():
-            if result.look is not None:
-                due, looks = min(due, result.look.until, result.look.again_at), looks + 1
-            elif result.due < next_look:
-                next_look = result.due
-        return min(due, next_look) if looks < MAX_LOOKS else due
+        if self._to_review or self._to_hand_over:
+            return 0.0
+        due = self._votes.next_deadline()
+        for check in self._checks.values():
+            due = min(due, check.until, check.again_at)
+        return min(due, self._scheduled.earliest()) if len(self._checks) < MAX_CHECKS else due
 
     @property
-    def is_looking(self) -> bool:
-        """Whether copies are being looked for, or made."""
-        return any(result.look is not None for result in self._results.values())
+    def is_checking(self) -> bool:
+        """Whether any check is under way."""
+        return bool(self._checks)
 
     def _members_changed(self, now: float) -> None:
-        lives = self._present_lives()
-        for job, result in self._results.items():
-            if result.until is not None and not result.is_short and result.relies_on <= lives:
-                continue
-            result.tries = 0
-            if result.look is None:
-                result.due = min(result.due, now + SETTLE_S + self._stagger_s(job))
-            else:
-                result.look.waiting &= self._context.here()
-                result.look.until = min(result.look.until, now + SETTLE_S)
+        # Results that the last change has not reached yet come first, so that frequent changes starve none.
+        self._to_review = deque(dict.fromkeys((*self._to_review, *self._results)))
+        here = self._context.here()
+        for job, check in self._checks.items():
+            self._results[job].tries = 0
+            check.waiting &= here
+            check.until = min(check.until, now + SETTLE_S)  # copies that are under way continue
 
-    def _present_lives(self) -> frozenset[Life]:
-        """Return the current processes of the peers that accept and keep copies."""
-        return frozenset((one.id, one.session) for one in self._context.view.ring_members if _stays(one))
+    def _review_batch(self, now: float) -> None:
+        """Schedule checks for the next `MAX_RESULTS` results that a membership change may have affected."""
+        staying = self._staying()
+        for _ in range(min(MAX_RESULTS, len(self._to_review))):
+            job = self._to_review.popleft()
+            result = self._results.get(job)
+            if result is not None and (
+                result.is_short or not result.relies_on <= staying or self._ring_has_grown(result)
+            ):
+                self._check_soon(job, now)
+
+    def _ring_has_grown(self, result: _Result) -> bool:
+        return len(self._blocks.ring) >= result.needs_peers
+
+    def _check_soon(self, job: str, now: float) -> None:
+        self._results[job].tries = 0
+        self._schedule(job, now + SETTLE_S + self._stagger_s(job))
+
+    def _schedule(self, job: str, at: float) -> None:
+        """Schedule a check no later than `at`. One that is under way may have missed the reason."""
+        self._scheduled[job] = min(at, self._scheduled.get(job, inf))
+
+    def _stagger_s(self, job: str) -> float:
+        """How much later than the job's first owner this peer acts."""
+        owners, me = self._record_owners(job), self._context.me
+        return STAGGER_S * (owners.index(me) if me in owners else len(owners))
+
+    # ---- one check -----------------------------------------------------------------------------------------
 
     def _begin(self, job: str, result: _Result, now: float) -> None:
-        """Look at a result; first of all, read its record."""
-        if self._context.clock.is_new(now) and not self._is_leaving:
-            result.due = now + RETRY_S  # others would be told to keep it for too long
+        if job in self._checks or (self._context.clock.is_new(now) and not self._is_leaving):
+            self._schedule(job, now + RETRY_S)  # with a new clock, others might be told a wrong expiry
             return
-        plan = self._table.plan(job)
-        is_new = result.until is None
-        if plan is None or (is_new and not self._read(job, result, plan, now)):
-            self._try_again(result, now)
+        plan, result.is_postponed = self._table.plan(job), False
+        if plan is None or not self._learn_parts(job, result, plan, now):
+            self._retry(job, now)
             return
-        is_well = is_new and not result.is_short
-        if is_well or not result.attempts or result.until is None or result.until <= now:
-            result.due = inf
+        until = self._lifetimes.own_end(job) or self._lifetimes.until(job)
+        if not now < until < inf:
+            result.is_short = True  # in case the clock is corrected
+            self._finish(job)
             return
         here = self._context.here()
-        look = _Look(self._context.fresh_number(), now + ANSWER_LIMIT_S, set(here))
-        result.look = look
-        ask = r.AskKept(
-            number=look.number, job=job, stage=StageGraph(plan).result_stage, left_s=result.until - now
-        )
+        check = self._checks[job] = _Check(self._context.fresh_number(), now + ANSWER_LIMIT_S, set(here))
+        stage = StageGraph(plan).result_stage
+        ask = r.AskKept(number=check.number, job=job, stage=stage, left_s=until - now, record=result.record)
         for node in sorted(here):
             self._context.say(node, ask)
 
-    def _read(self, job: str, result: _Result, plan: JobPlan, now: float) -> bool:
-        """Take what is to be known of a result from its job's record; False if that is still being read."""
-        record = self._finals.seek(job, now)
-        if record is None:
+    def _learn_parts(self, job: str, result: _Result, plan: JobPlan, now: float) -> bool:
+        """Take a result's parts from its record; return False if that has yet to be read."""
+        if result.record and result.record == self._records.stored_number(job):
+            return True
+        can_read = self._has_quorum(job)
+        record = self._finals.seek(job, now) if can_read else self._finals.get(job)
+        if record is not None:
+            self._records.keep(record)  # its segment may be missing or damaged
+            result.record, result.spec_digest = self._records.number_of(record), record.spec_digest
+            result.attempts = _parts_of(record, plan)
+            return True
+        if result.record:
+            return not self._records.is_superseded(job, result.record)  # the check restores our copy
+        if job not in self._handing_over or (can_read and result.tries < MAX_TRIES_LEAVING):
             return False
-        result.until = self._context.clock.moment(record.ended_at_s + plan.ttl_s)
-        if record.status is JobStatus.COMMITTED:  # else there is none, and nothing to be done
-            self._adopt(result, record, StageGraph(plan).result_stage, plan.replicas)
+        result.attempts = self._holder.parts(job)
         return True
 
-    def _adopt(self, result: _Result, record: JobRecord, stage: int, replicas: int) -> None:
-        lives = self._present_lives()
-        winners = record.stages[stage].winners
-        present = {node for node, _ in lives}
-        for part, winner in enumerate(winners):
-            if winner is not None and not winner.is_empty:
-                result.attempts[winner.attempt] = part
-                holders = {record.nodes[index] for index in winner.places}
-                result.is_short |= len(holders & present) < replicas
-                result.relies_on |= {life for life in lives if life[0] in holders}
-
-    def _judge(self, job: str, now: float) -> None:
-        """Order any missing copies, now that all peers have answered or timed out."""
-        result = self._results[job]
-        plan, look = self._table.plan(job), result.look
-        if plan is None or look is None:
+    def _order_copies(self, job: str, check: _Check, now: float) -> None:
+        """Order the missing copies, now that all peers have replied or timed out."""
+        result, plan = self._results[job], self._table.plan(job)
+        if plan is None:
+            self._check_again(job, now)
             return
-        ring = self._blocks.ring
-        lives = self._present_lives()
-        staying = {node for node, _ in lives}
-        wanted = min(plan.replicas, len(ring))
-        result.held = look.held
-        keeping = {node for node in staying if look.held.get(node, frozenset()) & result.attempts.keys()}
-        result.relies_on = frozenset(life for life in lives if life[0] in keeping)
-        result.is_short = wanted < plan.replicas
-        silent = self._context.here() - look.held.keys()
+        result.held = {node: attempts for node, attempts in check.held.items() if attempts}
+        holding = {node for node, attempts in result.held.items() if attempts & result.attempts.keys()}
+        recording = {node for node, record in check.records.items() if record > 0}
+        result.relies_on = frozenset(one for one in self._staying() if one[0] in holding | recording)
+        peers = len(self._blocks.ring)
+        result.needs_peers = peers + 1 if peers < 2 * plan.replicas - 1 else inf
+        result.is_short = not result.record
+        self._order_parts(job, result, check, plan)
+        if result.record:
+            self._order_records(job, result, check, holding)
+        if check.orders:
+            check.until = now + SEND_LIMIT_S
+            self._send_orders(check, now)
+        elif result.is_short and not self._context.here() <= check.held.keys():
+            self._check_again(job, now)
+        else:
+            del self._checks[job]
+            self._finish(job)
+
+    def _order_parts(self, job: str, result: _Result, check: _Check, plan: JobPlan) -> None:
+        staying = {node for node, _ in self._staying()}
+        silent = self._context.here() - check.held.keys()
+        wanted, stage = min(plan.replicas, len(self._blocks.ring)), StageGraph(plan).result_stage
         for attempt, part in result.attempts.items():
-            holders = sorted(node for node, attempts in look.held.items() if attempt in attempts)
+            holders = sorted(node for node, attempts in result.held.items() if attempt in attempts)
             lacking = wanted - len(staying.intersection(holders))
             if lacking <= 0:
                 continue
             result.is_short = True
             if not holders:
-                continue  # its holder may return, which will trigger another look
-            owners = ring.owners(part_key(job, part), len(holders) + len(silent) + wanted).peers
+                continue  # its holder may return, which starts another check
+            owners = self._owners(part_key(job, part), len(holders) + len(silent) + wanted)
             for node in [node for node in owners if node not in (*holders, *silent)][:lacking]:
-                order = r.SendKept(
-                    number=look.number,
-                    job=job,
-                    stage=StageGraph(plan).result_stage,
-                    attempt=attempt,
-                    to=node,
-                )
-                look.orders[attempt, node] = (holders[0], order)
-            if len(look.orders) >= MAX_SENDING:
+                order = r.SendKept(number=check.number, job=job, stage=stage, attempt=attempt, to=node)
+                check.orders[attempt, node] = (holders[0], order)
+            if len(check.orders) >= MAX_SENDING:
                 break
-        if look.orders:
-            look.until = now + SEND_LIMIT_S
-            self._order(look, now)
-        elif silent and result.is_short:
-            self._look_again(job, result, now)
-        else:
-            result.look, result.due, result.tries = None, inf, 0
 
-    def _order(self, look: _Look, now: float) -> None:
-        """Ask for what is still to be sent."""
-        look.again_at = now + ORDER_AGAIN_S
-        for holder, order in look.orders.values():
-            self._context.say(holder, order)
+    def _order_records(self, job: str, result: _Result, check: _Check, holding: set[NodeId]) -> None:
+        """Order the latest record for the job's owners, the holders of its parts, and any with an older."""
+        latest, me = max((result.record, *check.records.values())), self._context.me
+        sources = sorted(node for node, record in check.records.items() if record == latest)
+        staying = {node for node, _ in self._staying()}
+        outdated = {node for node, record in check.records.items() if record > 0}
+        targets = {*self._record_owners(job), *((holding | outdated) & staying)}
+        for node in sorted(targets | {me} if latest > result.record else targets):
+            record = check.records.get(node)
+            if record in (latest, r.STORES_NO_RECORDS):
+                continue
+            result.is_short = True
+            if record is not None and sources:
+                order = r.KeepRecord(
+                    number=check.number,
+                    job=job,
+                    record=latest,
+                    spec_digest=result.spec_digest,
+                    source=me if me in sources else sources[0],
+                )
+                check.orders[r.RECORD_ATTEMPT, node] = (node, order)
+        # A peer of release 0.2 gets the record when it has been upgraded, which is a membership change.
+        result.is_short |= any(check.records.get(node) == r.STORES_NO_RECORDS for node in targets)
 
-    def _look_again(self, job: str, result: _Result, now: float) -> None:
-        """Finish a look, even if some peers did not answer."""
-        look, result.look = result.look, None
-        if look is not None and look.gained:
-            result.tries, result.due = 0, now
-        else:
-            self._try_again(result, now)
-            if result.due == inf:
-                self._context.warn(f"job {job[:12]}: copies of its result are missing and cannot be made now")
+    def _send_orders(self, check: _Check, now: float) -> None:
+        check.again_at = now + ORDER_AGAIN_S
+        for node, order in check.orders.values():
+            self._context.say(node, order)
 
-    def _try_again(self, result: _Result, now: float) -> None:
-        result.tries += 1
-        result.due = now + RETRY_S if result.tries < MAX_TRIES else inf
+    def _check_again(self, job: str, now: float) -> None:
+        """End a check that has not found all copies."""
+        if self._checks.pop(job).has_copied:
+            self._results[job].tries = 0
+            self._schedule(job, now)
+        elif not self._retry(job, now):
+            self._context.warn(f"job {job[:12]}: copies of its result are missing and cannot be made now")
 
-    def _stagger_s(self, job: str) -> float:
-        """How much later than others this peer acts, by its place in the job's group."""
-        group = self._registers.job_group(job)
-        here = self._context.here()
-        members = [member.node for member in group.members if member.node in here] if group else []
-        me = self._context.me
-        return STAGGER_S * (members.index(me) if me in members else len(members))
+    def _retry(self, job: str, now: float) -> bool:
+        """Schedule another check; return False if there have been too many."""
+        result = self._results[job]
+        result.tries, result.is_short = result.tries + 1, True
+        if result.tries >= MAX_TRIES:
+            self._finish(job)
+            return False
+        self._schedule(job, now + RETRY_S)
+        return True
+
+    def _finish(self, job: str) -> None:
+        self._results[job].tries = 0
+        self._handing_over.discard(job)
+
+    # ---- the peers -----------------------------------------------------------------------------------------
+
+    def _staying(self) -> frozenset[Process]:
+        """Return the current processes of the peers whose copies count."""
+        return frozenset((one.id, one.session) for one in self._context.view.ring_members if _stays(one))
+
+    def _owners(self, key: str, count: int) -> tuple[NodeId, ...]:
+        ring = self._blocks.ring
+        return tuple(ring.owners(key, count).peers) if len(ring) else ()
+
+    def _record_owners(self, job: str) -> tuple[NodeId, ...]:
+        plan = self._table.plan(job)
+        return () if plan is None else self._owners(JOB_KEY + job, 2 * plan.replicas - 1)
+
+    def _is_member(self, job: str) -> bool:
+        vote = self._registers.acceptor.get(JOB_KEY + job)
+        return vote is not None and self._registers.me in vote.record.members
+
+    def _has_quorum(self, job: str) -> bool:
+        """Whether a read of the job's register can succeed. Otherwise it would retransmit until expiry."""
+        group, here = self._registers.job_group(job), self._context.here()
+        if group is None or not self._is_member(job):
+            return False
+        return sum(member.node in here for member in group.members) >= majority(group.members)
+
+
+def _parts_of(record: JobRecord, plan: JobPlan) -> dict[int, int]:
+    """Return {attempt: part} for the parts that are not empty; only a committed job has any."""
+    if record.status is not JobStatus.COMMITTED:
+        return {}
+    winners = record.stages[StageGraph(plan).result_stage].winners
+    return {one.attempt: part for part, one in enumerate(winners) if one is not None and not one.is_empty}
 
 
 def _stays(member: Member) -> bool:

@@ -176,7 +176,9 @@ class JobVetting(JobPart):
         group, heard = self._registers.job_group(job), self._table.heard.get(job)
         if group is not None:
             return nodes_of(group.members)
-        return None if heard is None else heard.members
+        if heard is not None:
+            return heard.members
+        return () if self._lifetimes.is_over(job) else None  # its result may outlive its group
 
     def _held(self, job: str) -> bytes | None:
         """Return a job's spec as it lies here, None if it does not."""

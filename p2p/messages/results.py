@@ -1,8 +1,9 @@
-"""The peer messages about the result parts of ended jobs; see `p2p.jobs.result_keeper`.
+"""The peer messages about the results of ended jobs; see `p2p.jobs.result_keeper`.
 
 =============  ==========================================================================================
-AskKept        a record keeper asks all peers which parts of the result they hold; `KeptHere` answers
-SendKept       it asks a holder to send a part to another peer; `KeptSent` says what became of that
+AskKept        a peer asks all peers which parts and which final record they hold; `KeptHere` answers
+SendKept       it asks a holder to send a part to another peer; `KeptSent` reports the outcome
+KeepRecord     it asks a peer to fetch the job's spec and final record; `KeptSent` reports the outcome
 KeptHurt       a holder reports to all peers that it has lost parts of a result
 TimeIsOver     a former record keeper replies to a message about a job that has expired
 =============  ==========================================================================================
@@ -10,14 +11,33 @@ TimeIsOver     a former record keeper replies to a message about a job that has 
 
 from __future__ import annotations
 
-from msgspec import Struct
+from typing import Annotated, Final
 
-from mapreduce.specs.bounds import JobId, LongText, Stage
+from msgspec import Meta, Struct
+
+from mapreduce.specs.bounds import Hex, JobId, LongText, Stage
 from membership.bounds import Finite, MaybeNode, Most, UInt
 from p2p.messages.roles import Role
 from p2p.messages.wire import Kind
 
-__all__ = ["RESULT_KINDS", "AskKept", "KeptHere", "KeptHurt", "KeptSent", "SendKept", "TimeIsOver"]
+__all__ = [
+    "RECORD_ATTEMPT",
+    "RESULT_KINDS",
+    "STORES_NO_RECORDS",
+    "AskKept",
+    "KeepRecord",
+    "KeptHere",
+    "KeptHurt",
+    "KeptSent",
+    "SendKept",
+    "TimeIsOver",
+]
+
+RECORD_ATTEMPT: Final = 0
+"""Stands for the record in `KeptSent`. No part has this attempt."""
+
+STORES_NO_RECORDS: Final = -1
+"""The `KeptHere.record` of release 0.2, which does not know `KeepRecord` either."""
 
 
 class AskKept(Struct, frozen=True, kw_only=True, array_like=True):
@@ -27,20 +47,23 @@ class AskKept(Struct, frozen=True, kw_only=True, array_like=True):
         number: the answer repeats it.
         stage: whose outputs are the result.
         left_s: of the job's time to live.
+        record: the number of the sender's final record (`p2p.jobs.result_records`); 0 if it has none.
     """
 
     number: UInt
     job: JobId
     stage: Stage
     left_s: Finite
+    record: UInt = 0
 
 
 class KeptHere(Struct, frozen=True, kw_only=True, array_like=True):
-    """The sender holds the whole outputs of these attempts."""
+    """The sender holds the whole outputs of these attempts, and this final record with its spec (0: none)."""
 
     number: UInt
     job: JobId
     attempts: Most[UInt]
+    record: Annotated[int, Meta(ge=-1)] = STORES_NO_RECORDS
 
 
 class SendKept(Struct, frozen=True, kw_only=True, array_like=True):
@@ -53,8 +76,18 @@ class SendKept(Struct, frozen=True, kw_only=True, array_like=True):
     to: MaybeNode
 
 
+class KeepRecord(Struct, frozen=True, kw_only=True, array_like=True):
+    """Fetch the final record with this number, and the spec with this digest, from `source`."""
+
+    number: UInt
+    job: JobId
+    record: UInt
+    spec_digest: Hex
+    source: MaybeNode
+
+
 class KeptSent(Struct, frozen=True, kw_only=True, array_like=True):
-    """The outcome of a `SendKept`."""
+    """The outcome of a `SendKept` or a `KeepRecord`; `reason` is "" for success."""
 
     number: UInt
     job: JobId
@@ -64,7 +97,7 @@ class KeptSent(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class KeptHurt(Struct, frozen=True, kw_only=True, array_like=True):
-    """Something of this result was damaged here, and is gone."""
+    """A part or the record of this result was damaged at the sender, and has been removed."""
 
     job: JobId
 
@@ -84,5 +117,6 @@ RESULT_KINDS: tuple[Kind, ...] = tuple(
         (153, KeptSent),
         (154, KeptHurt),
         (155, TimeIsOver),
+        (190, KeepRecord),
     )
 )

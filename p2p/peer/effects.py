@@ -33,7 +33,7 @@ from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.locks import JobLocks
 from p2p.jobs.result_keeper import ResultKeeper
 from p2p.jobs.vetting import JobVetting
-from p2p.storage.segments import Covers
+from p2p.storage.segments import SPEC_STAGE, Covers
 from p2p.storage.store import Store
 from p2p.tasks import runner as t
 from p2p.transfers import bulk as b
@@ -110,7 +110,7 @@ class EffectPerformer:
             tasks, attempts = [task for task, _ in outputs], [attempt for _, attempt in outputs]
             if stage >= 0:
                 self.queue.perform(self.worker.on_missing(job, stage, tasks, attempts, now))
-        for job in sorted({job for job, stage in gone if stage >= 0}):
+        for job in sorted({job for job, stage in gone if stage >= SPEC_STAGE}):
             self.results.hurt(job)
 
     def _push(self, push: e.Push, now: float) -> None:

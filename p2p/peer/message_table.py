@@ -6,8 +6,8 @@ passed on (`p2p.peer.forwarding`), 20–39 questions about the ring (`p2p.messag
 restarts of jobs (`p2p.messages.restarts`, `p2p.jobs.restart_votes`), 60–89 leaders and workers
 (`p2p.messages.leader_worker`), 90–105, 58 and 59 questions about jobs (`p2p.messages.jobs`), 106–119 and
 131–149 about files (`p2p.messages.files`), 120–130 what peers ask each other about jobs
-(`p2p.messages.inquiries`), 150–155 the copies of results (`p2p.messages.results`), 160–169 traces and logs
-(`p2p.messages.traces`)."""
+(`p2p.messages.inquiries`), 150–155 and 190 the copies of results (`p2p.messages.results`), 160–169 traces
+and logs (`p2p.messages.traces`)."""
 
 from __future__ import annotations
 

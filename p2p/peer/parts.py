@@ -39,7 +39,9 @@ from p2p.jobs.locks import JobLocks
 from p2p.jobs.outcomes import JobOutcomes
 from p2p.jobs.pairs import JobPairs
 from p2p.jobs.restarts import JobRestarts
+from p2p.jobs.result_holder import ResultHolder
 from p2p.jobs.result_keeper import ResultKeeper
+from p2p.jobs.result_records import ResultRecords
 from p2p.jobs.submissions import JobSubmissions, OpenSubmissions
 from p2p.jobs.vetting import JobVetting
 from p2p.peer.effects import EffectPerformer
@@ -177,14 +179,15 @@ class EngineParts:
             registers,
             self.arrivals,
             jobs,
-            keep_only=lambda job, digest: self.vetting.keep_only(job, digest),
+            keep_only=self._keep_only,
             begun=lambda job, record, now: self.locks.lead(job, record, now),
             proposing=lambda job, now: self.traces.share(job, now),
         )
         self.admission = JobAdmission(context, table, registers, self.leading)
-        self.finals = FinalRecords(table, registers, worker, self.leading)
+        records = ResultRecords(store, self._highest_ballot)
+        self.finals = FinalRecords(table, registers, worker, self.leading, records)
         self.lifetimes = JobLifetimes(
-            context, table, queue, registers, store, runner, worker, self.arrivals, self.hooked
+            context, table, queue, registers, store, runner, worker, self.arrivals, records, self.hooked
         )
         self.ring_files = RingFiles(
             context,
@@ -198,15 +201,14 @@ class EngineParts:
             now=now,
         )
         blocks = self.ring_files.blocks
-        self.results = ResultKeeper(
-            context, table, store, transfers, registers, self.lifetimes, self.finals, blocks
+        holder = ResultHolder(
+            context, table, store, transfers, self.arrivals, self.lifetimes, records, self._keep_only
         )
+        self.results = ResultKeeper(context, table, registers, self.lifetimes, self.finals, blocks, holder)
         self.lifetimes.remains = self.results
         self.ring_inputs = RingInputs(context, store, runner, self.arrivals, blocks, self._task_failed)
         self.locks = JobLocks(context, table, registers, runner, self.leading, jobs)
-        self.pairs = JobPairs(
-            context, table, queue, registers, worker, self.arrivals, forget_end=self._forget_end
-        )
+        self.pairs = JobPairs(context, table, queue, registers, worker, self.arrivals)
         knowledge = JobKnowledge(
             context, table, registers, self.leading, self.finals, self.admission, self.pairs, self.locks
         )
@@ -282,10 +284,13 @@ class EngineParts:
         """An attempt has failed before it was begun."""
         self.queue.perform(self.worker.on_task_failed(job, attempt, failure, now))
 
-    def _forget_end(self, job: str) -> None:
-        """A job's register has a new generation, whose end may differ from the one that is cached."""
-        self.finals.forget_end(job)
-        self.results.forget_job(job)
+    def _keep_only(self, job: str, digest: str) -> None:
+        self.vetting.keep_only(job, digest)
+
+    def _highest_ballot(self, job: str) -> int:
+        """Return the highest leadership or generation of a job that this peer knows."""
+        group = self.registers.job_group(job)
+        return max(self.worker.ballot_of(job), group.place.generation if group is not None else 0)
 
     def _is_beside(self, node: NodeId) -> bool:
         """Whether a peer is on our machine: then it has our host."""

@@ -13,11 +13,12 @@ from mapreduce.protocol.record import JobRecord, JobStatus, StageKind, StageReco
 from membership.consensus.register import AcceptorId, Group, Place
 from membership.ring import Ring
 from membership.view import Member, NodeId
+from p2p.jobs.result_holder import ResultHolder
 from p2p.jobs.result_keeper import (
-    READ_AFTER_S,
     SETTLE_S,
     ResultKeeper,
 )
+from p2p.jobs.result_records import ResultRecords
 from p2p.messages.keys import JOB_KEY
 from p2p.messages.results import AskKept, KeptHere, SendKept
 from tests.mapreduce.fake_swarm import plan, plan_with, step
@@ -39,6 +40,24 @@ def ended(status: JobStatus = JobStatus.COMMITTED) -> JobRecord:
     return replace(born(JOB, "ab", 0.0), status=status, stage=0, stages=(stage,), nodes=PEERS)
 
 
+NUMBER = ResultRecords.number_of(ended())
+
+
+class HouseRing:
+    """A ring on which the owners of a job's key are the first peers by name."""
+
+    def __init__(self, members: list[Member]) -> None:
+        self._ring = Ring.of(members)
+        self._names = sorted(member.id for member in members)
+
+    def __len__(self) -> int:
+        return len(self._names)
+
+    def owners(self, key: str, count: int) -> Any:
+        is_of_a_job = key.count("/") == 1
+        return SimpleNamespace(peers=self._names[:count]) if is_of_a_job else self._ring.owners(key, count)
+
+
 class House:
     """A keeper of results on one of five peers; the first three keep the records of jobs."""
 
@@ -55,7 +74,7 @@ class House:
         self.gone: set[str] = set()
         self.swim: Any = SimpleNamespace(get=self.members.get, version=0)
         self.clock: Any = SimpleNamespace(is_new=lambda _now: False, moment=lambda end_s: end_s)
-        numbers = iter(range(1, 100))
+        numbers = iter(range(1, 1_000))
         context: Any = SimpleNamespace(
             me=me,
             swim=self.swim,
@@ -73,12 +92,12 @@ class House:
         transfers: Any = SimpleNamespace(send=self.send)
         votes = {JOB_KEY + JOB: None, JOB_KEY + OTHER: None}
         self.votes: dict[str, Any] = dict.fromkeys(
-            votes, SimpleNamespace(record=SimpleNamespace(members=(), terminal=False))
+            votes, SimpleNamespace(record=SimpleNamespace(members=(me,), terminal=False))
         )
         group = Group(
             key="k", place=Place(0, 0), members=tuple(AcceptorId(node, "00" * 8) for node in PEERS[:3])
         )
-        registers: Any = SimpleNamespace(acceptor=self.votes, job_group=lambda _job: group, me=None)
+        registers: Any = SimpleNamespace(acceptor=self.votes, job_group=lambda _job: group, me=me)
         self.lifetimes: Any = SimpleNamespace(
             own_end=lambda _job: END_S,
             until=lambda _job: END_S,
@@ -86,12 +105,27 @@ class House:
             keep_result=lambda job, at: self.kept.append((job, at)),
             time_is_over=lambda job, _now: self.over.append(job),
         )
-        finals: Any = SimpleNamespace(seek=lambda _job, _now: self.record)
-        self.blocks: Any = SimpleNamespace(ring=Ring())
-        self.keeper = ResultKeeper(
-            context, table, store, transfers, registers, self.lifetimes, finals, self.blocks
+        records: Any = SimpleNamespace(
+            row=lambda _job: self.record,
+            stored_number=lambda _job: NUMBER if self.record else 0,
+            number_of=ResultRecords.number_of,
+            keep=lambda _record: None,
+            is_superseded=lambda _job, _number: False,
         )
+        finals: Any = SimpleNamespace(
+            seek=lambda _job, _now: self.record,
+            get=lambda _job: self.record,
+            as_told=lambda _job: None,
+            records=records,
+        )
+        arrivals: Any = None
+        holder = ResultHolder(
+            context, table, store, transfers, arrivals, self.lifetimes, records, lambda _job, _digest: None
+        )
+        self.blocks: Any = SimpleNamespace(ring=Ring())
+        self.keeper = ResultKeeper(context, table, registers, self.lifetimes, finals, self.blocks, holder)
         self.change()
+        self.tick(0.0)
 
     def send(self, *about: Any, is_repair: bool) -> None:
         assert is_repair
@@ -117,7 +151,7 @@ class House:
         for node, about in members.items():
             self.members[NodeId(node)] = replace(self.members[NodeId(node)], **about)
         self.context.view = SimpleNamespace(ring_members=list(self.members.values()))
-        self.blocks.ring = Ring.of(one for one in self.members.values() if not one.meta)
+        self.blocks.ring = HouseRing([one for one in self.members.values() if not one.meta])
         self.swim.version += 1
 
     def tick(self, now: float) -> list[tuple[NodeId, Any]]:
@@ -132,20 +166,30 @@ class House:
         return list(self.said)
 
     def answer(self, held: dict[NodeId, tuple[int, ...]], now: float) -> list[tuple[NodeId, Any]]:
-        """Peers answer the look that is under way; returns what is said to the last answer."""
+        """Peers answer the current check; returns what is said to the last answer.
+
+        The job's owners and the holders of parts have its record.
+        """
+        owners = self.blocks.ring.owners(JOB_KEY + JOB, 3).peers
         said: list[tuple[NodeId, Any]] = []
         for node, attempts in held.items():
             assert said == []
-            said = self.hear(KeptHere(number=self.look, job=JOB, attempts=attempts), node, now)
+            record = NUMBER if attempts or node in owners else 0
+            said = self.hear(KeptHere(number=self.look, job=JOB, attempts=attempts, record=record), node, now)
         return said
+
+    def settle(self) -> None:
+        """The job ends at 0.0, and the first check finds all copies."""
+        self.keeper.job_is_over(JOB, 0.0)
+        now = self.keeper.next_deadline()
+        self.tick(now)
+        assert self.answer({A: (10,), B: (10, 11), C: (), D: (11,), E: ()}, now) == []
 
 
 def looking(house: House | None = None, gone: NodeId = D) -> House:
     """A peer that looks at a result since a holder has gone; at 2.5."""
     house = house or House()
-    house.keeper.job_is_over(JOB, 0.0)
-    house.tick(READ_AFTER_S)
-    house.record = None  # it is not asked for again
+    house.settle()
     house.change(gone)
     assert house.tick(2.0) == []
     assert house.keeper.next_deadline() == 2.0 + SETTLE_S

@@ -19,6 +19,7 @@ from membership.view import NodeId
 from p2p.engine.part import JobPart
 from p2p.engine.table import JobTable
 from p2p.jobs.lifetimes import ORPHAN_S, SPEC_AGAIN_S, JobLifetimes
+from p2p.jobs.result_records import ResultRecords
 from p2p.messages.keys import JOB_KEY, LOCK_KEY
 from p2p.storage.segments import SPEC_STAGE
 from tests.mapreduce.fake_swarm import plan
@@ -56,7 +57,9 @@ class House(JobPart):
         self.fates: dict[str, JobStatus] = {}
         self.clock: Any = SimpleNamespace(is_sure=True, moment=lambda end_s: end_s)
         self.others = {NodeId("b")}
-        store: Any = SimpleNamespace(find=lambda *_: None, jobs=self.jobs, drop_job=self.note("store"))
+        store: Any = SimpleNamespace(
+            find=lambda *_: None, held=lambda _job: (), jobs=self.jobs, drop_job=self.note("store")
+        )
         self.table = JobTable(store)
         context: Any = SimpleNamespace(
             me=ME.node, clock=self.clock, here=lambda: {ME.node, *self.others}, warn=self.note("warns")
@@ -68,12 +71,12 @@ class House(JobPart):
         runner: Any = SimpleNamespace(drop_job=self.note("runner"))
         arrivals: Any = SimpleNamespace(want_spec=self.want_spec)
         registers: Any = self.votes
+        records = ResultRecords(store, lambda _job: 0)
         self.lifetimes = JobLifetimes(
-            context, self.table, queue, registers, store, runner, worker, arrivals, parts=[self]
+            context, self.table, queue, registers, store, runner, worker, arrivals, records, parts=[self]
         )
         self.lifetimes.remains = SimpleNamespace(
-            job_is_over=lambda job, _now, is_sure=True: self.told.append(("result", job, is_sure)),
-            record_is_here=lambda job, _now: self.told.append(("record", job)),
+            job_is_over=lambda job, _now: self.told.append(("record", job)),
         )
 
     def note(self, what: str) -> Callable[..., None]:
@@ -156,8 +159,7 @@ def test_the_record_of_a_job_that_is_over_is_kept_for_the_jobs_time_to_live(stat
     house = with_plan()
     house.vote(status)
     house.lifetimes.start(NOW)
-    results = [("result", JOB, False)] if status is JobStatus.COMMITTED else []
-    assert house.told == [*results, ("record", JOB)]
+    assert house.told == [("record", JOB)]
     assert house.lifetimes.is_over(JOB)
     assert house.is_kept_at(END_S - 1)
     assert not house.is_kept_at(END_S)
@@ -217,7 +219,7 @@ def test_a_peer_by_itself_looks_for_a_spec_when_it_is_ticked_and_keeps_the_recor
     long_after = ENDED_AT_S + MAX_TTL_S
     house.lifetimes.start(long_after)
     assert house.lifetimes.until(JOB) == long_after + ORPHAN_S
-    assert house.told == [("result", JOB, False), ("record", JOB)]
+    assert house.told == [("record", JOB)]
     house.table.take_plan(JOB, PLAN)
     house.lifetimes.tick(long_after)
     assert ("forgotten", JOB) in house.told
@@ -379,7 +381,7 @@ def test_of_a_job_that_is_over_its_spec_and_its_result_stay_and_its_locks_go_if_
     house.lifetimes.drop(DropJob(job=JOB, keep_stage=-1, keep_s=60.0), NOW)
     assert ("store", JOB, {SPEC_STAGE}) in house.told
     assert ("ended", JOB) not in house.told
-    assert ("result", JOB, True) not in house.told
+    assert ("record", JOB) not in house.told
     assert house.lifetimes.until(JOB) == NOW + 60.0
     house.told.clear()
     house.fates[JOB] = JobStatus.COMMITTED
@@ -389,7 +391,6 @@ def test_of_a_job_that_is_over_its_spec_and_its_result_stay_and_its_locks_go_if_
         ("dropped", JOB),
         ("ended", JOB),
         ("store", JOB, {SPEC_STAGE, 0}),
-        ("result", JOB, True),
         ("record", JOB),
     ]
     assert house.lifetimes.until(JOB) == NOW + 70.0

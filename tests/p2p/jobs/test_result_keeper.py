@@ -199,7 +199,7 @@ def test_an_order_or_its_answer_that_is_lost_delays_copies_by_seconds(
     swarm.run(10.0)
     assert swarm.run(2 * ORDER_AGAIN_S, swarm.is_whole)
     keepers = [node.engine.parts.results for node in swarm.nodes.values()]
-    assert swarm.run(20.0, lambda: not any(keeper.is_looking for keeper in keepers))
+    assert swarm.run(20.0, lambda: not any(keeper.is_checking for keeper in keepers))
 
 
 def test_who_leaves_when_another_holder_has_just_died_hands_on_what_only_it_has(swarm: Ended) -> None:
@@ -438,6 +438,7 @@ def test_of_a_job_that_ends_well_nothing_is_said_until_a_holder_goes(
     for node in swarm.nodes.values():  # they hear of its end, as if they had not started since
         node.engine.parts.results.forget_job(JOB)
         node.engine.parts.lifetimes.drop(DropJob(job=JOB, keep_stage=STAGE, keep_s=TTL_S), swarm.now)
+    swarm.run(SETTLED_S)  # each job is checked once
     asked.clear()
     swarm.run(20)
     assert asked == []
@@ -512,7 +513,6 @@ def test_who_holds_parts_is_told_without_a_new_ring_for_each(
     made: list[int] = []
     monkeypatch.setattr(Ring, "of", classmethod(lambda *_: made.append(1)))
     for part in range(len(PLACES)):
-        assert swarm.nodes["a"].engine.parts.results.holders(JOB, part, [NodeId("e")])[0] in swarm.holders(
-            part
-        )
+        guessed = swarm.nodes["a"].engine.parts.results.holders(JOB, part, [NodeId("e")])
+        assert swarm.holders(part) <= set(guessed)
     assert made == []

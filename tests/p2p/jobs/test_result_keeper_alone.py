@@ -14,25 +14,40 @@ from membership.view import NodeId
 from p2p.jobs import result_keeper
 from p2p.jobs.result_keeper import (
     ANSWER_LIMIT_S,
+    FIRST_CHECK_S,
     MAX_TRIES,
     ORDER_AGAIN_S,
-    READ_AFTER_S,
     RETRY_S,
     SEND_LIMIT_S,
     SETTLE_S,
     STAGGER_S,
     part_key,
 )
-from p2p.messages.results import AskKept, KeptHere, KeptHurt, KeptSent, SendKept
-from tests.p2p.result_house import END_S, JOB, OTHER, PEERS, A, B, C, D, E, House, ended, looking, ordering
+from p2p.messages.results import AskKept, KeepRecord, KeptHere, KeptHurt, KeptSent, SendKept
+from tests.p2p.result_house import (
+    END_S,
+    JOB,
+    NUMBER,
+    OTHER,
+    PEERS,
+    A,
+    B,
+    C,
+    D,
+    E,
+    House,
+    ended,
+    looking,
+    ordering,
+)
 
 
-def test_a_result_whose_holders_stay_is_read_of_once_and_left_in_peace() -> None:
+def test_a_result_whose_holders_stay_is_checked_once() -> None:
     house = House()
     house.keeper.job_is_over(JOB, 0.0)
     house.keeper.job_is_over(JOB, 0.5)  # said again
-    assert house.keeper.next_deadline() == READ_AFTER_S
-    assert house.tick(READ_AFTER_S) == []
+    assert house.keeper.next_deadline() == FIRST_CHECK_S
+    house.settle()
     assert house.keeper.next_deadline() == inf
     house.change(E)
     assert house.tick(2.0) == []
@@ -42,6 +57,7 @@ def test_a_result_whose_holders_stay_is_read_of_once_and_left_in_peace() -> None
 def test_who_keeps_no_record_of_a_job_does_not_look_after_its_result() -> None:
     house = House()
     house.votes.clear()
+    house.record = None
     house.keeper.job_is_over(JOB, 0.0)
     assert house.keeper.next_deadline() == inf
 
@@ -49,14 +65,15 @@ def test_who_keeps_no_record_of_a_job_does_not_look_after_its_result() -> None:
 @pytest.mark.parametrize("about", [{"session": 2}, {"meta": ((DRAINING, ""),)}])
 def test_a_holder_that_starts_anew_or_is_about_to_leave_counts_no_more(about: dict[str, Any]) -> None:
     house = House()
-    house.keeper.job_is_over(JOB, 0.0)
-    house.tick(READ_AFTER_S)
+    house.settle()
     house.change(d=about)
     house.tick(2.0)
     asked = house.tick(2.0 + SETTLE_S)
     assert [to for to, _ in asked] == list(PEERS)
-    assert {message for _, message in asked} == {AskKept(number=1, job=JOB, stage=0, left_s=END_S - 2.5)}
-    assert house.keeper.is_looking
+    assert {message for _, message in asked} == {
+        AskKept(number=house.look, job=JOB, stage=0, left_s=END_S - 2.5, record=NUMBER)
+    }
+    assert house.keeper.is_checking
     said = house.answer({A: (10,), B: (10, 11), C: (), D: (11,), E: ()}, 3.0)
     if "meta" in about:  # what it has goes with it
         assert [(to, order.attempt) for to, order in said] == [(B, 11)]
@@ -67,8 +84,7 @@ def test_a_holder_that_starts_anew_or_is_about_to_leave_counts_no_more(about: di
 
 def test_a_holder_that_is_full_still_has_what_it_has() -> None:
     house = House()
-    house.keeper.job_is_over(JOB, 0.0)
-    house.tick(READ_AFTER_S)
+    house.settle()
     house.change(d={"meta": ((FULL, ""),)})
     house.tick(2.0)
     assert house.keeper.next_deadline() == inf
@@ -78,9 +94,9 @@ def test_of_a_part_with_too_few_copies_its_holder_sends_one_to_the_next_owner_an
     house, order = ordering()
     owners = house.blocks.ring.owners(part_key(JOB, 1), 4).peers
     assert order == SendKept(
-        number=1, job=JOB, stage=0, attempt=11, to=next(node for node in owners if node != B)
+        number=house.look, job=JOB, stage=0, attempt=11, to=next(node for node in owners if node != B)
     )
-    assert house.hear(KeptSent(number=1, job=JOB, attempt=11, to=order.to), B, 4.0) == []
+    assert house.hear(KeptSent(number=house.look, job=JOB, attempt=11, to=order.to), B, 4.0) == []
     assert house.keeper.next_deadline() == 4.0
     house.tick(4.0)
     held = {A: (10,), B: (10, 11), C: (), E: ()}
@@ -100,10 +116,10 @@ def test_a_copy_is_asked_for_until_it_is_known_how_that_ended() -> None:
     assert house.tick(3.0 + ORDER_AGAIN_S) == [(B, order)]
     late = KeptSent(number=7, job=JOB, attempt=11, to=order.to)
     house.hear(late, B, 9.0)
-    house.hear(replace(late, number=1, attempt=10), B, 9.0)
-    assert house.keeper.is_looking
+    house.hear(replace(late, number=house.look, attempt=10), B, 9.0)
+    assert house.keeper.is_checking
     house.tick(3.0 + SEND_LIMIT_S)
-    assert not house.keeper.is_looking
+    assert not house.keeper.is_checking
     assert house.keeper.next_deadline() == 3.0 + SEND_LIMIT_S + RETRY_S
 
 
@@ -117,9 +133,9 @@ def try_in_vain(house: House, now: float) -> float:
 
 def test_a_copy_that_cannot_be_made_is_tried_again_after_a_while_and_not_for_ever() -> None:
     house = House()
-    house.keeper.job_is_over(JOB, 0.0, is_sure=False)
+    house.keeper.job_is_over(JOB, 0.0)
     house.change(D)
-    now = READ_AFTER_S
+    now = FIRST_CHECK_S
     for _ in range(2):
         for _ in range(MAX_TRIES - 1):
             due = try_in_vain(house, now)
@@ -165,25 +181,13 @@ def test_copies_are_made_together_and_looked_at_when_all_have_ended(monkeypatch:
     orders = [order for _, order in house.answer(held, 3.0)]
     assert [order.attempt for order in orders] == [10, 11]
     for order, reason in zip(orders, ("", "full"), strict=True):
-        assert house.keeper.is_looking
-        house.hear(KeptSent(number=1, job=JOB, attempt=order.attempt, to=order.to, reason=reason), A, 4.0)
+        assert house.keeper.is_checking
+        house.hear(
+            KeptSent(number=house.look, job=JOB, attempt=order.attempt, to=order.to, reason=reason), A, 4.0
+        )
     assert house.keeper.next_deadline() == 4.0  # one has come: there is hope
     monkeypatch.setattr(result_keeper, "MAX_SENDING", 1)
     assert len(looking().answer(held, 3.0)) == 1
-
-
-def test_a_result_of_which_a_holder_has_gone_by_the_jobs_end_or_goes_later_is_looked_at() -> None:
-    for gone_before in (True, False):
-        house = House(B)
-        if gone_before:
-            house.change(A)
-        house.keeper.job_is_over(JOB, 0.0)
-        asked = house.tick(READ_AFTER_S + STAGGER_S)
-        assert bool(asked) == gone_before
-        if not gone_before:
-            house.change(A)
-            house.tick(3.0)
-            assert house.keeper.next_deadline() == 3.0 + SETTLE_S
 
 
 def test_a_part_that_lies_nowhere_is_looked_for_when_somebody_comes() -> None:
@@ -197,13 +201,16 @@ def test_a_part_that_lies_nowhere_is_looked_for_when_somebody_comes() -> None:
 
 def test_while_too_few_peers_are_here_a_result_waits_for_others_to_come() -> None:
     house = House()
-    house.keeper.job_is_over(JOB, 0.0)
-    house.tick(READ_AFTER_S)
+    house.settle()
     house.change(B, C, D, E)
     house.tick(2.0)
     house.tick(2.0 + SETTLE_S)
     assert house.answer({A: (10, 11)}, 3.0) == []
     assert house.keeper.next_deadline() == inf
+    house.change()
+    house.tick(3.5)
+    assert house.keeper.next_deadline() == inf
+    house.members[B] = replace(house.members[A], id=B, address="b:1")
     house.change()
     house.tick(4.0)
     assert house.keeper.next_deadline() == 4.0 + SETTLE_S
@@ -217,72 +224,86 @@ def test_who_goes_while_it_is_asked_is_not_waited_for() -> None:
     house.tick(3.0)
     assert house.keeper.next_deadline() == 3.0 + SETTLE_S
     assert asked == []
-    ((_, order),) = house.hear(KeptHere(number=1, job=JOB, attempts=()), C, 3.1)
+    ((_, order),) = house.hear(KeptHere(number=house.look, job=JOB, attempts=(), record=NUMBER), C, 3.1)
     assert order.attempt == 11
 
 
-def test_a_result_of_an_earlier_life_is_looked_at_though_all_its_holders_are_here() -> None:
+def test_the_first_check_of_a_result_asks_all_peers() -> None:
     house = House()
-    house.keeper.job_is_over(JOB, 0.0, is_sure=False)
-    assert len(house.tick(READ_AFTER_S)) == len(PEERS)
+    house.keeper.job_is_over(JOB, 0.0)
+    assert len(house.tick(FIRST_CHECK_S)) == len(PEERS)
 
 
-def test_a_job_that_ended_without_a_result_needs_no_look() -> None:
+def test_a_job_that_ended_without_a_result_needs_copies_of_its_record_only() -> None:
     house = House()
     house.record = ended(JobStatus.CANCELLED)
-    house.keeper.job_is_over(JOB, 0.0, is_sure=False)
-    assert house.tick(READ_AFTER_S) == []
-    assert house.keeper.next_deadline() == inf
+    house.keeper.job_is_over(JOB, 0.0)
+    house.tick(FIRST_CHECK_S)
+    assert house.answer(dict.fromkeys((A, B, D, E), ()), 1.0) == []
+    ((to, order),) = house.hear(KeptHere(number=house.look, job=JOB, attempts=(), record=0), C, 1.0)
+    assert (to, order) == (
+        C,
+        KeepRecord(number=house.look, job=JOB, record=NUMBER, spec_digest="ab", source=A),
+    )
 
 
 def test_a_record_that_is_still_being_read_is_asked_for_again() -> None:
     house = House()
     house.record = None
-    house.keeper.job_is_over(JOB, 0.0, is_sure=False)
-    assert house.tick(READ_AFTER_S) == []
-    assert house.keeper.next_deadline() == READ_AFTER_S + RETRY_S
+    house.keeper.job_is_over(JOB, 0.0)
+    assert house.tick(FIRST_CHECK_S) == []
+    assert house.keeper.next_deadline() == FIRST_CHECK_S + RETRY_S
     house.record = ended()
-    assert house.tick(READ_AFTER_S + RETRY_S)
+    assert house.tick(FIRST_CHECK_S + RETRY_S)
 
 
 def test_while_the_clock_is_new_nobody_is_told_how_long_to_keep_a_result() -> None:
     house = House()
     house.clock.is_new = lambda now: now < 2.0
-    house.keeper.job_is_over(JOB, 0.0, is_sure=False)
-    assert house.tick(READ_AFTER_S) == []
-    assert house.keeper.next_deadline() == READ_AFTER_S + RETRY_S
-    assert house.tick(READ_AFTER_S + RETRY_S)
+    house.keeper.job_is_over(JOB, 0.0)
+    assert house.tick(FIRST_CHECK_S) == []
+    assert house.keeper.next_deadline() == FIRST_CHECK_S + RETRY_S
+    assert house.tick(FIRST_CHECK_S + RETRY_S)
 
 
 def test_a_result_whose_time_is_over_is_not_looked_at_unless_the_clock_was_wrong() -> None:
     house = House()
-    house.keeper.job_is_over(JOB, 0.0, is_sure=False)
+    house.keeper.job_is_over(JOB, 0.0)
     assert house.tick(END_S) == []
     assert house.keeper.next_deadline() == inf
     house.lifetimes.own_end = lambda _job: END_S + 50
     house.keeper.clock_was_set(END_S)
-    asked = house.tick(END_S)
-    assert {message.left_s for _, message in asked} == {50.0}
+    house.tick(END_S)
+    asked = house.tick(END_S + SETTLE_S)
+    assert {message.left_s for _, message in asked} == {50.0 - SETTLE_S}
 
 
-def test_only_a_few_results_are_looked_at_at_a_time_and_only_so_many_after_all(
+def test_only_a_few_results_are_checked_at_a_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(result_keeper, "MAX_LOOKS", 1)
+    monkeypatch.setattr(result_keeper, "MAX_CHECKS", 1)
     house = House()
     for job in (JOB, OTHER):
-        house.keeper.job_is_over(job, 0.0, is_sure=False)
-    assert {message.job for _, message in house.tick(READ_AFTER_S)} == {JOB}
-    assert house.keeper.next_deadline() == READ_AFTER_S + ANSWER_LIMIT_S
+        house.keeper.job_is_over(job, 0.0)
+    assert {message.job for _, message in house.tick(FIRST_CHECK_S)} == {JOB}
+    assert house.keeper.next_deadline() == FIRST_CHECK_S + ANSWER_LIMIT_S
+
+
+def test_a_turn_reviews_one_batch_of_results_and_none_is_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(result_keeper, "MAX_RESULTS", 1)
     house = House()
     for job in (JOB, OTHER):
-        house.keeper.job_is_over(job, 0.0, is_sure=False)
-    assert {message.job for _, message in house.tick(READ_AFTER_S)} == {OTHER}
+        house.keeper.job_is_over(job, 100.0)
+    house.change(D)
+    house.tick(1.0)
+    assert house.keeper.next_deadline() <= 1.0
+    house.tick(1.25)
+    assert {message.job for _, message in house.tick(1.0 + SETTLE_S)} == {JOB}
+    assert {message.job for _, message in house.tick(1.25 + SETTLE_S)} == {OTHER}
 
 
 def test_the_members_of_a_group_act_one_after_another() -> None:
     for place, node in enumerate((A, B, C, E)):
         house = House(node)
         house.keeper.job_is_over(JOB, 0.0)
-        assert house.keeper.next_deadline() == READ_AFTER_S + min(place, 3) * STAGGER_S
+        assert house.keeper.next_deadline() == FIRST_CHECK_S + min(place, 3) * STAGGER_S

@@ -14,23 +14,23 @@ from mapreduce.copies.placement import DRAINING
 from membership.view import NodeId
 from p2p.jobs.result_keeper import (
     ANSWER_LIMIT_S,
-    READ_AFTER_S,
+    FIRST_CHECK_S,
     REST_S,
     SETTLE_S,
     part_key,
 )
 from p2p.messages.results import AskKept, KeptHere, KeptHurt, KeptSent, SendKept, TimeIsOver
 from p2p.transfers.bulk import SendFailed, Sent
-from tests.p2p.result_house import END_S, JOB, PEERS, A, B, C, D, E, House, looking
+from tests.p2p.result_house import END_S, JOB, NUMBER, PEERS, A, B, C, D, E, House, looking
 
 # -- being asked ----------------------------------------------------------------------------------------
 
-ASKED = AskKept(number=9, job=JOB, stage=0, left_s=50.0)
+ASKED = AskKept(number=9, job=JOB, stage=0, left_s=50.0, record=NUMBER)
 
 
 def test_who_is_asked_says_which_whole_parts_lie_here_and_keeps_them() -> None:
     house = House(B)
-    assert house.hear(ASKED, C, 1.0) == [(C, KeptHere(number=9, job=JOB, attempts=(10, 11)))]
+    assert house.hear(ASKED, C, 1.0) == [(C, KeptHere(number=9, job=JOB, attempts=(10, 11), record=NUMBER))]
     assert house.kept == [(JOB, 51.0)]
     house.gone.add(JOB)
     assert house.hear(ASKED, C, 1.0) == []
@@ -42,10 +42,20 @@ def test_who_hears_another_member_look_rests_unless_that_one_is_about_to_leave()
         house.change(c=about)
         house.keeper.job_is_over(JOB, 0.0)
         house.hear(ASKED, C, 0.5)
-        assert house.keeper.next_deadline() == (0.5 + REST_S if rests else READ_AFTER_S)
+        assert house.keeper.next_deadline() == (0.5 + REST_S if rests else FIRST_CHECK_S)
     house = looking()
     house.hear(ASKED, C, 3.0)
     assert house.keeper.next_deadline() == 2.5 + ANSWER_LIMIT_S
+
+
+def test_a_peer_that_is_no_owner_of_the_job_leaves_the_check_to_the_peer_that_runs_one() -> None:
+    house = House(D)
+    house.keeper.job_is_over(JOB, 0.0)
+    house.hear(ASKED, A, 0.5)
+    assert house.keeper.next_deadline() == inf
+    house.change(A)
+    house.tick(2.0)
+    assert house.keeper.next_deadline() < inf
 
 
 def test_a_copy_is_sent_once_and_whoever_asked_last_hears_how_that_ended() -> None:
@@ -74,15 +84,14 @@ def test_when_something_was_damaged_everybody_is_told_and_who_looks_after_it_loo
     house = House()
     house.keeper.hurt(JOB)
     assert house.said == [(node, KeptHurt(job=JOB)) for node in PEERS]
-    house.keeper.job_is_over(JOB, 0.0)
-    house.tick(READ_AFTER_S)
+    house.settle()
     house.hear(KeptHurt(job=JOB), D, 5.0)
     assert house.keeper.next_deadline() == 5.0 + SETTLE_S
     house.hear(KeptHurt(job=JOB), D, 5.2)
     assert house.keeper.next_deadline() == 5.0 + SETTLE_S
     house.tick(5.0 + SETTLE_S)
     house.hear(KeptHurt(job=JOB), D, 5.6)
-    assert house.keeper.next_deadline() == 5.0 + SETTLE_S + ANSWER_LIMIT_S
+    assert house.keeper.next_deadline() == 5.6 + SETTLE_S  # the reply may predate the damage
 
 
 def test_that_a_results_time_is_over_is_passed_on_and_then_it_is_forgotten() -> None:
@@ -97,7 +106,7 @@ def test_that_a_results_time_is_over_is_passed_on_and_then_it_is_forgotten() -> 
 def test_who_may_hold_a_part_is_said_best_first() -> None:
     house = House()
     assert house.keeper.holders(JOB, 0, [B, A]) == [B, A]
-    owners = list(house.blocks.ring.owners(part_key(JOB, 0), 4).peers)
+    owners = list(house.blocks.ring.owners(part_key(JOB, 0), 5).peers)
     assert house.keeper.holders(JOB, 0, [B, NodeId("gone")]) == [B, *[one for one in owners if one != B]]
     assert house.keeper.holders(JOB, 0, []) == owners
     house = looking(house, gone=B)
@@ -111,6 +120,7 @@ def test_who_may_hold_a_part_is_said_best_first() -> None:
 def test_who_is_about_to_leave_sees_to_what_lies_with_it_first() -> None:
     house = House(D)  # it keeps no records
     house.votes.clear()
+    house.record = None
     house.clock.is_new = lambda _now: True
     house.change(d={"meta": ((DRAINING, ""),)})
     house.keeper.drain(1.0)
@@ -121,7 +131,7 @@ def test_who_is_about_to_leave_sees_to_what_lies_with_it_first() -> None:
     house.hear(ASKED, A, 1.1)  # it has no time to rest
     ((holder, order),) = house.answer({A: (), B: (11,), C: (), D: (11,), E: ()}, 1.2)
     assert (holder, order.attempt) == (B, 11)
-    house.hear(KeptSent(number=1, job=JOB, attempt=11, to=order.to), B, 2.0)
+    house.hear(KeptSent(number=house.look, job=JOB, attempt=11, to=order.to), B, 2.0)
     house.tick(2.0)
     house.answer({**dict.fromkeys((A, C, D, E), ()), B: (11,), order.to: (11,)}, 2.1)
     assert (house.keeper.has_handed_over(), house.keeper.to_hand_over) == (True, 0)
@@ -141,13 +151,28 @@ def test_who_is_about_to_leave_sees_to_what_lies_with_it_first() -> None:
 )
 def test_who_leaves_has_nothing_to_see_to(why: Callable[[House], None]) -> None:
     house = House(D)
+    house.votes.clear()
+    house.record = None
     why(house)
     house.keeper.drain(1.0)
     assert house.keeper.has_handed_over()
 
 
+def test_a_part_that_arrives_at_a_leaving_peer_is_handed_over_too() -> None:
+    house = House(E)
+    house.votes.clear()
+    house.record = None
+    house.keeper.drain(1.0)
+    house.hear(ASKED, A, 1.1)
+    assert house.keeper.has_handed_over()
+    house.lying[10] = 0
+    house.hear(ASKED, A, 1.2)
+    assert not house.keeper.has_handed_over()
+
+
 def test_a_job_that_ends_while_a_holder_leaves_is_seen_to_as_well() -> None:
     house = House(D)
+    house.votes.clear()
     house.lifetimes.is_over = lambda _job: False
     house.keeper.drain(1.0)
     assert house.keeper.has_handed_over()
@@ -156,7 +181,7 @@ def test_a_job_that_ends_while_a_holder_leaves_is_seen_to_as_well() -> None:
     assert house.keeper.next_deadline() == 2.0
 
 
-def test_records_are_handed_on_with_results_and_only_by_who_leaves() -> None:
+def test_votes_are_handed_over_by_a_leaving_peer_in_a_ring_with_release_0_2() -> None:
     house, told = House(), []
     records: Any = SimpleNamespace(
         begin=lambda _now: told.append("begins"),
@@ -166,11 +191,13 @@ def test_records_are_handed_on_with_results_and_only_by_who_leaves() -> None:
         is_done=False,
         count=2,
     )
-    house.keeper._records = records
-    house.keeper.record_is_here(JOB, 0.0)
+    house.keeper._votes = records
     house.lying.clear()
+    house.votes.clear()
+    house.record = None
+    house.keeper.job_is_over(JOB, 0.0)
     house.keeper.drain(0.0)
-    house.keeper.record_is_here(JOB, 0.0)
+    house.keeper.job_is_over(JOB, 0.0)
     house.tick(1.0)
     assert told == ["begins", JOB, "tick"]
     assert house.keeper.next_deadline() == 7.0

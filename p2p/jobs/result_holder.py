@@ -1,0 +1,150 @@
+"""Answers the peers that maintain a result: reports what is stored here, sends parts and fetches records.
+
+See `p2p.jobs.result_keeper` for the protocol. All requests may be repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from mapreduce.protocol.stages import StageGraph
+from membership.view import NodeId
+from p2p.engine.arrivals import JobArrivals
+from p2p.engine.context import Context
+from p2p.engine.table import JobTable
+from p2p.jobs.lifetimes import JobLifetimes
+from p2p.jobs.result_records import ResultRecords
+from p2p.messages import results as r
+from p2p.messages.keys import SPEC_ATTEMPT
+from p2p.storage.segments import SPEC_STAGE
+from p2p.storage.store import Store
+from p2p.transfers.bulk import BulkEvent, Sent
+from p2p.transfers.outgoing import Transfers
+
+__all__ = ["ResultHolder"]
+
+MAX_REASON_CHARS = 1_000
+
+
+class ResultHolder:
+    """This peer as a holder of parts and final records.
+
+    Args:
+        context: this peer.
+        table: its jobs.
+        store: holds parts, specs and records.
+        transfers: sends parts.
+        arrivals: fetches specs and records.
+        lifetimes: decides when each job expires.
+        records: the final records.
+        keep_only: removes a job's stored spec unless it has this digest.
+
+    Attributes:
+        copies_made: the parts that this peer has sent.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        table: JobTable,
+        store: Store,
+        transfers: Transfers,
+        arrivals: JobArrivals,
+        lifetimes: JobLifetimes,
+        records: ResultRecords,
+        keep_only: Callable[[str, str], None],
+    ) -> None:
+        self._context = context
+        self._table = table
+        self._store = store
+        self._transfers = transfers
+        self._arrivals = arrivals
+        self._lifetimes = lifetimes
+        self._records = records
+        self._keep_only = keep_only
+        # Our outgoing copies: {(job, attempt, to): the latest request and its sender}.
+        self._sending: dict[tuple[str, int, NodeId], tuple[r.SendKept, NodeId]] = {}
+        self.copies_made = 0
+
+    @property
+    def jobs(self) -> tuple[str, ...]:
+        """The jobs of which anything is stored here."""
+        return self._store.jobs
+
+    def parts(self, job: str) -> dict[int, int]:
+        """Return {attempt: part} for the parts of a job's result that are stored here."""
+        plan = self._table.plan(job)
+        return {} if plan is None else self._outputs(job, StageGraph(plan).result_stage)
+
+    def report(self, ask: r.AskKept, sender: NodeId, now: float) -> None:
+        """Reply with what is stored here, and keep it until the result expires."""
+        job = ask.job
+        if not ask.record or not self._records.is_superseded(job, ask.record):
+            self._lifetimes.keep_result(job, now + ask.left_s)
+        attempts = tuple(sorted(self._outputs(job, ask.stage)))
+        record = self._records.stored_number(job)
+        self._context.say(sender, r.KeptHere(number=ask.number, job=job, attempts=attempts, record=record))
+
+    def _outputs(self, job: str, stage: int) -> dict[int, int]:
+        return {
+            attempt: part
+            for of, covers in self._store.held(job)
+            if of == stage and not covers.partitions
+            for attempt, part in zip(covers.attempts, covers.tasks, strict=True)
+        }
+
+    # ---- parts ---------------------------------------------------------------------------------------------
+
+    def send_part(self, order: r.SendKept, sender: NodeId, now: float) -> None:
+        """Send a part to another peer, and report the outcome."""
+        sources = self._store.sources(order.job, order.stage, (order.attempt,), ())
+        if not sources or order.to not in self._context.here():
+            self._part_sent(order, sender, "the part is not stored here, or its receiver has left")
+            return
+        copy = (order.job, order.attempt, order.to)
+        is_under_way = copy in self._sending
+        self._sending[copy] = (order, sender)
+        if not is_under_way:  # a repeated request, from any peer, gets the outcome of the first
+            key, ended = ("kept", *copy), partial(self._copy_ended, *copy)
+            self._transfers.send(order.job, order.stage, sources, order.to, key, ended, now, is_repair=True)
+
+    def _copy_ended(self, job: str, attempt: int, to: NodeId, event: BulkEvent, _now: float) -> None:
+        order, sender = self._sending.pop((job, attempt, to))
+        self._part_sent(order, sender, "" if isinstance(event, Sent) else event.reason)
+
+    def _part_sent(self, order: r.SendKept, sender: NodeId, reason: str) -> None:
+        self.copies_made += not reason
+        self._reply(sender, order.number, order.job, order.attempt, order.to, reason)
+
+    # ---- records -------------------------------------------------------------------------------------------
+
+    def fetch_record(self, order: r.KeepRecord, sender: NodeId, now: float) -> None:
+        """Fetch a job's spec and final record, and report the outcome."""
+        if self._table.is_gone(order.job) or self._records.is_superseded(order.job, order.record):
+            self._record_fetched(order, sender, "the job has expired or was restarted")
+            return
+        self._keep_only(order.job, order.spec_digest)
+        self._fetch_next(order, sender, "", now)
+
+    def _fetch_next(self, order: r.KeepRecord, sender: NodeId, reason: str, now: float) -> None:
+        job = order.job
+        missing = [one for one in (SPEC_ATTEMPT, order.record) if not self._store.holds(job, SPEC_STAGE, one)]
+        if reason:
+            self._record_fetched(order, sender, reason)
+        elif missing:
+            fetched = partial(self._fetch_next, order, sender)
+            self._arrivals.want(job, SPEC_STAGE, missing[0], (order.source,), fetched, now)
+        else:
+            self._records.load(job)
+            is_stored = self._records.stored_number(job) >= order.record
+            if is_stored:
+                self._lifetimes.record_arrived(job, now)
+            self._record_fetched(order, sender, "" if is_stored else "the record cannot be read here")
+
+    def _record_fetched(self, order: r.KeepRecord, sender: NodeId, reason: str) -> None:
+        self._reply(sender, order.number, order.job, r.RECORD_ATTEMPT, self._context.me, reason)
+
+    def _reply(self, sender: NodeId, number: int, job: str, attempt: int, to: NodeId, reason: str) -> None:
+        reply = r.KeptSent(number=number, job=job, attempt=attempt, to=to, reason=reason[:MAX_REASON_CHARS])
+        self._context.say(sender, reply)
