@@ -8,7 +8,7 @@ A dataclass with `slots` pickles its fields by position, so one more field makes
 
 A field that a pickle lacks gets its default, so a new field needs one that means "as before".  A field that
 this release does not know is left out if it has its default.  If not, the job is refused by name: without the
-field it would give another result.
+field it would give another result.  A field with `compare=False` only adds a check, and is always left out.
 
 Names are written as `_name_`: `mapreduce.specs.bundling` takes words in a pickle for names of the user's
 modules."""
@@ -73,7 +73,8 @@ def _reduce(self: Any, protocol: int) -> str | tuple[Any, ...]:
         return object.__reduce_ex__(self, protocol)
     state = {f"_{field.name}_": getattr(self, field.name) for field in fields(self)}
     defaults = {f"_{field.name}_": _default(field) for field in fields(self)}
-    changed = tuple(name for name, value in state.items() if not _same(value, defaults[name]))
+    binding = [f"_{field.name}_" for field in fields(self) if field.compare]
+    changed = tuple(name for name in binding if not _same(state[name], defaults[name]))
     return value_stored_by_name, (cls, FORMAT, changed), state
 
 

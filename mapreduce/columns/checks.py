@@ -15,6 +15,11 @@ def is_arrow(function: Any) -> bool:
     return batch_kind(function) == ARROW
 
 
+def reads_named_columns(job: Job) -> bool:
+    """Whether a job has a ready-made step or a reader of tables; see `mapreduce.steps.input_checks`."""
+    return any(step.operation or hasattr(step.reader, "columns") for step in job.steps.values())
+
+
 def writes_tables(step: Step) -> bool:
     """Whether the shuffle and the output of a step hold rows with named columns, not pairs."""
     return step.uses_tables and (step.reducer in (None, identity) or is_arrow(step.reducer))

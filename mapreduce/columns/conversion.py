@@ -12,10 +12,11 @@ import pyarrow as pa
 from pyarrow import types
 
 from mapreduce.columns.arrays import offsets_of, table_of
-from mapreduce.columns.rows import Names, Rows, row_of, zipped
+from mapreduce.columns.rows import Names, Row, Rows, row_of, zipped
 from mapreduce.columns.schemas import imported
 from mapreduce.columns.table import is_table
 from mapreduce.errors import BadValue
+from mapreduce.readers.field_types import UndeclaredFloat
 from mapreduce.values.columns import short_repr
 from mapreduce.values.json_text import plain_of, text_of
 from mapreduce.values.keeping import keep
@@ -23,10 +24,12 @@ from mapreduce.values.sizes import chunks
 
 CHUNK_ROWS = 4096
 MAX_COLUMNS = 4096
+_INDEX = "__index_level_"
 ARROW_TYPES: Mapping[type, pa.DataType] = {
     str: pa.string(),
     int: pa.int64(),
     float: pa.float64(),
+    UndeclaredFloat: pa.float64(),
     bool: pa.bool_(),
     date: pa.date32(),
     datetime: pa.timestamp("us"),
@@ -61,6 +64,61 @@ def _in_microseconds(kind: pa.DataType) -> pa.DataType:
     if types.is_timestamp(kind):
         return pa.timestamp("us", kind.tz)
     return pa.duration("us") if types.is_duration(kind) else pa.time64("us")
+
+
+class NoPythonEquivalent:
+    """Stands in a mapper's row for a value that Python cannot represent. Any use of it is an error."""
+
+    __slots__ = ("_problem",)
+
+    def __init__(self, problem: str) -> None:
+        self._problem = problem
+
+    def _refuse(self, *_: object) -> Any:
+        raise BadValue(self._problem)
+
+    __getattr__ = __reduce_ex__ = __repr__ = __format__ = __hash__ = __bool__ = _refuse
+    __eq__ = __lt__ = __le__ = __gt__ = __ge__ = __add__ = __radd__ = __sub__ = __rsub__ = _refuse
+
+
+def records_of(table: pa.Table) -> Iterator[Row]:
+    """Yield a table's rows for a mapper, which fails only if it uses a value that Python lacks."""
+    for start in range(0, len(table), CHUNK_ROWS):
+        some = table.slice(start, CHUNK_ROWS)
+        yield from Rows({name: _readable(name, some[name]) for name in some.column_names}, ()).dicts()
+
+
+def _readable(name: str, column: Any) -> list[Any]:
+    try:
+        return values_of(column)
+    except BadValue as error:
+        unreadable = NoPythonEquivalent(f"column {name!r}: {error}")
+    values: list[Any] = []
+    for at in range(len(column)):
+        try:
+            values += values_of(column.slice(at, 1))
+        except BadValue:
+            values.append(unreadable)
+    return values
+
+
+def with_nanoseconds_as_text(table: pa.Table) -> pa.Table:
+    """Return a table in which times that Python cannot hold are ISO strings, as outputs write all times."""
+    for at, field in enumerate(table.schema):
+        if (types.is_timestamp(field.type) or types.is_time64(field.type)) and field.type.unit == "ns":
+            counts = table[at].cast(pa.int64()).to_pylist()
+            if any(count and count % 1000 for count in counts):
+                whole = pa.array([count and count // 1000 for count in counts], pa.int64())
+                times = values_of(whole.cast(_in_microseconds(field.type)))
+                table = table.set_column(at, field.name, pa.array(list(map(_iso, times, counts))))
+    return table
+
+
+def _iso(moment: Any, nanoseconds: int | None) -> str | None:
+    if not nanoseconds or not nanoseconds % 1000:
+        return None if moment is None else text_of(moment)
+    seconds, _, rest = moment.isoformat(timespec="microseconds").partition(".")
+    return f"{seconds}.{rest[:6]}{nanoseconds % 1000:03d}{rest[6:]}"
 
 
 def rows_of(table: pa.Table, key: Names = ()) -> Rows:
@@ -101,11 +159,17 @@ def columns_of(records: Iterable[Any]) -> dict[str, list[Any]]:
     return columns
 
 
-def tables_among(results: Iterable[Any], key: Names = ()) -> Iterator[pa.Table]:
-    """Return what user code yields as tables: tables themselves, dicts, or pairs."""
+def tables_among(results: Iterable[Any], key: Names = (), given: Container[str] = ()) -> Iterator[pa.Table]:
+    """Return what user code yields as tables: tables themselves, dicts, or pairs.
+
+    An unnamed pandas index is dropped, unless it is among the columns that the code was `given`: it holds
+    row numbers within a batch, which depend on the split size.
+    """
     for are_tables, some in groupby(results, is_table):
         if are_tables:
-            yield from map(imported, some)
+            for table in map(imported, some):
+                index = [one for one in table.column_names if one.startswith(_INDEX) and one not in given]
+                yield table.drop_columns(index) if index else table
         else:
             for chunk in chunks(map(keep, some), CHUNK_ROWS):
                 yield table_of_values(columns_of(chunk), key)
@@ -117,12 +181,16 @@ def _array(name: str, values: list[Any], exact: bool) -> pa.Array:
         if not _KNOWN.issuperset(map(type, values)):
             values = list(map(_known, values))
         kinds = set(map(type, values)) - {type(None)}
+        if kinds == {int, Decimal} and not exact:
+            return pa.array([value if value is None else Decimal(value) for value in values])
         if len(kinds) > 1 and (exact or kinds != {int, float}):
             raise TypeError(f"it mixes {' and '.join(sorted(kind.__name__ for kind in kinds))}")
         if kinds == {datetime} and len({one.tzinfo is None for one in values if one is not None}) > 1:
             raise TypeError("it mixes times with and without a time zone")
         if kinds == {datetime} and next(filter(None, values)).tzinfo is not None:
             return pa.array(values, pa.timestamp("us", "UTC"))
+        if kinds == {int} and max(filter(None, values), default=0) >= 1 << 63:
+            return pa.array(values, pa.uint64())
         if kinds not in ({list}, {dict}):
             return pa.array(values)
     except OverflowError:

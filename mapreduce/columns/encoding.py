@@ -31,7 +31,7 @@ from mapreduce.columns.arrays import (
     slices,
     strings_of,
 )
-from mapreduce.columns.conversion import rows_in_chunks, values_of
+from mapreduce.columns.conversion import rows_in_chunks, values_of, with_nanoseconds_as_text
 from mapreduce.columns.rows import Names
 from mapreduce.errors import BadValue
 from mapreduce.outputs.cells import cell_of
@@ -49,6 +49,7 @@ Pieces = list[Any]
 def encoded_table(out_format: str, table: pa.Table, key: Names) -> Iterator[bytes]:
     """Yield the bytes of a table's rows in any format but Parquet."""
     for some in slices(table, SLICE_BYTES) if len(table) else ():
+        some = with_nanoseconds_as_text(some)
         pieces = _pieces(out_format, some, key)
         if pieces is not None:
             yield bytes_of(_joined(pieces))[1].tobytes()

@@ -39,8 +39,19 @@ def partitions_of(table: pa.Table, key: Names, count: int) -> Numbers:
     return found
 
 
+def partitions_of_rows(table: pa.Table, count: int) -> Numbers:
+    """Return each whole row's partition, whatever the order of its columns, and with or without null ones."""
+    (null,) = Partitions(count).of([None])
+    found: Numbers = sum(partitions_of(table, (name,), count) - null for name in table.column_names) + null  # type: ignore[assignment]
+    return found % count
+
+
 def _of_values(keys: pa.Table, count: int) -> Numbers:
     names = tuple(keys.column_names)
+    for at, field in enumerate(keys.schema):
+        # In a zone's repeated hour, Python's times equal no time of another zone. Columns compare instants.
+        if getattr(field.type, "tz", None):
+            keys = keys.set_column(at, field.name, keys[at].cast(pa.timestamp(field.type.unit, "UTC")))
     ids, rows = group(keys, names)
     distinct = taken(keys, rows)
     chunks = (keys_of(distinct.slice(start, CHUNK_ROWS), names) for start in range(0, len(rows), CHUNK_ROWS))

@@ -5,32 +5,42 @@ Shell: reads and writes files.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import os
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from tempfile import TemporaryFile
-from typing import Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from mapreduce.columns.arrays import resized, size_of
+from mapreduce.columns.arrays import array_of, binary_of, resized, size_of, table_of
 from mapreduce.columns.blocks import unpacked, write_blocks
-from mapreduce.columns.rows import Names, missing_column
-from mapreduce.columns.schemas import conformed, empty_table, imported, unified
+from mapreduce.columns.parsing import converted_fields
+from mapreduce.columns.rows import missing_column
+from mapreduce.columns.schemas import beyond_int64, conformed, empty_table, imported, unified, with_unsigned
 from mapreduce.context import task
 from mapreduce.errors import BadValue, InputError
 from mapreduce.inputs.streams import codec_of, one_line, open_stored, reading, shown
 from mapreduce.outputs.part_writing import writing
 from mapreduce.plan import Split
+from mapreduce.readers.field_types import NOT_CONVERTIBLE
+from mapreduce.readers.folders import folder_columns, folder_type
 from mapreduce.shuffle.run_format import RunWriter, read_payloads
+
+if TYPE_CHECKING:
+    from mapreduce.readers.parquet import Parquet
 
 ROW_GROUP_BYTES = 16 << 20
 READ_BYTES = 64 << 10
 PROBE_ROWS = 64
 
 
-def read_parquet(split: Split, columns: Names, batch_bytes: int) -> Iterator[tuple[int, int, pa.Table]]:
-    """Read the row groups that begin in a split.
+def read_parquet(
+    reader: Parquet, split: Split, batch_bytes: int, optional: Sequence[str], seen: dict[str, None]
+) -> Iterator[tuple[int, int, pa.Table]]:
+    """Read the row groups that begin in a split; see `Parquet.batches_with` for the arguments.
 
     Yields:
         The number of a table's first row in the file, its share of the file's bytes, and the table.
@@ -44,18 +54,59 @@ def read_parquet(split: Split, columns: Names, batch_bytes: int) -> Iterator[tup
     with open_stored(split.path, split.name) as file, reading(split.name):
         try:
             source = pq.ParquetFile(
-                file, buffer_size=READ_BYTES, pre_buffer=False, page_checksum_verification=True
+                file,
+                buffer_size=READ_BYTES,
+                pre_buffer=False,
+                page_checksum_verification=True,
+                coerce_int96_timestamp_unit="us",  # nanoseconds wrap around outside the years 1677 to 2262
             )
-            present = source.schema_arrow.names
-            for column in columns:
-                if column not in present:
+            stored = source.schema_arrow.names
+            constants = _folder_values(reader, split.name, stored)
+            present = [*stored, *constants]
+            seen.update(dict.fromkeys(present))
+            wanted = list(reader.columns or present)
+            for column in [*wanted, *optional]:
+                if column in present or column in constants:
+                    continue
+                if column not in optional:
                     raise InputError(f"{name}: {missing_column(column, present)}")
-            yield from _row_groups(source, split, list(columns or present), batch_bytes)
+                constants[column] = pa.nulls(1)
+                wanted += [column] * (column not in wanted)
+            # Without any column, Arrow gives no number of rows.
+            read = [column for column in wanted if column in stored] or stored[:1]
+            for row, size_bytes, table in _row_groups(source, split, read, batch_bytes):
+                yield row, size_bytes, _with_constants(table, constants, wanted) if constants else table
         except (ValueError, pa.ArrowNotImplementedError, OSError) as error:
             # Arrow reports damage as a bare OSError without a number. Others come from the file system.
             if isinstance(error, OSError) and (error.errno or type(error) is not OSError):
                 raise
             raise InputError(f"{name}: cannot be read as Parquet: {one_line(error)}") from None
+
+
+def _folder_values(reader: Parquet, input_name: str, stored: list[str]) -> dict[str, pa.Array]:
+    """Return the value of each column that only the folder names have, as an array of one item."""
+    values = {}
+    for column, text in folder_columns(input_name).items():
+        if column in stored or column not in (reader.columns or [column]):
+            continue
+        if text is None:
+            values[column] = pa.nulls(1)
+            continue
+        kind = (reader.folder_types or {}).get(column) or folder_type(text)
+        try:
+            data = text.encode()
+            values[column] = converted_fields(binary_of(np.array([0, len(data)]), data).cast("string"), kind)
+        except NOT_CONVERTIBLE:
+            problem = f"{text!r} in the folder name of column {column!r} is not a valid {kind.__name__}"
+            raise InputError(f"{shown(input_name)}: {problem}; set Parquet(folder_types=…)") from None
+    return values
+
+
+def _with_constants(table: pa.Table, constants: dict[str, pa.Array], names: list[str]) -> pa.Table:
+    firsts = array_of(np.zeros(len(table), np.int32))
+    return table_of(
+        {name: constants[name].take(firsts) if name in constants else table[name] for name in names}
+    )
 
 
 def _row_groups(
@@ -91,14 +142,45 @@ def write_parquet(tables: Iterable[pa.Table], file: BinaryIO, compress: str) -> 
         BadValue: the tables have no common schema, or Parquet cannot store it.
     """
     schema = pa.schema([])
+    unsigned: set[str] = set()
     with TemporaryFile(dir=task._directory or None) as waiting:
         run = RunWriter(waiting)
         for table in tables:
             schema = unified((schema, table.schema))
+            unsigned.update(beyond_int64(table))
             write_blocks(run, [table])
+        schema = with_unsigned(schema, unsigned)
         blocks = read_payloads(waiting, 0, run.finish())
         if schema.names:
             _write((conformed(unpacked(payload)[0], schema) for _, payload in blocks), schema, file, compress)
+
+
+def unify_files(paths: Sequence[str]) -> None:
+    """Give Parquet files that `write_parquet` wrote their common schema, by rewriting those that differ.
+
+    Raises:
+        BadValue: they have no common schema.
+    """
+    schemas = [imported(empty_table(pq.read_schema(path))).schema for path in paths]
+    schema = unified(schemas)
+    for path, own in zip(paths, schemas, strict=True):
+        if names := [field.name for field in own if field.type == pa.uint64()]:
+            schema = with_unsigned(
+                schema, [name for table in _read(path, names) for name in beyond_int64(table)]
+            )
+    for path, own in zip(paths, schemas, strict=True):
+        if not own.equals(schema):
+            footer = pq.read_metadata(path)
+            compress = footer.row_group(0).column(0).compression.lower() if footer.num_row_groups else ""
+            with writing(path), open(f"{path}.unified", "wb") as file:
+                _write((conformed(table, schema) for table in _read(path)), schema, file, compress)
+            os.replace(file.name, path)
+
+
+def _read(path: str, columns: list[str] | None = None) -> Iterator[pa.Table]:
+    with pq.ParquetFile(path, pre_buffer=False) as source:
+        for number in range(source.num_row_groups):
+            yield imported(source.read_row_group(number, columns, use_threads=False))
 
 
 def _write(tables: Iterable[pa.Table], schema: pa.Schema, file: BinaryIO, compress: str) -> None:

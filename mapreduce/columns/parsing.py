@@ -21,10 +21,28 @@ import pyarrow.csv
 import pyarrow.json
 
 from mapreduce import compiled
-from mapreduce.columns.arrays import array_of, binary_of, bytes_of, constant, contiguous, strings_of, table_of
+from mapreduce.columns.arrays import (
+    array_of,
+    binary_of,
+    bytes_of,
+    constant,
+    contiguous,
+    flags,
+    is_valid,
+    numbers,
+    strings_of,
+    table_of,
+)
 from mapreduce.columns.conversion import ARROW_TYPES
+from mapreduce.readers.field_types import (
+    EXACT_FLOATS,
+    NOT_CONVERTIBLE,
+    UndeclaredFloat,
+    converted,
+    fits_columns,
+)
 from mapreduce.readers.headers import Beginning
-from mapreduce.readers.selection import NOT_CONVERTIBLE, converted, sources_of
+from mapreduce.readers.selection import sources_of
 from mapreduce.readers.table_rows import Dialect, Parsed, Parser
 
 _NEWLINE = ord("\n")
@@ -84,6 +102,7 @@ class TableParser(Parser):
     def __init__(self, reader: Any, input_name: str, dialect: Dialect, beginning: Beginning) -> None:
         super().__init__(dialect, beginning)
         self._types = reader.types or {}
+        self._nulls = [word.encode(errors="surrogatepass") for word in reader.nulls]
         self._header = list(beginning.columns or ())
         self._sources = sources_of(reader, self._header, input_name) if self._header else {}
         self._is_usual = (
@@ -91,6 +110,7 @@ class TableParser(Parser):
             and (beginning.delimiter + (dialect.quotechar or "")).isascii()
             and not (dialect.escapechar or dialect.skipinitialspace or dialect.thousands)
             and dialect.decimal == "."
+            and fits_columns(self._types)
         )
 
     def rows_in_lines(self, text: str) -> Parsed:
@@ -105,12 +125,20 @@ class TableParser(Parser):
             if fields is None or self._may_leave_out(fields):
                 return None
             columns = {
-                name: _converted(contiguous(fields[source]), self._types.get(name, str))
+                name: converted_fields(
+                    self._with_nulls(contiguous(fields[source])), self._types.get(name, str)
+                )
                 for name, source in self._sources.items()
             }
         except NOT_CONVERTIBLE:  # Arrow's parse errors are among them
             return None
         return ParsedTable([], None, {}, len(fields), table_of(columns))
+
+    def _with_nulls(self, fields: pa.Array) -> pa.Array:
+        if not self._nulls:
+            return fields
+        matches = (flags(pc.equal(fields.view(pa.binary()), constant(word))) for word in self._nulls)
+        return fields.take(array_of(np.arange(len(fields)), ~reduce(np.logical_or, matches)))
 
     def _fields(self, text: str) -> pa.Table | None:
         """Return the first column and the selected ones, as strings."""
@@ -165,15 +193,21 @@ def _quotes_enclose_fields(data: bytes, quote: int, delimiter: int) -> bool:
     return len(quotes) % 2 == 0 and bool(is_border.all())
 
 
-def _converted(fields: pa.Array, kind: type) -> pa.Array:
+def converted_fields(fields: pa.Array, kind: type) -> pa.Array:
+    """Return strings as this type. Raises one of `NOT_CONVERTIBLE`."""
     if kind is str:
         return fields
     offsets, data = bytes_of(fields)
     # Arrow also reads "0x1F" and "nan(1)", so it gets only digits, signs and exponents.
-    if kind in (int, float) and not data.tobytes().translate(None, b"0123456789.eE+-"):
+    if kind in (int, float, UndeclaredFloat) and not data.tobytes().translate(None, b"0123456789.eE+-"):
         is_filled = np.diff(offsets) > 0
         filled = fields if is_filled.all() else fields.take(array_of(np.arange(len(fields)), is_filled))
-        return filled.cast(ARROW_TYPES[kind])
+        found = filled.cast(ARROW_TYPES[kind])
+        if kind is UndeclaredFloat:
+            is_large = (np.abs(numbers(found, np.float64)) >= EXACT_FLOATS) & is_valid(found)
+            for text in filled.take(array_of(np.flatnonzero(is_large))).to_pylist() if is_large.any() else ():
+                converted(text, kind)
+        return found
     encoded = fields.dictionary_encode()
     values = [converted(text, kind) for text in encoded.dictionary.to_pylist()]
-    return pa.array(values, ARROW_TYPES[kind]).take(encoded.indices)
+    return pa.array(values, ARROW_TYPES.get(kind)).take(encoded.indices)

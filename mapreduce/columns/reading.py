@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from itertools import chain, islice
+from itertools import islice
 from typing import Any
 
 import pyarrow as pa
 
 from mapreduce.columns.arrays import table_of
-from mapreduce.columns.conversion import ARROW_TYPES, columns_of, rows_in_chunks, table_of_values
+from mapreduce.columns.conversion import ARROW_TYPES, columns_of, records_of, table_of_values
 from mapreduce.columns.parsing import ParsedTable, TableParser, parse_json, parse_lines
 from mapreduce.columns.schemas import conformed, unified
 from mapreduce.errors import BadValue, InputError
@@ -31,6 +31,8 @@ from mapreduce.readers.tables import Csv, row_batches
 
 BATCH_BYTES = 2 << 20
 INFERRED_FROM_BYTES = 1 << 20
+# The type of a `Decimal` column for functions on tables. Ready-made steps keep the digits of each value.
+_DECIMAL = pa.decimal128(38, 18)
 
 
 class TableBatch(Batch):
@@ -54,7 +56,7 @@ class TableBatch(Batch):
         return list(self.each())
 
     def each(self) -> Iterator[Any]:
-        return chain.from_iterable(rows.dicts() for rows in rows_in_chunks(self.table))
+        return records_of(self.table)
 
     def locate(self, index: int) -> str:
         return self._locate(index)
@@ -111,7 +113,8 @@ class TableReader:
         for batch in reader.batches(split, BATCH_BYTES):
             self.convert = partial(_fitted, schema, batch)
             try:
-                table = parse_json(batch.text.encode(), schema, ignore_others=reader.columns is not None)
+                data = b"" if reader.nulls else batch.text.encode()
+                table = parse_json(data, schema, ignore_others=reader.columns is not None)
             except (InputError, UnicodeEncodeError):
                 table = None  # its records say which line is bad
             yield _or_table(batch, table)
@@ -128,7 +131,7 @@ def _fixed(length: int, batch: Batch) -> Batch:
 
 
 def _schema(types: dict[str, type]) -> pa.Schema:
-    return pa.schema([(name, ARROW_TYPES[kind]) for name, kind in types.items()])
+    return pa.schema([(name, ARROW_TYPES.get(kind, _DECIMAL)) for name, kind in types.items()])
 
 
 def _inferred(records: list[Any]) -> pa.Table:

@@ -104,4 +104,4 @@ def called(function: Callable[..., Any] | None, table: pa.Table, key: Names = ()
             f"{getattr(function, '__name__', function)} returned {short_repr(result)} "
             f"(a {type(result).__name__}); it must return a table{hint}"
         )
-    yield from tables_among(() if result is None else result, key)
+    yield from tables_among(() if result is None else result, key, table.column_names)

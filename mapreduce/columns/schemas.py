@@ -7,16 +7,16 @@ that holds all its values.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 from pyarrow import types
 
 from mapreduce.columns.rows import Names
 from mapreduce.errors import BadValue
-
-_PANDAS_INDEX = "__index_level_"
 
 
 def imported(given: Any) -> pa.Table:
@@ -34,8 +34,7 @@ def imported(given: Any) -> pa.Table:
         except pa.ArrowInvalid as error:
             raise BadValue(f"expected a table, got a {type(given).__name__}: {error}") from None
         table = stream.read_all()
-    # An unnamed pandas index holds row numbers within a batch, which depend on the split size.
-    names = [name for name in table.column_names if not name.startswith(_PANDAS_INDEX)]
+    names = table.column_names
     if len(set(names)) < len(names):
         raise BadValue(f"a table has two columns named {max(names, key=names.count)!r}; rename one")
     return conformed(table, pa.schema([(name, _standard(table.field(name).type)) for name in names]))
@@ -83,16 +82,35 @@ def _common(name: str, one: pa.DataType, other: pa.DataType, is_key: bool) -> pa
     families = {_family(one), _family(other)}
     if families == {"integer", "floating"} and not is_key:
         return pa.float64()
+    if families == {"integer", "decimal"} and not is_key:
+        return _common(name, one if types.is_decimal(one) else other, pa.decimal128(20, 0), is_key)
+    if types.is_timestamp(one) and types.is_timestamp(other) and one.tz and other.tz and one.tz != other.tz:
+        one, other = pa.timestamp(one.unit, "UTC"), pa.timestamp(other.unit, "UTC")
     if len(families) == 1:
         try:
             both = [pa.schema([(name, one)]), pa.schema([(name, other)])]
             return pa.unify_schemas(both, promote_options="permissive").types[0]
         except (pa.ArrowInvalid, pa.ArrowTypeError):
             pass  # reported below
+    column = re.sub(r"^#(\d+|left|right)\.", "", name)  # as ready-made steps call it in their shuffle
     raise BadValue(
-        f"column {name!r} is {one} in some rows and {other} in others; "
-        "give it one type, with the reader's types= or a cast in the mapper"
+        f"column {column!r} is {one} in some rows and {other} in others; "
+        "give it one type, with a cast in a mapper, or with types= of Csv or JsonLines"
     )
+
+
+def with_unsigned(schema: pa.Schema, names: Iterable[str]) -> pa.Schema:
+    """Return a common schema in which these integer columns are uint64; see `beyond_int64`."""
+    for name in names:
+        if types.is_integer(schema.field(name).type):
+            schema = schema.set(schema.get_field_index(name), pa.field(name, pa.uint64()))
+    return schema
+
+
+def beyond_int64(table: pa.Table) -> list[str]:
+    """Return the columns with values that only uint64 holds. Among others, `unified` chooses int64."""
+    unsigned = [field.name for field in table.schema if types.is_uint64(field.type)]
+    return [name for name in unsigned if (pc.max(table[name]).as_py() or 0) >= 1 << 63]
 
 
 def _family(kind: pa.DataType) -> str:
@@ -132,5 +150,7 @@ def empty_table(schema: pa.Schema) -> pa.Table:
 def concatenated(tables: Sequence[pa.Table], key: Names = ()) -> pa.Table:
     """Return the rows of all tables in their common schema."""
     schema = unified((table.schema for table in tables), key)
+    if any(table.schema != schema for table in tables):
+        schema = with_unsigned(schema, [name for table in tables for name in beyond_int64(table)])
     filled = [conformed(table, schema) for table in tables if len(table)]
     return pa.concat_tables(filled) if filled else empty_table(schema)

@@ -26,7 +26,7 @@ import pyarrow as pa
 from mapreduce.columns.arrays import Numbers, offsets_of, size_of, slices, taken
 from mapreduce.columns.blocks import Spill, read_tables, spill, write_blocks
 from mapreduce.columns.conversion import keys_of
-from mapreduce.columns.hashing import partitions_of
+from mapreduce.columns.hashing import partitions_of, partitions_of_rows
 from mapreduce.columns.ordering import Sorted, group, sort, stable_order
 from mapreduce.columns.rows import Names
 from mapreduce.columns.schemas import concatenated, conformed, empty_table, unified
@@ -50,6 +50,11 @@ def divide_by_hash(table: pa.Table, key: Names, count: int) -> list[pa.Table]:
     if count == 1:
         return [table]
     return _divided(table, partitions_of(table, key, count), count)
+
+
+def divide_whole_rows(table: pa.Table, count: int) -> list[pa.Table]:
+    """Partition by the hashes of all values."""
+    return [table] if count == 1 else _divided(table, partitions_of_rows(table, count), count)
 
 
 def divide_by_function(table: pa.Table, key: Names, function: Partitioner, count: int) -> list[pa.Table]:
@@ -135,6 +140,11 @@ class TableOutput:
         """Whether the output can share a file with those of other tasks."""
         return not self.spilled_bytes and self._held_bytes < SMALL_BYTES
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no table was added, not even one without rows."""
+        return self._schema is None
+
     def add(self, table: pa.Table) -> None:
         """Collect rows."""
         if self._held_bytes > self._spill_bytes:
@@ -146,6 +156,11 @@ class TableOutput:
                 held.append(part)
                 self._held_bytes += TABLE_BYTES
         self._held_bytes += size_of(table)
+
+    def announce(self, table: pa.Table) -> None:
+        """Send a table without rows to every partition."""
+        for held in self._held:
+            held.append(table)
 
     def finish(self, file: BinaryIO, path: str) -> list[RunRange | None]:
         """Write everything. Return each partition's range in the file, None where it has no block."""

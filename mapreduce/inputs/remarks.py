@@ -12,6 +12,7 @@ __all__ = ["Remark", "Remarks", "is_bookkeeping", "is_hidden"]
 _BOOKKEEPING = re.compile(
     r"_SUCCESS|_temporary|_started_.*|_committed_.*|_spark_metadata|\..*\.crc|\.DS_Store|\._.*"
 )
+_TABLE_LOG = re.compile(r"(^|/)(_delta_log|\.hoodie)(/|\W*$)")
 
 
 class Remark(Enum):
@@ -20,6 +21,10 @@ class Remark(Enum):
     HIDDEN = (
         "skipped a name that begins with . or _ ({}): --hidden reads it",
         "skipped {n:,} names that begin with . or _, such as {}: --hidden reads them",
+    )
+    TABLE_LOG = (
+        "skipped the log of a Delta or Hudi table ({}); its other files also hold replaced and deleted rows",
+        "skipped logs of Delta or Hudi tables, such as {}; their other files also hold replaced rows",
     )
     SAME_FILE = (
         "skipped a link whose target is already read ({})",
@@ -58,8 +63,14 @@ class Remarks:
             kind: why it is reported.
             name: as messages may hold it.
         """
+        if kind is Remark.HIDDEN and _TABLE_LOG.search(name):
+            kind = Remark.TABLE_LOG
         self.counts[kind] = self.counts.get(kind, 0) + 1
         self._examples[kind] = min(name, self._examples.get(kind, name))
+
+    def example(self, kind: Remark) -> str:
+        """Return one name of a kind that was counted."""
+        return self._examples[kind]
 
     def reads(self, place: tuple[int, int], path: str) -> str:
         """Note that a file, by device and inode, is read; return the path under which it was read first."""

@@ -25,6 +25,8 @@ def refusal(label: str, error: BaseException, passed_over: Collection[str]) -> J
         passed_over: modules beside the job that others of their names hide.
     """
     frames = [part for part in frames_of(error.__traceback__) if is_users(part.tb_frame.f_code.co_filename)]
+    # Code without a file is generated, as the `__init__` of a dataclass is.
+    frames = [part for part in frames if part.tb_frame.f_code.co_filename != "<string>"] or frames
     place = label
     if frames:
         place = f"{near_path(frames[-1].tb_frame.f_code.co_filename)}, line {frames[-1].tb_lineno}"

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
+from mapreduce.columns.checks import reads_named_columns
 from mapreduce.errors import EnvironmentFailed, InputError, UsageError, told
 from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
@@ -174,8 +175,12 @@ def _run_in(
         )
         if inputs:
             sources = _expanded(inputs, options, work.path, remarks)
-            for line in remarks.lines():
-                tell(f"warning: {line}")
+        if reads_named_columns(job):
+            from mapreduce.steps.input_checks import checked_sources
+
+            sources = checked_sources(job, sources, inputs, remarks, lambda line: tell(f"warning: {line}"))
+        for line in remarks.lines():
+            tell(f"warning: {line}")
         if options["bad_records"] is not None:
             from mapreduce.readers.bad_records import listing
 

@@ -103,8 +103,8 @@ class ListBatch(Batch):
 
 
 def selected(batch: Batch, reader: Any) -> Batch:
-    """Apply a reader's `columns` and `types` to a batch."""
-    if not (reader.columns or reader.types):
+    """Apply a reader's `columns`, `types` and `nulls` to a batch."""
+    if not (reader.columns or reader.types or reader.nulls):
         return batch
     from mapreduce.readers.selection import SelectedBatch
 

@@ -5,12 +5,13 @@ Shell: reads files.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import ClassVar
 
 from mapreduce.plan import Split
 from mapreduce.readers.batches import Batch
+from mapreduce.readers.field_types import check_types
 from mapreduce.readers.selection import check_selection
 from mapreduce.stored_by_name import stored_by_name
 
@@ -20,13 +21,16 @@ from mapreduce.stored_by_name import stored_by_name
 class Parquet:
     """Rows of Parquet files: as tables for `@batch("arrow")`, else as {column: value}. Needs `[arrow]`.
 
-    A split consists of whole row groups: those that begin in its byte range.
+    A split consists of whole row groups: those that begin in its byte range. Folders such as `year=2024/`
+    add columns behind those of the file.
 
     Attributes:
         columns: which to read, in this order; None for all.
+        folder_types: {column in folder names: its type}; by default int, date or str, as each value looks.
     """
 
     columns: Sequence[str] | None = None
+    folder_types: Mapping[str, type] | None = field(default=None, hash=False)
 
     gives_pairs: ClassVar[bool] = False
     splittable: ClassVar[bool] = True
@@ -38,6 +42,8 @@ class Parquet:
 
         require_arrow("Parquet()")
         check_selection(self)
+        if self.folder_types is not None:
+            check_types("Parquet: folder_types", self.folder_types)
 
     def alignment_bytes(self, path: str) -> int:  # noqa: ARG002  # all files are alike
         """Return 1: a task finds its row groups in the file's footer."""
@@ -49,11 +55,17 @@ class Parquet:
         Raises:
             InputError: the file is not Parquet, is damaged, or lacks a column.
         """
+        return self.batches_with(split, batch_bytes, (), {})
+
+    def batches_with(
+        self, split: Split, batch_bytes: int, optional: Sequence[str], seen: dict[str, None]
+    ) -> Iterator[Batch]:
+        """Like `batches`, but `optional` columns are null if the file lacks them. Adds its own to `seen`."""
         from mapreduce.columns import require_arrow
 
         require_arrow("Parquet()")
         from mapreduce.columns.parquet_io import read_parquet
         from mapreduce.columns.reading import TableBatch
 
-        for row, size_bytes, table in read_parquet(split, tuple(self.columns or ()), batch_bytes):
+        for row, size_bytes, table in read_parquet(self, split, batch_bytes, optional, seen):
             yield TableBatch.at_row(split.name, size_bytes, table, row)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, partial
 from itertools import islice, repeat
 from operator import itemgetter
 from typing import Any, BinaryIO, ClassVar
@@ -38,7 +38,7 @@ class JsonLines:
 
     Attributes:
         encoding, errors, max_record_bytes: as in `Text`.
-        columns, types: as in `Csv`. Each line must then be an object; a missing field is None.
+        columns, types, nulls: as in `Csv`. Each line must then be an object; a missing field is None.
     """
 
     encoding: str = "utf-8"
@@ -46,20 +46,22 @@ class JsonLines:
     max_record_bytes: int = MAX_RECORD_BYTES
     columns: Sequence[str] | None = None
     types: Mapping[str, type] | None = field(default=None, hash=False)
+    nulls: Sequence[str] = ()
 
     gives_pairs: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
         self._lines()
-        if self.columns is not None or self.types is not None:
+        if self.columns is not None or self.types is not None or self.nulls:
             from mapreduce.readers.selection import check_selection
 
             check_selection(self)
 
     @property
     def has_typed_columns(self) -> bool:
-        """True when all columns and their types are declared."""
-        return self.columns is not None and set(self.columns) <= set(self.types or ())
+        """True when all columns and their types are declared, and fit Arrow columns."""
+        is_declared = self.columns is not None and set(self.columns) <= set(self.types or ())
+        return is_declared and not self._decimals()
 
     @property
     def batch_kinds(self) -> tuple[str, ...]:
@@ -82,9 +84,19 @@ class JsonLines:
             InputError: the file cannot be read, or a line is too long.
         """
         notation = JSON_VALUES_AT_START if split.start == 0 else JSON_VALUES
+        decimals = self._decimals()
         for lines in self._lines().batches(split, batch_bytes):
+            if decimals:
+                notation = Notation(lambda _: None, partial(_with_digits, decimals))
             yield selected(ParsedLines(lines, notation), self)
             notation = JSON_VALUES
+
+    def _decimals(self) -> list[str]:
+        if not self.types:
+            return []
+        from decimal import Decimal
+
+        return [name for name, kind in self.types.items() if kind is Decimal]
 
     def _lines(self) -> Text:
         return Text(self.encoding, self.errors, self.max_record_bytes)
@@ -268,6 +280,17 @@ def _json_value(line: str) -> Any:
 
 
 JSON_VALUES = Notation(_json_values, _json_value)
+
+
+def _with_digits(fields: list[str], line: str) -> Any:
+    """Parse a line, but keep the numbers in some fields as text: a float would lose digits of a decimal."""
+    import json
+
+    record = _json_value(line)
+    if isinstance(record, dict) and (floats := [name for name in fields if type(record.get(name)) is float]):
+        texts = json.loads(line, parse_float=str, parse_constant=str)
+        record.update({name: texts[name] for name in floats})
+    return record
 
 
 class _Array(list[Any]):

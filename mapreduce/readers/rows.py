@@ -28,13 +28,13 @@ class Row(dict[str, str]):
 
     def __missing__(self, name: object) -> str:
         columns = tuple(self)
-        found = _columns_like(columns, name)
+        found = columns_like(columns, name)
         if len(found) != 1:
             raise MissingColumn(_missing(columns, name, found))
         return dict.__getitem__(self, found[0])
 
     def __contains__(self, name: object) -> bool:
-        return dict.__contains__(self, name) or len(_columns_like(tuple(self), name)) == 1
+        return dict.__contains__(self, name) or len(columns_like(tuple(self), name)) == 1
 
     def get(self, name: str, default: Any = None) -> Any:
         """Return the field of a column, or the default if there is none."""
@@ -49,7 +49,7 @@ def _plain(name: str) -> str:
 
 
 @lru_cache(maxsize=1_024)
-def _columns_like(columns: tuple[str, ...], name: object) -> tuple[str, ...]:
+def columns_like(columns: tuple[str, ...], name: object) -> tuple[str, ...]:
     """Return the columns that are called so but for spaces, underscores, case and marks."""
     if not isinstance(name, str):
         return ()

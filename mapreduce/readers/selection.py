@@ -1,67 +1,30 @@
-"""`columns=` and `types=` of `Csv` and `JsonLines`, applied to records.
-
-These functions define what a typed field means. The Arrow parsers in `mapreduce.columns.parsing` take a batch
-only if they give the same values.
+"""`columns=`, `types=` and `nulls=` of `Csv` and `JsonLines`, applied to records.
 
 Shell: its batches read files to locate a bad record.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from datetime import UTC, date, datetime
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.inputs.streams import shown
 from mapreduce.readers.batches import Batch
+from mapreduce.readers.field_types import (
+    NOT_CONVERTIBLE,
+    Rounded,
+    check_types,
+    converted,
+    not_convertible,
+    rounded,
+)
 from mapreduce.readers.rows import MissingColumn, Row
 from mapreduce.values.columns import short_repr
 
-_BOOLEANS = {"true": True, "false": False, "1": True, "0": False}
-
-
-def _integer(value: Any) -> int:
-    number = int(value)
-    if not -(1 << 63) <= number < 1 << 63:
-        raise OverflowError
-    return number
-
-
-def _datetime(text: str) -> datetime:
-    found = datetime.fromisoformat(text)
-    return found.astimezone(UTC).replace(tzinfo=None) if found.tzinfo else found
-
-
-_PARSERS: Mapping[type, Callable[[str], Any]] = {
-    str: str,
-    int: _integer,
-    float: float,
-    bool: lambda text: _BOOLEANS[text.lower()],
-    date: date.fromisoformat,
-    datetime: _datetime,
-}
-NOT_CONVERTIBLE = (ValueError, KeyError, OverflowError)
-
-
-def converted(value: Any, kind: type) -> Any:
-    """Return a field as this type. Blank text is None, except as `str`. Raises one of `NOT_CONVERTIBLE`."""
-    if value is None:
-        return None
-    if isinstance(value, str):
-        if kind is str:
-            value.encode()  # refuses lone surrogates, which no column can hold
-            return value
-        return _PARSERS[kind](text) if (text := value.strip()) else None
-    if type(value) is int and kind in (int, float):
-        return _integer(value) if kind is int else float(value)
-    if type(value) is not kind:
-        raise ValueError
-    return value
-
 
 def check_selection(reader: Any) -> None:
-    """Check `columns` and `types` of a new reader, and store `columns` as a tuple."""
+    """Check `columns`, `types` and `nulls` of a new reader, and store lists as tuples."""
     from mapreduce.columns.rows import names_of
 
     what, types = type(reader).__name__, getattr(reader, "types", None)
@@ -69,14 +32,15 @@ def check_selection(reader: Any) -> None:
         object.__setattr__(reader, "columns", names_of(f"{what}: columns", reader.columns))
         if not reader.columns:
             raise JobDefinitionError(f"{what}: columns is empty; leave it out to read all columns")
+    if nulls := getattr(reader, "nulls", ()):
+        words = [nulls] if isinstance(nulls, str) else nulls
+        if not isinstance(words, (list, tuple, set)) or not all(isinstance(word, str) for word in words):
+            raise JobDefinitionError(f"{what}: nulls={nulls!r}: expected strings, such as ['NA', 'NULL']")
+        object.__setattr__(reader, "nulls", tuple(sorted(words)))
     if types is None:
         return
-    if not isinstance(types, Mapping):
-        raise JobDefinitionError(f"{what}: types={types!r}: expected a dict, such as {{'amount': float}}")
-    for name in names_of(f"{what}: types", list(types)):
-        if not (isinstance(types[name], type) and types[name] in _PARSERS):
-            known = ", ".join(kind.__name__ for kind in _PARSERS)
-            raise JobDefinitionError(f"{what}: column {name!r} has type {types[name]!r}; choose from {known}")
+    check_types(f"{what}: types", types)
+    for name in types:
         if reader.columns is not None and name not in reader.columns:
             raise JobDefinitionError(f"{what}: types names {name!r}, which is not in columns")
 
@@ -104,12 +68,13 @@ class SelectedBatch(Batch):
         columns: the names in each record; None if records may differ.
     """
 
-    __slots__ = ("_batch", "_row", "_sources", "_types", "columns")
+    __slots__ = ("_batch", "_nulls", "_row", "_sources", "_types", "columns")
 
     def __init__(self, batch: Batch, reader: Any) -> None:
         super().__init__(batch.name, batch.size_bytes)
         self._batch = batch
         self._types: Mapping[str, type] = reader.types or {}
+        self._nulls = frozenset(reader.nulls)
         header = getattr(batch, "columns", None)
         self._row = Row if header else dict
         self._sources = {name: name for name in reader.columns or ()}
@@ -156,13 +121,13 @@ class SelectedBatch(Batch):
         row: dict[str, Any] = record
         if self._sources:
             row = self._row({name: dict.get(record, source) for name, source in self._sources.items()})
+        if self._nulls:
+            row.update({name: None for name, one in row.items() if type(one) is str and one in self._nulls})
         for name, kind in self._types.items():
             try:
                 row[name] = converted(dict.get(row, name), kind)
+            except Rounded:
+                raise rounded(name, row[name]) from None
             except NOT_CONVERTIBLE as error:
-                problem = "is out of range for" if isinstance(error, OverflowError) else "is not a valid"
-                raise ValueError(
-                    f"{short_repr(row[name])} in column {name!r} {problem} {kind.__name__}; "
-                    "set the reader's types=, or use --on-bad-record skip:N"
-                ) from None
+                raise ValueError(not_convertible(name, row[name], kind, error)) from None
         return row

@@ -73,7 +73,9 @@ class Csv:
         empty_rows: True: rows with delimiters but without any field are records too.
         fill_short_rows: True: a row with fewer fields than columns gets empty ones; without this, it is bad.
         columns: which to deliver, in this order; None for all.
-        types: {column: str, int, float, bool, date or datetime}. An empty field is None, except as str.
+        types: {column: str, int, float, Decimal, bool, date or datetime}. An empty field is None, except
+            as str.
+        nulls: fields that stand for None in any column, such as "NA" or "\N".
     """
 
     delimiter: str = ","
@@ -94,6 +96,7 @@ class Csv:
     fill_short_rows: bool = False
     columns: Sequence[str] | None = None
     types: Mapping[str, type] | None = field(default=None, hash=False)
+    nulls: Sequence[str] = ()
 
     gives_pairs: ClassVar[bool] = False
     batch_kinds: ClassVar[tuple[str, ...]] = ("records", "text")
@@ -117,17 +120,19 @@ class Csv:
             object.__setattr__(self, "header", tuple(self.header))
         if isinstance(self.header, tuple) and len(set(self.header)) < len(self.header):
             raise JobDefinitionError(f"Csv: header={self.header!r} names a column twice")
-        if self.columns is not None or self.types is not None:
+        if self.columns is not None or self.types is not None or self.nulls:
             from mapreduce.readers.selection import check_selection
 
             check_selection(self)
             if self.header is False:
-                raise JobDefinitionError("Csv: typed or selected columns need names; give them as header=(…)")
+                raise JobDefinitionError("Csv: columns, types and nulls need names; give them as header=(…)")
 
     @property
     def has_typed_columns(self) -> bool:
         """True when records fit Arrow columns."""
-        return self.header is not False and self.lines().has_typed_columns
+        from mapreduce.readers.field_types import fits_columns
+
+        return self.header is not False and self.lines().has_typed_columns and fits_columns(self.types)
 
     @property
     def splittable(self) -> bool:

@@ -18,7 +18,7 @@ from mapreduce.columns.rows import names_of
 from mapreduce.errors import JobDefinitionError
 from mapreduce.job import Job, Mapper, Step, identity
 from mapreduce.spelling import closest
-from mapreduce.steps.inputs import SideReaders, narrowed
+from mapreduce.steps.inputs import SideReaders, has_fixed_columns, narrowed, undeclared
 from mapreduce.steps.operations import (
     FUNCTIONS,
     JOINS,
@@ -102,7 +102,9 @@ def aggregate(
 
 def distinct(columns: Columns = (), **options: Unpack[Options]) -> Job:
     """Give each combination of values in these columns once; by default, each whole row."""
-    return _job("distinct", Distinct(key=names_of("columns", columns)), options)
+    key = names_of("columns", columns)
+    is_fixed = "mapper" not in options and has_fixed_columns(options.get("reader"))
+    return _job("distinct", Distinct(key=key, by_name=not (key or is_fixed)), options)
 
 
 def top(n: int, column: str, by: Columns = (), *, smallest: bool = False, **options: Unpack[Options]) -> Job:
@@ -125,7 +127,7 @@ def join(
     right_reader: Reader | None = None,
     **options: Unpack[Options],
 ) -> Job:
-    """Join two tables on equal keys. A null key matches nothing.
+    """Join two tables on equal keys. A null key matches nothing, nor does an empty, undeclared CSV field.
 
     Args:
         left, right: which of the job's inputs form each table: the name of a file, a directory or an earlier
@@ -191,6 +193,8 @@ def _job(function: str, operation: Operation, options: Options) -> Job:
             raise TypeError(f"{function}() got an unexpected keyword argument {option!r}{hint}")
     mapper, reader = options.get("mapper"), options.get("reader")
     is_one_group = not operation.key and not isinstance(operation, Distinct)
+    if mapper is None:
+        operation = replace(operation, undeclared=undeclared(reader, operation))
     step = Step(
         mapper=mapper,
         reducer=identity,

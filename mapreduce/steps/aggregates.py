@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from mapreduce.columns.arrays import Numbers, array_of, flags, is_valid, numbers, table_of, taken
-from mapreduce.columns.ordering import Sorted, changes, check_sortable, group, ranks, stable_order
+from mapreduce.columns.ordering import Sorted, changes, check_key, check_sortable, group, ranks, stable_order
 from mapreduce.columns.reduction import Reduction, whole_groups
 from mapreduce.columns.rows import Names, check_columns
 from mapreduce.steps.column_sums import Groups, final_sums, partial_sums
@@ -78,20 +78,26 @@ class AggregateColumns(Reduction):
 
 
 class DistinctColumns(Reduction):
-    """Without key columns, takes those of the first table."""
+    """Without key columns, compares all columns."""
 
     def __init__(self, operation: Distinct) -> None:
         super().__init__(operation.key)
         self._is_whole = not operation.key
+        self._is_by_name = operation.by_name
 
     def prepare(self, table: pa.Table, input_name: str) -> pa.Table:
+        if self._is_by_name:
+            check_key(table, tuple(table.column_names))
+            return self.receive(table)
         return super().prepare(self.receive(table), input_name).select(self.key)
 
     def combine(self, table: pa.Table) -> pa.Table:
         return _with_fewer_repeats(table)
 
     def receive(self, table: pa.Table) -> pa.Table:
-        if self._is_whole:
+        if self._is_by_name:
+            self.key = tuple(dict.fromkeys([*self.key, *table.column_names]))
+        elif self._is_whole:
             self.key = self.key or tuple(table.column_names)
             check_same_columns(self.key, tuple(table.column_names))
         return table

@@ -10,11 +10,14 @@ from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
 from mapreduce import readers
-from mapreduce.columns.rows import check_columns
-from mapreduce.errors import JobDefinitionError
+from mapreduce.columns.rows import Names, check_columns
+from mapreduce.errors import InputError, JobDefinitionError
+from mapreduce.job import Job, Step
 from mapreduce.plan import Split
 from mapreduce.readers.batches import Batch
-from mapreduce.readers.rows import Row
+from mapreduce.readers.field_types import UndeclaredFloat
+from mapreduce.readers.rows import Row, columns_like
+from mapreduce.steps.csv_fields import readers_before
 from mapreduce.steps.operations import LEFT, Join, Operation, Top
 from mapreduce.stored_by_name import stored_by_name
 
@@ -41,6 +44,66 @@ def narrowed(reader: Any, operation: Operation) -> Any:
     elif not set(columns or ()) <= set(types):
         return reader  # a selected JSON field that never occurs is null, which would hide a typo
     return replace(reader, columns=columns, types=types or None)
+
+
+def undeclared(reader: Any, operation: Operation) -> Names:
+    """Return the columns to which `narrowed` gives the type float."""
+    if type(reader) is not readers.Csv:
+        return ()
+    return tuple(name for name in operation.numeric if not columns_like(tuple(reader.types or ()), name))
+
+
+def has_fixed_columns(reader: Any) -> bool:
+    """Whether all rows of a reader have the same columns in the same order."""
+    return reader is None or hasattr(reader, "column_name") or getattr(reader, "columns", None) is not None
+
+
+def reader_of_task(reader: Any, operation: Operation) -> Any:
+    """Return what reads the input of a step without a mapper. Unlike the step's reader, it never travels."""
+    if type(reader) is readers.Csv and operation.undeclared:
+        types = {**(reader.types or {}), **dict.fromkeys(operation.undeclared, UndeclaredFloat)}
+        return replace(reader, types=types)
+    if type(reader) is readers.Parquet and not isinstance(operation, Join):
+        return EvolvingParquet(reader, operation.needed)
+    return reader
+
+
+class EvolvingParquet:
+    """Reads Parquet files of which only some need have the columns of a step; in the others they are null.
+
+    Attributes:
+        seen: the columns of the files that were read.
+    """
+
+    def __init__(self, reader: Any, needed: Names) -> None:
+        self._reader = reader
+        self._needed = needed
+        self.seen: dict[str, None] = {}
+
+    @property
+    def absent(self) -> Names:
+        """The step's columns that none of these files has. If no task finds one, it is misspelt."""
+        return tuple(name for name in self._needed if name not in self.seen)
+
+    def batches(self, split: Split, batch_bytes: int) -> Iterator[Batch]:
+        batches: Iterator[Batch] = self._reader.batches_with(split, batch_bytes, self._needed, self.seen)
+        return batches
+
+
+def type_remedy(job: Job, step: Step) -> str:
+    """Say how the user can change the type of a column that a step reads."""
+    can_declare = any(hasattr(reader, "types") for reader in readers_before(job, step))
+    return "the reader's types= or in a mapper" if can_declare else "a cast in a mapper"
+
+
+def with_join_hint(error: InputError, operation: Operation | None, reader: Any) -> InputError:
+    """Name `right_reader=` if one reader has columns or types that only one table of a join has."""
+    is_shared = isinstance(operation, Join) and (
+        getattr(reader, "types", None) or getattr(reader, "columns", None)
+    )
+    if is_shared and ": no column " in str(error):
+        return InputError(f"{error}; reader= reads both tables of a join, unless right_reader= is given")
+    return error
 
 
 @stored_by_name()

@@ -16,6 +16,7 @@ import pyarrow as pa
 from mapreduce.columns.arrays import (
     Numbers,
     array_of,
+    bytes_of,
     cuts_of,
     is_valid,
     numbers,
@@ -24,8 +25,12 @@ from mapreduce.columns.arrays import (
     table_of,
     taken,
 )
+from mapreduce.columns.conversion import values_of
 from mapreduce.columns.ordering import Sorted, check_key
 from mapreduce.columns.reduction import Reduction
+from mapreduce.columns.rows import Names
+from mapreduce.columns.schemas import unified
+from mapreduce.errors import BadValue
 from mapreduce.steps.operations import LEFT, RIGHT, UNMATCHED, Join
 
 OUTPUT_BYTES = 4 << 20
@@ -34,16 +39,30 @@ _PREFIXES = {None: "", LEFT: "#left.", RIGHT: "#right."}
 
 
 class JoinColumns(Reduction):
-    """One task of a join."""
+    """One task of a join.
 
-    def __init__(self, operation: Join) -> None:
+    Args:
+        operation: the join.
+        blank_keys: the key columns in which "" matches nothing.
+        remedy: how the user can change the type of a column.
+    """
+
+    def __init__(self, operation: Join, blank_keys: Names, remedy: str) -> None:
         super().__init__(operation.key, (_SIDE,))
         self._join = operation
+        self._blank_keys = blank_keys
+        self._remedy = remedy
+        self._key_types: dict[str, dict[int, pa.DataType]] = {name: {} for name in self.key}
+        self._held: pa.Table | None = None
 
     def prepare(self, table: pa.Table, input_name: str) -> pa.Table:
         side = self._join.side_of(input_name)
         check_key(table, self.key)
         has_key = reduce(np.logical_and, (is_valid(table[name]) for name in self.key))
+        for name in self._blank_keys:
+            if pa.types.is_string(table[name].type):
+                has_key = has_key & (np.diff(bytes_of(table[name])[0]) > 0)
+        self._check_key_types(table, side)
         columns = {name: table[name] for name in self.key}
         for name in table.column_names:
             # Null columns cost nothing, and show the reducer that this side has a schema.
@@ -53,7 +72,39 @@ class JoinColumns(Reduction):
         table = table_of({**columns, _SIDE: array_of(sides)})
         return table if self._join.keeps(side) or has_key.all() else taken(table, np.flatnonzero(has_key))
 
+    def receive(self, table: pa.Table) -> pa.Table:
+        sides = [
+            side
+            for side in (LEFT, RIGHT)
+            if any(name.startswith(_PREFIXES[side]) for name in table.column_names)
+        ]
+        if len(sides) == 1:
+            self._check_key_types(table, sides[0])
+        return table
+
+    def _check_key_types(self, table: pa.Table, side: int) -> None:
+        """Refuse keys that do not mix before the shuffle does, which cannot name the tables."""
+        for name, kinds in self._key_types.items():
+            if kinds.get(side) == table[name].type:
+                continue
+            kinds[side] = table[name].type
+            try:
+                unified([pa.schema([(name, kind)]) for kind in kinds.values()], self.key)
+            except BadValue:
+                raise self._join.key_types_differ(name, kinds[LEFT], kinds[RIGHT], self._remedy) from None
+
     def reduce(self, chunks: Iterator[Sorted]) -> Iterator[pa.Table]:
+        try:
+            yield from self._merged(chunks)
+        except MemoryError:
+            if self._held is None or self._held.nbytes < OUTPUT_BYTES:
+                raise
+            first = self._held.slice(0, 1)
+            raise self._join.too_many_rows(
+                [values_of(first[name], exact=False)[0] for name in self.key]
+            ) from None
+
+    def _merged(self, chunks: Iterator[Sorted]) -> Iterator[pa.Table]:
         held = None  # the right rows of the last key, which may continue in the next chunk
         is_matched = False
         for table, order, is_first, _ in chunks:
@@ -64,7 +115,7 @@ class JoinColumns(Reduction):
                 ids = np.concatenate((np.zeros(len(held), np.int64), ids))
             sides = numbers(table[_SIDE], np.int8)[order]
             last = int(np.searchsorted(ids, ids.max(initial=0)))
-            held = taken(table, order[last:][sides[last:] == RIGHT])
+            self._held = held = taken(table, order[last:][sides[last:] == RIGHT])
             is_matched = len(held) < len(order) - last
             ready = slice(None if is_matched else last)
             yield from self._joined(table, order[ready], ids[ready], sides[ready])

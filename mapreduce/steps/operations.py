@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
+from typing import Any
 
 from mapreduce.columns.rows import Names, check_columns, key_among
-from mapreduce.errors import BadValue, InputError
+from mapreduce.errors import BadValue, EnvironmentFailed, InputError
 from mapreduce.stored_by_name import stored_by_name
+from mapreduce.values.columns import short_repr
 
 FUNCTIONS = ("count", "sum", "min", "max", "mean")
 JOINS = ("inner", "left", "right", "outer")
@@ -24,10 +26,12 @@ class Operation:
     Attributes:
         key: the columns to group by.
         use_arrow: the extra was installed where the job was defined.
+        undeclared: the columns that the step's reader gives as floats although the user named no type.
     """
 
     key: Names
     use_arrow: bool = False
+    undeclared: Names = field(default=(), compare=False)
 
     @property
     def needed(self) -> Names:
@@ -38,6 +42,10 @@ class Operation:
     def numeric(self) -> Names:
         """The columns that are read from CSV as numbers."""
         return ()
+
+    def grouped(self, names: Sequence[str]) -> Names:  # noqa: ARG002  # `Distinct` needs them
+        """Return which of the input columns are compared for equality."""
+        return self.key
 
     def output_key(self, names: Sequence[str]) -> Names:
         """Return which output columns make the key of a pair."""
@@ -70,9 +78,23 @@ class CountDistinct(Operation):
     def needed(self) -> Names:
         return (*self.key, self.column)
 
+    def grouped(self, _: Sequence[str]) -> Names:
+        return self.needed
 
+
+@dataclass(frozen=True, kw_only=True)
 class Distinct(Operation):
-    """Each key once. Without a key, all columns are the key."""
+    """Each key once. Without a key, all columns are the key.
+
+    Attributes:
+        by_name: whole rows may have their columns in any order, and lack null ones. They are partitioned
+            differently then, which release 0.2 must not take part in.
+    """
+
+    by_name: bool = False
+
+    def grouped(self, names: Sequence[str]) -> Names:
+        return self.key or tuple(names)
 
     def output_key(self, names: Sequence[str]) -> Names:
         return tuple(names)
@@ -120,6 +142,29 @@ class Join(Operation):
             raise InputError(f"join: input {input_name!r} matches {both} {self.left!r} {also} {self.right!r}")
         return LEFT if left > right else RIGHT
 
+    def may_match(self, side: int, step: str) -> bool:
+        """Whether the pattern of a side can match the parts of a step."""
+        pattern = self.table_name(side)
+        return bool(_depth(pattern, f"{step}/part-00000")) or "part-" in pattern
+
+    def table_name(self, side: int) -> str:
+        """Return the pattern of a side."""
+        return self.left if side == LEFT else self.right
+
+    def key_types_differ(self, column: str, left: str, right: str, remedy: str) -> BadValue:
+        """Return the error for a key column with these types."""
+        return BadValue(
+            f"join: the key {column!r} is {left} in {self.left!r} and {right} in {self.right!r}; "
+            f"give it one type, with {remedy}"
+        )
+
+    def too_many_rows(self, key: Sequence[Any]) -> EnvironmentFailed:
+        """Return the error for a task that ran out of memory while it held the right rows of a key."""
+        return EnvironmentFailed(
+            f"join: the rows of {self.right!r} with the key {', '.join(map(short_repr, key))} do not fit in "
+            "memory; swap the two tables, as left rows need no memory, or raise --memory"
+        )
+
     def output(self, left: Sequence[str], right: Sequence[str]) -> dict[str, tuple[int | None, str]]:
         """Return {output column: (its side or None for the key, its name there)}, given all input columns."""
         columns: dict[str, tuple[int | None, str]] = {name: (None, name) for name in self.key}
@@ -147,6 +192,12 @@ def _depth(pattern: str, input_name: str) -> int:
         if found == wanted or all(map(fnmatchcase, found, wanted)):
             return end
     return 0
+
+
+def check_absent(absent: Sequence[Sequence[str]], present: Sequence[str]) -> None:
+    """Raise `JobDefinitionError` if a column is among the `absent` ones of every map task."""
+    if absent:
+        check_columns([name for name in absent[0] if all(name in some for some in absent)], present)
 
 
 def check_same_columns(first: Names, other: Names) -> None:

@@ -10,8 +10,9 @@ from __future__ import annotations
 import heapq
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
+from datetime import datetime, time, timezone
 from decimal import Decimal
-from itertools import chain, groupby, islice
+from itertools import chain, compress, groupby, islice
 from math import copysign
 from operator import itemgetter
 from typing import Any, Generic, TypeVar
@@ -29,20 +30,26 @@ from mapreduce.steps.operations import (
     Join,
     Operation,
     Top,
+    check_absent,
     check_same_columns,
 )
 from mapreduce.steps.sums import not_numbers, shortened, too_large, total
+from mapreduce.values.columns import short_repr
 from mapreduce.values.keys import Pair, Partitions, normal_key, order_key
 from mapreduce.values.keys import plain_form as plain_key
 from mapreduce.values.sizes import chunks
 
 CHUNK_VALUES = 4096
+# If memory ends while a join holds this many rows of one key, they are the likely cause.
+MANY_ROWS = 1000
 Cells = tuple[Any, ...]
 T = TypeVar("T", bound=Operation)
 
 
 def plain_form(operation: Operation, partitions: int, *, is_typed: bool) -> PlainForm[Any]:
     """Return the functions of one task. `is_typed`: results must fit the types that columns would have."""
+    if isinstance(operation, Distinct) and operation.by_name:
+        return _DistinctByName(operation, partitions, is_typed)
     return _FORMS[type(operation)](operation, partitions, is_typed)
 
 
@@ -51,9 +58,13 @@ class PlainForm(ABC, Generic[T]):
 
     Attributes:
         names: the output columns, known once the reducer has begun.
+        blank_keys: the key columns of a join in which "" matches nothing.
+        remedy: how the user can change the type of a column.
     """
 
     combines = True
+    blank_keys: Names = ()
+    remedy = ""
     sort_values: bool | Callable[[Any], Any] = False
 
     def __init__(self, operation: T, partitions: int, is_typed: bool) -> None:
@@ -71,13 +82,38 @@ class PlainForm(ABC, Generic[T]):
             check_columns(self.operation.needed, names)
         for some in [names] if names else dict.fromkeys(map(tuple, rows)):
             self._see(side, some)
-        key = self.operation.key
-        return self._pairs([tuple(map(row.get, key)) for row in rows], rows, side)
+        grouped = self.operation.grouped(tuple(self._seen[side]))
+        for name in dict.fromkeys((*grouped, *self.operation.numeric)):
+            kinds = {type(row.get(name)) for row in rows}
+            if name in grouped and any(issubclass(kind, float) for kind in kinds):
+                rows = _replaced(rows, name, float, _one_zero)
+            if any(issubclass(kind, datetime) for kind in kinds):
+                rows = _replaced(rows, name, datetime, _unambiguous)
+        columns = [[row.get(name) for row in rows] for name in self.operation.key]
+        return self._pairs(list(zip(*columns, strict=True)) if columns else [()] * len(rows), rows, side)
 
-    def announcements(self) -> list[Pair]:
-        """Return the pairs that tell every partition which columns this task has seen."""
-        seen = [(side, tuple(names)) for side, names in self._seen.items() if names]
+    def check(self, row: Row) -> None:
+        """Raise `BadValue` if `map` would refuse a value of this row."""
+
+    def announcements(self, absent: Names = (), present: Names = ()) -> list[Pair]:
+        """Return the pairs that tell every partition which columns this task has seen.
+
+        Args:
+            absent: columns that were null because none of the task's files has them.
+            present: the columns of these files.
+        """
+        seen = [(*one, absent, present) for one in self._announced()] if absent else self._announced()
         return [(partition, one) for partition in range(self._count) for one in seen]
+
+    def _announced(self) -> list[tuple[Any, ...]]:
+        return [(side, tuple(names)) for side, names in self._seen.items() if names]
+
+    def _hear(self, announcements: list[Any]) -> None:
+        for side, names, *_ in announcements:
+            self._see(side, names)
+        if all(len(one) == 4 for one in announcements):
+            present = dict.fromkeys(chain.from_iterable(one[3] for one in announcements))
+            check_absent([one[2] for one in announcements], list(present))
 
     def partitioner(self, key: Any, _: int) -> int:
         """Return the partition that the same row has in a table."""
@@ -92,17 +128,19 @@ class PlainForm(ABC, Generic[T]):
         """Yield (None, cells) for each output row."""
         first = next(groups, None)
         if first is not None and type(first[0]) is int:
-            for announcement in first[1]:
-                self._see(*announcement)
+            self._hear(list(first[1]))
             first = next(groups, None)
         for names in filter(None, self._seen.values()):
             check_columns(self.operation.needed, names)
         self.names = self._names()
         if first is None and not self.operation.key and not isinstance(self.operation, Distinct):
             first = (), ()  # the count of no rows is 0
-        for key, values in chain([first] if first else [], groups):
+        for key, values in self._arranged(chain([first] if first else [], groups)):
             for cells in self._rows(key, values):
                 yield None, cells
+
+    def _arranged(self, groups: Iterable[tuple[Any, Iterable[Any]]]) -> Iterable[tuple[Any, Iterable[Any]]]:
+        return groups
 
     def _see(self, side: int, names: Names) -> None:
         self._seen[side].update(dict.fromkeys(names))
@@ -120,12 +158,39 @@ class PlainForm(ABC, Generic[T]):
     def _rows(self, key: Cells, values: Iterable[Any]) -> Iterable[Cells]: ...
 
 
+def _replaced(rows: list[Row], name: str, kind: type, function: Callable[[Any], Any]) -> list[Row]:
+    """Apply a function to the values of one type in a column; the given rows stay unchanged."""
+    return [
+        row
+        if not isinstance(old := row.get(name), kind) or (new := function(old)) is old
+        else {**row, name: new}
+        for row in rows
+    ]
+
+
+def _one_zero(number: float) -> float:
+    """Turn -0.0 into 0.0: the two are equal, so they are one group."""
+    return number or 0.0
+
+
+def _unambiguous(moment: datetime) -> datetime:
+    """Give a time in a zone's repeated hour a fixed offset, so that Python compares it by its instant."""
+    offset = moment.utcoffset()
+    if offset is None or moment.replace(fold=1 - moment.fold).utcoffset() == offset:
+        return moment
+    return moment.replace(tzinfo=timezone(offset), fold=0)
+
+
 class _Aggregate(PlainForm[Aggregate]):
     """A value holds a state for each result: a count, a best value, or one term or (count, *terms)."""
 
     def _pairs(self, keys: list[Cells], rows: list[Row], _: int) -> Iterable[Pair]:
         states = [_states(function, column, rows) for _, function, column in self.operation.results]
         return zip(keys, zip(*states, strict=True), strict=True)
+
+    def check(self, row: Row) -> None:
+        for _, function, column in self.operation.results:
+            _states(function, column, [row])
 
     def _combined(self, values: Iterable[Any]) -> list[Any]:
         rest, results = iter(values), self.operation.results
@@ -170,7 +235,7 @@ def _states(function: str, column: str | None, rows: list[Row]) -> list[Any]:
     values = [value.item() if getattr(value, "ndim", None) == 0 else value for value in values]  # numpy
     for value in values:
         if not (value is None or isinstance(value, (int, float, Decimal))):
-            raise not_numbers(column, type(value).__name__)
+            raise not_numbers(column, f"the {type(value).__name__} {short_repr(value)}")
     return values
 
 
@@ -198,7 +263,8 @@ def _best(
     try:
         return (heapq.nsmallest if smallest else heapq.nlargest)(n, items, key=order)
     except TypeError as error:
-        raise BadValue(f"the values of column {column!r} cannot be compared: {error}") from None
+        remedy = "give it one type, with the reader's types= or nulls=, or in a mapper"
+        raise BadValue(f"the values of column {column!r} cannot be compared: {error}; {remedy}") from None
 
 
 class _CountDistinct(PlainForm[CountDistinct]):
@@ -236,6 +302,49 @@ class _Distinct(PlainForm[Distinct]):
         return [key]
 
 
+class _DistinctByName(_Distinct):
+    """A key holds a row's values in its own order, and the pair's value names their columns.
+
+    If all rows have the same columns, they arrive grouped and sorted. Otherwise the reducer arranges the rows
+    of its partition in memory.
+    """
+
+    def __init__(self, operation: Distinct, partitions: int, is_typed: bool) -> None:
+        super().__init__(operation, partitions, is_typed)
+        self._layouts: dict[Names, None] = {}  # two are enough to tell that rows differ
+        (self._null,) = self._partitions.of([None])
+
+    def partitioner(self, key: Any, _: int) -> int:
+        """Return the same as `mapreduce.columns.hashing.partitions_of_rows`."""
+        if type(key) is int:
+            return key
+        return (sum(self._partitions.of(list(key))) - (len(key) - 1) * self._null) % self._count
+
+    def _see(self, side: int, names: Names) -> None:
+        PlainForm._see(self, side, names)
+        if len(self._layouts) < 2:
+            self._layouts[tuple(names)] = None
+
+    def _announced(self) -> list[tuple[Any, ...]]:
+        return [*super()._announced(), *((LEFT, names) for names in self._layouts)]
+
+    def _pairs(self, keys: list[Cells], rows: list[Row], _: int) -> Iterable[Pair]:  # noqa: ARG002  # no key
+        return [(tuple(row.values()), tuple(row)) for row in rows]
+
+    def _combined(self, values: Iterable[Any]) -> Iterable[Any]:
+        return dict.fromkeys(values)
+
+    def _arranged(self, groups: Iterable[tuple[Any, Iterable[Any]]]) -> Iterable[tuple[Any, Iterable[Any]]]:
+        if len(self._layouts) < 2:
+            return groups
+        found: dict[Any, Cells] = {}
+        for key, layouts in groups:
+            for names in self._combined(layouts):
+                cells = tuple(map(dict(zip(names, key, strict=True)).get, self.names))
+                found.setdefault(order_key(cells), cells)
+        return ((found[place], ()) for place in sorted(found))
+
+
 class _Top(PlainForm[Top]):
     def _pairs(self, keys: list[Cells], rows: list[Row], _: int) -> Iterable[Pair]:
         for key, row in zip(keys, rows, strict=True):
@@ -262,18 +371,25 @@ class _Join(PlainForm[Join]):
         self._key_types: dict[int, set[Names]] = {LEFT: set(), RIGHT: set()}
         self._output: dict[str, tuple[int | None, str]] = {}
 
-    def announcements(self) -> list[Pair]:
-        return [(to, (*one, sorted(self._key_types[one[0]]))) for to, one in super().announcements()]
+    def _announced(self) -> list[tuple[Any, ...]]:
+        return [(*one, sorted(self._key_types[one[0]])) for one in super()._announced()]
 
-    def _see(self, side: int, names: Names, key_types: Iterable[Names] = ()) -> None:
-        super()._see(side, names)
-        self._key_types[side].update(key_types)
+    def _hear(self, announcements: list[Any]) -> None:
+        for side, names, key_types in announcements:
+            self._see(side, names)
+            self._key_types[side].update(key_types)
 
     def _pairs(self, keys: list[Cells], rows: list[Row], side: int) -> Iterable[Pair]:
-        for key in {tuple(map(type, key)): key for key in keys if None not in key}.values():
-            self._key_types[side].add(tuple(type(one).__name__ for one in plain_key(normal_key(key))))
-        for key, row in zip(keys, rows, strict=True):
-            if None not in key:
+        can_match = [None not in key for key in keys]
+        for at in map(self.operation.key.index, self.blank_keys):
+            can_match = [can and key[at] != "" for can, key in zip(can_match, keys, strict=True)]
+        matchable = list(compress(keys, can_match))
+        examples = {tuple(map(type, key)): key for key in matchable}
+        if any(issubclass(kind, (datetime, time)) for kinds in examples for kind in kinds):
+            self._key_types[side].update(map(_type_names, matchable))
+        self._key_types[side].update(map(_type_names, examples.values()))
+        for key, row, can in zip(keys, rows, can_match, strict=True):
+            if can:
                 yield key, (side, dict(row))
             elif self.operation.keeps(side):
                 yield key, (LEFT if side == LEFT else UNMATCHED, dict(row))
@@ -281,17 +397,25 @@ class _Join(PlainForm[Join]):
                 normal_key(key)  # refuses NaN, as columns do
 
     def _names(self) -> Names:
-        left, right = self._key_types[LEFT], self._key_types[RIGHT]
-        if left and right and left.isdisjoint(right):
-            raise BadValue(
-                f"join: the key is {', '.join(min(left))} on the left and {', '.join(min(right))} on the "
-                "right; give it one type, with the reader's types= or in a mapper"
-            )
+        for at, column in enumerate(self.operation.key):
+            left, right = ({kinds[at] for kinds in self._key_types[side]} for side in (LEFT, RIGHT))
+            if left and right and len(left | right) > 1:  # 2 would not match "2" or 2.0
+                kinds = " or ".join(sorted(left)), " or ".join(sorted(right))
+                raise self.operation.key_types_differ(column, *kinds, self.remedy)
         self._output = self.operation.output(list(self._seen[LEFT]), list(self._seen[RIGHT]))
         return tuple(self._output)
 
-    def _rows(self, _: Cells, values: Iterable[Any]) -> Iterable[Cells]:
+    def _rows(self, key: Cells, values: Iterable[Any]) -> Iterable[Cells]:
         rights: list[Row] = []
+        try:
+            yield from self._joined(rights, values)
+        except MemoryError:
+            if len(rights) < MANY_ROWS:
+                raise
+            rights.clear()
+            raise self.operation.too_many_rows(key) from None
+
+    def _joined(self, rights: list[Row], values: Iterable[Any]) -> Iterator[Cells]:
         without_match: list[Row] = [{}] if self.operation.keeps(LEFT) else []
         is_matched = False
         for side, row in values:
@@ -308,6 +432,13 @@ class _Join(PlainForm[Join]):
     def _cells(self, left: Row, right: Row) -> Cells:
         rows = {LEFT: left, RIGHT: right, None: left or right}
         return tuple([rows[side].get(name) for side, name in self._output.values()])
+
+
+def _type_names(key: Cells) -> Names:
+    return tuple(
+        type(one).__name__ + (" with a time zone" if getattr(one, "tzinfo", None) else "")
+        for one in plain_key(normal_key(key))
+    )
 
 
 _FORMS: dict[type, type[PlainForm[Any]]] = {

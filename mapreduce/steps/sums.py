@@ -61,4 +61,6 @@ def too_large(column: str) -> BadValue:
 
 def not_numbers(column: str, kind: object) -> BadValue:
     """Return the error for a column that cannot be added up."""
-    return BadValue(f"column {column!r} holds {kind}, not numbers; set the reader's types=, or use a mapper")
+    return BadValue(
+        f"column {column!r} holds {kind}, not numbers; set the reader's types= or nulls=, or use a mapper"
+    )

@@ -58,6 +58,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from mapreduce.columns.checks import reads_named_columns
 from mapreduce.errors import JobDefinitionError, UsageError
 from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
@@ -195,6 +196,10 @@ def submit_job(
                 sources += ring.expand(given, hidden, remarks)
             else:
                 sources += expand([given], stdin_path=stdin_path, hidden=hidden, remarks=remarks)
+        if sources and not files and reads_named_columns(job):
+            from mapreduce.steps.input_checks import checked_sources
+
+            sources = checked_sources(job, sources, inputs, remarks, lambda line: tell(f"warning: {line}"))
         for line in remarks.lines():
             tell(f"warning: {line}")
         on_ring = sum(source.name.startswith(RING) for source in sources)

@@ -5,7 +5,7 @@ Shell: runs user code on files.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain, groupby
 from operator import itemgetter
@@ -15,7 +15,7 @@ from mapreduce.columns import require_arrow
 from mapreduce.columns.checks import has_typed_rows, is_arrow, runs_on_arrow
 from mapreduce.columns.rows import Names, Row, Rows, row_of, rows_of_block
 from mapreduce.columns.table import is_table
-from mapreduce.errors import JobDefinitionError
+from mapreduce.errors import BadValue, InputError, JobDefinitionError
 from mapreduce.job import Job, Mapper, batch, batch_kind, identity
 from mapreduce.outputs.styles import PARQUET, style_of
 from mapreduce.plan import Split
@@ -23,6 +23,8 @@ from mapreduce.readers import Text
 from mapreduce.readers.batches import Batch, ListBatch
 from mapreduce.readers.first_records import FirstRecords, whole_batch
 from mapreduce.shuffle.run_format import ARROW_CODEC, ROWS_CODEC, RunWriter, decode_block, read_payloads
+from mapreduce.steps.csv_fields import CsvFields
+from mapreduce.steps.inputs import EvolvingParquet, reader_of_task, type_remedy, with_join_hint
 from mapreduce.tasks.attempts.attempt import CHUNK_PAIRS, Attempt, cuts_of
 from mapreduce.values.columns import short_repr
 from mapreduce.values.keeping import keep
@@ -56,6 +58,10 @@ class RowAttempt(Attempt):
         self._reader: Any = (
             step.reader.reader if isinstance(step.reader, FirstRecords) else step.reader or Text()
         )
+        self._given_reader = self._reader
+        if step.operation is not None and step.mapper is None:
+            self._reader = reader_of_task(self._reader, step.operation)
+        self._evolving = self._reader if isinstance(self._reader, EvolvingParquet) else None
         self._has_python_mapper = not (step.mapper in (None, identity) or is_arrow(step.mapper))
         self._reads_tables = not self._has_python_mapper and (
             is_arrow(step.mapper) or runs_on_arrow(job, step)
@@ -67,10 +73,16 @@ class RowAttempt(Attempt):
             from mapreduce.columns.reading import TableReader
 
             self._reader = TableReader(self._reader)
-            if isinstance(step.reader, FirstRecords):
-                step.reader.reader = self._reader
-            else:
-                self._step = replace(step, reader=self._reader)
+        if isinstance(step.reader, FirstRecords):
+            step.reader.reader = self._reader
+        elif not step.after:
+            self._step = replace(self._step, reader=self._reader)
+
+    def _batches(self, files: Sequence[Split]) -> Iterator[Batch]:
+        try:
+            yield from super()._batches(files)
+        except InputError as error:
+            raise with_join_hint(error, self._step.operation, self._given_reader) from None
 
     def _mapped_items(self, file: Split) -> Iterator[Any]:
         """Yield the tables, dicts or pairs that a Python mapper makes of one file."""
@@ -96,11 +108,16 @@ class RowAttempt(Attempt):
             elif len(table):  # whether a split has no rows depends on the split size
                 yield from called(self._step.mapper, table, key)
 
-    def _good_records(self, some: Batch) -> list[Any]:
+    def _good_records(self, some: Batch, check: Callable[[Any], None] = lambda _: None) -> list[Any]:
         if not self._step.skip_limit:
             records: list[Any] = self._counted(some.records)
             return records
-        found = self._mapped_leniently(iter((some,)), lambda record: [(None, record)], False)
+
+        def checked(record: Any) -> list[Pair]:
+            check(record)
+            return [(None, record)]
+
+        found = self._mapped_leniently(iter((some,)), checked, False)
         return [pairs[0][1] for pairs in found]
 
     def _part_batches(self, split: Split) -> Iterator[Batch]:
@@ -137,9 +154,10 @@ class PlainAttempt(RowAttempt):
         super().__init__(job, *arguments)
         step = job.steps[self._setup.step]
         assert step.operation is not None
-        self._form = form = plain_form(
-            step.operation, self._setup.partitions, is_typed=has_typed_rows(job, step)
-        )
+        self._is_typed = has_typed_rows(job, step)
+        self._form = form = plain_form(step.operation, self._setup.partitions, is_typed=self._is_typed)
+        self._fields = CsvFields(job, step)
+        form.blank_keys, form.remedy = self._fields.blank_keys, type_remedy(job, step)
         reducer: Any = form.reducer
         self._step = replace(
             self._step,
@@ -151,18 +169,39 @@ class PlainAttempt(RowAttempt):
 
     def _streams(self, split: Split) -> Iterator[Iterable[Pair]]:
         for file in split.files or (split,):
-            yield chain.from_iterable(self._form.map(file.name, *some) for some in self._rows(file))
-        yield self._form.announcements()
+            yield chain.from_iterable(self._pairs(file.name, *some) for some in self._rows(file))
+        parquet = self._evolving
+        yield self._form.announcements(*((parquet.absent, tuple(parquet.seen)) if parquet else ()))
+
+    def _pairs(self, input_name: str, names: Names | None, rows: list[Row]) -> Iterable[Pair]:
+        names, rows = self._fields.prepared(names, rows)
+        try:
+            return self._form.map(input_name, names, rows)
+        except BadValue:
+            if self._batch is None or self._step.mapper is not None or self._step.after:
+                raise
+            for index, row in enumerate(rows):
+                try:
+                    self._form.check(row)
+                except BadValue as error:
+                    skip = "--on-bad-record skip:N skips such records"
+                    raise InputError(f"{self._batch.locate(index)}: {error}; {skip}") from None
+            raise
+
+    def _check(self, record: Any) -> None:
+        # Typed rows are bad all together, and undeclared CSV fields are not numbers yet.
+        if not (self._is_typed or self._fields.numeric):
+            self._form.check(_row(record))
 
     def _rows(self, file: Split) -> Iterator[tuple[Names | None, list[Row]]]:
         if self._reads_tables:
-            yield from _rows_among(self._mapped_tables(file))
+            yield from chain.from_iterable(map(_rows_of_table, self._mapped_tables(file)))
         elif self._has_python_mapper:
             yield from _rows_among(self._mapped_items(file))
         else:
             name = None if self._step.after else getattr(self._reader, "column_name", None)
             for some in self._batches((file,)):
-                records = self._good_records(some)
+                records = self._good_records(some, self._check)
                 rows = [{name: record} for record in records] if name else list(map(_row, records))
                 yield getattr(whole_batch(some), "columns", None), rows
 
@@ -222,12 +261,17 @@ def _rows_among(items: Iterable[Any]) -> Iterator[tuple[Names | None, list[Row]]
                 yield None, list(map(_row, chunk))
             continue
         require_arrow("a mapper that returns tables")
-        from mapreduce.columns.conversion import rows_in_chunks, tables_among
+        from mapreduce.columns.conversion import tables_among
 
-        for table in tables_among(some):
-            names = tuple(table.column_names)
-            yield names, []
-            yield from ((names, chunk.dicts()) for chunk in rows_in_chunks(table))
+        yield from chain.from_iterable(map(_rows_of_table, tables_among(some)))
+
+
+def _rows_of_table(table: Any) -> Iterator[tuple[Names | None, list[Row]]]:
+    from mapreduce.columns.conversion import rows_in_chunks
+
+    names = tuple(table.column_names)
+    yield names, []
+    yield from ((names, chunk.dicts()) for chunk in rows_in_chunks(table))
 
 
 def _yielding_pairs(mapper: Mapper) -> Mapper:

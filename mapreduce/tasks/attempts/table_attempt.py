@@ -13,7 +13,7 @@ from typing import Any, BinaryIO
 import numpy as np
 import pyarrow as pa
 
-from mapreduce.columns.arrays import resized, taken
+from mapreduce.columns.arrays import resized, table_of, taken
 from mapreduce.columns.blocks import read_tables, write_block
 from mapreduce.columns.checks import writes_tables
 from mapreduce.columns.conversion import keys_of, rows_in_chunks
@@ -28,6 +28,7 @@ from mapreduce.columns.shuffle import (
     divide_by_borders,
     divide_by_function,
     divide_by_hash,
+    divide_whole_rows,
     rounds,
 )
 from mapreduce.failpoints import failpoint
@@ -38,6 +39,9 @@ from mapreduce.plan import Split
 from mapreduce.shuffle.heavy_keys import LEAST_IN_SAMPLE, SAMPLE_KEYS, HeavyKeys
 from mapreduce.shuffle.run_format import BLOCK_BYTES, RunWriter
 from mapreduce.steps import aggregates, joins, operations
+from mapreduce.steps.column_fields import with_csv_types, with_one_zero
+from mapreduce.steps.csv_fields import CsvFields
+from mapreduce.steps.inputs import type_remedy
 from mapreduce.tasks.attempts.row_attempt import RowAttempt
 from mapreduce.tasks.orders import MapOrder, ReduceOrder, SampleOrder
 from mapreduce.tasks.task_files import stay_one
@@ -47,13 +51,14 @@ MAX_ROUND_BYTES = 32 << 20
 MAX_HELD_BYTES = 256 << 20
 # Of a task's memory, the libraries take this much before any row is read.
 LIBRARY_BYTES = 128 << 20
+# A map task whose files lack columns says so in a table without rows, whose column names begin with these.
+_ABSENT, _PRESENT = "#absent.", "#present."
 
 _REDUCTIONS: dict[type, Any] = {
     operations.Aggregate: aggregates.AggregateColumns,
     operations.CountDistinct: aggregates.CountDistinctColumns,
     operations.Distinct: aggregates.DistinctColumns,
     operations.Top: aggregates.TopColumns,
-    operations.Join: joins.JoinColumns,
 }
 
 
@@ -65,8 +70,13 @@ class TableAttempt(RowAttempt):
         step = self._step
         self._writes_tables = writes_tables(step)
         self._reduction: Reduction = UserReduction(step, names_of("key", step.key))
-        if step.operation is not None:
+        self._fields = CsvFields(job, job.steps[self._setup.step]) if step.operation else None
+        if self._fields and isinstance(step.operation, operations.Join):
+            remedy = type_remedy(job, job.steps[self._setup.step])
+            self._reduction = joins.JoinColumns(step.operation, self._fields.blank_keys, remedy)
+        elif step.operation is not None:
             self._reduction = _REDUCTIONS[type(step.operation)](step.operation)
+        self._has_whole_rows = getattr(step.operation, "by_name", False)
         # Sorting or grouping rows takes about ten times their size.
         memory_bytes = self._setup.memory_bytes
         self._held_bytes = min(MAX_HELD_BYTES, max(memory_bytes - LIBRARY_BYTES, memory_bytes // 2) // 16)
@@ -74,6 +84,9 @@ class TableAttempt(RowAttempt):
     def _tables(self, split: Split) -> Iterator[pa.Table]:
         for file in split.files or (split,):
             for table in self._mapped_tables(file, self._reduction.key):
+                if self._fields and self._step.operation:
+                    table = with_csv_types(table, self._fields)
+                    table = with_one_zero(table, self._step.operation.grouped(table.column_names))
                 if table.num_columns or len(table):
                     yield self._reduction.prepare(table, file.name)
 
@@ -103,16 +116,25 @@ class TableAttempt(RowAttempt):
         reduction, heavy, rows = self._reduction, HeavyKeys(), 0
         for table in self._rounds(order.split):
             rows += len(table)
-            heavy.observe(*_frequent_keys(table, reduction.key))
+            heavy.observe(
+                *_frequent_keys(table, tuple(table.column_names) if self._has_whole_rows else reduction.key)
+            )
             table = reduction.combine(table)
             if table.num_columns:
                 output.add(table)
+        if self._evolving and (absent := self._evolving.absent) and not output.is_empty:
+            names = [_ABSENT + name for name in absent] + [_PRESENT + name for name in self._evolving.seen]
+            output.announce(table_of({name: pa.nulls(0) for name in names}))
         heavy.pairs = rows
         self._write_runs(output, self._splitter(), heavy)
 
     def _rounds(self, split: Split) -> Iterator[pa.Table]:
         tables = _begun(self._tables(split))  # `distinct` of whole rows learns its key from the first
         key = self._reduction.key + self._reduction.then
+        if self._has_whole_rows:  # a later table may bring more key columns
+            stretches = groupby(tables, lambda table: tuple(table.column_names))
+            round_bytes = min(MAX_ROUND_BYTES, self._held_bytes)
+            return chain.from_iterable(rounds(alike, names, round_bytes) for names, alike in stretches)
         # A user's combiner may round floats, so its rounds must not depend on memory.
         round_bytes = CALL_BYTES if self._step.combiner else min(MAX_ROUND_BYTES, self._held_bytes)
         if not isinstance(self._step.operation, operations.Aggregate):
@@ -123,6 +145,8 @@ class TableAttempt(RowAttempt):
 
     def _divide(self, table: pa.Table) -> list[pa.Table]:
         key, count, partitioner = self._reduction.key, self._setup.partitions, self._step.partitioner
+        if self._has_whole_rows:
+            return divide_whole_rows(table, count)
         if self._setup.borders is not None:
             return divide_by_borders(table, key, self._setup.borders, count)
         if partitioner is None or isinstance(partitioner, TotalOrder):
@@ -135,14 +159,31 @@ class TableAttempt(RowAttempt):
             return
         failpoint("attempt.reduce")
         reduction = self._reduction
-        blocks = chain.from_iterable(read_tables(run, self._files) for run in order.runs)
-        tables = _begun(map(reduction.receive, blocks))
+        if self._has_whole_rows:  # the sorter needs all column names first
+            for table in self._received(order):
+                reduction.receive(table)
+        tables = _begun(map(reduction.receive, self._received(order)))
+        if self._has_whole_rows:
+            tables = (_filled_up(table, reduction.key) for table in tables)
         sorter = Sorter(reduction.key, reduction.then, self._files, self._held_bytes)
         chunks = _begun(sorter.sorted(tables, only_groups=reduction.only_groups))
         self._meter.input_read()
         self._write_part(reduction.reduce(chunks), order.out_path)
         self._done.records_in = sum(run.values for run in order.runs)
         self._done.spilled_bytes = sorter.spilled_bytes
+
+    def _received(self, order: ReduceOrder) -> Iterator[pa.Table]:
+        """Yield the tables of a partition. Raise `JobDefinitionError` if no input has a needed column."""
+        notes = []
+        for run in order.runs:
+            for table in read_tables(run, self._files):
+                if self._evolving and not len(table) and table.field(0).name.startswith(_ABSENT):
+                    notes.append(table.column_names)
+                else:
+                    yield table
+        if len(notes) == len(order.runs):
+            present = dict.fromkeys(_with_prefix(_PRESENT, chain.from_iterable(notes)))
+            operations.check_absent([_with_prefix(_ABSENT, names) for names in notes], list(present))
 
     def _write(self, output: Iterator[Any], file: BinaryIO) -> None:
         if not self._writes_tables:
@@ -177,6 +218,16 @@ class TableAttempt(RowAttempt):
             if writer.values_written == before:
                 write_block(writer, empty, self._key_of(empty))
         self._finish_run(writer)
+
+
+def _with_prefix(prefix: str, names: Iterable[str]) -> list[str]:
+    return [name.removeprefix(prefix) for name in names if name.startswith(prefix)]
+
+
+def _filled_up(table: pa.Table, names: Names) -> pa.Table:
+    """Return a table with these columns, of which those that it lacks are null."""
+    present = set(table.column_names)
+    return table_of({name: table[name] if name in present else pa.nulls(len(table)) for name in names})
 
 
 def _begun(items: Iterator[Any]) -> Iterator[Any]:

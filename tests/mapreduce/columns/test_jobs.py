@@ -113,7 +113,7 @@ def test_types_that_do_not_mix_are_refused_for_any_split_size(other: Any, split_
         (lambda: pa.table({"k": [float("nan")]}), "NaN cannot be a key"),
         (lambda: pa.table({"k": [[1]]}), "has no order"),
         (lambda: pa.table([[1], [2]], names=["k", "k"]), "two columns named 'k'"),
-        (lambda: pa.table({"k": pa.array([1], pa.timestamp("ns"))}), "no Python equivalent"),
+        (lambda: pa.table({"k": pa.array([1], pa.duration("ns"))}), "no Python equivalent"),
         (lambda: pa.array([1]), "expected a table"),
         (lambda: {"k": [1]}, "must return a table"),
         (lambda: pl.LazyFrame({"k": [1]}), "collect"),

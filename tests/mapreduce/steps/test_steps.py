@@ -127,7 +127,6 @@ def test_mistakes_are_explained(tmp_path: Path, plain: bool) -> None:
         (steps.count("kk", **options), "no column 'kk'"),
         (steps.count("k", plain=plain), "the columns are 'line'; to read a table, give a reader"),
         (steps.sum("line", plain=plain), "not numbers"),
-        (steps.distinct(**options), "name the columns"),
         (steps.join("a", "c", "k", **options), "matches neither"),
         (steps.join("a", "b", "k", select="c", **options), "no column 'c'"),
         (steps.join("a", "b", "k", right_reader=Csv(types={"k": int}), **options), "give it one type"),
@@ -196,6 +195,7 @@ def test_numbers_of_several_types_are_added_for_any_split_size(plain: bool, spli
 @both_forms
 def test_a_join_refuses_nan_beside_a_null_key(tmp_path: Path, plain: bool) -> None:
     (tmp_path / "a").write_text("k,v\n,nan\n")
+    (tmp_path / "b").write_text("k,v\n")
     with pytest.raises(JobError, match="NaN cannot be a key"):
         pairs(
             steps.join("a", "b", ["k", "v"], reader=Csv(types={"k": int, "v": float}), plain=plain), tmp_path

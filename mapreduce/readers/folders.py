@@ -1,0 +1,38 @@
+"""Columns whose values are in folder names, as Hive, Spark and pyarrow write them: `sales/year=2024/…`.
+
+They follow from an input's name as the user gave it, so they are the same on every peer.
+
+Shell: only because it takes `unquote` from urllib.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import date
+from urllib.parse import unquote
+
+_FOLDER = re.compile(r"([^=?&]+)=(.*)", re.DOTALL)
+_NULL = "__HIVE_DEFAULT_PARTITION__"
+_INTEGER = re.compile(r"-?[0-9]{1,18}")
+_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
+
+
+def folder_columns(input_name: str) -> dict[str, str | None]:
+    """Return {column: its text, or None for null} for the folders above a file."""
+    if "=" not in input_name:
+        return {}
+    path = input_name.removeprefix("ring:")
+    if path.startswith(("http://", "https://")):
+        path = path.partition("?")[0]
+    found = filter(None, map(_FOLDER.fullmatch, path.split("/")[:-1]))
+    return {unquote(one[1]): None if one[2] == _NULL else unquote(one[2]) for one in found}
+
+
+def folder_type(text: str) -> type:
+    """Return the type of a value in a folder name: int, date or str."""
+    if _INTEGER.fullmatch(text):
+        return int
+    try:
+        return type(date.fromisoformat(text)) if _DATE.fullmatch(text) else str
+    except ValueError:
+        return str

@@ -1,0 +1,65 @@
+"""Prepares Arrow tables for a ready-made step, as `csv_fields` and `plain` prepare rows of Python values.
+
+Shell: builds on the parsers of readers.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from pyarrow import types
+
+from mapreduce.columns.arrays import array_of, contiguous, flags, is_valid, numbers
+from mapreduce.columns.parsing import converted_fields
+from mapreduce.columns.rows import Names
+from mapreduce.readers.field_types import Rounded, UndeclaredFloat, exact_float, rounded
+from mapreduce.steps.csv_fields import BLANK, NUMBER, CsvFields
+
+
+def with_csv_types(table: pa.Table, fields: CsvFields) -> pa.Table:
+    """Apply the rule for undeclared CSV fields."""
+    names = fields.spelled(table.column_names)
+    if list(names) != table.column_names:
+        table = table.rename_columns(names)
+    for name in fields.numeric:
+        if name in names and types.is_string(table[name].type):
+            table = table.set_column(names.index(name), name, _typed(name, contiguous(table[name]), fields))
+    return table
+
+
+def with_one_zero(table: pa.Table, key: Names) -> pa.Table:
+    """Turn -0.0 into 0.0 in the key columns: the two are equal, so they are one group."""
+    for at, field in enumerate(table.schema):
+        if field.name in key and types.is_floating(field.type):
+            with np.errstate(invalid="ignore"):  # the bytes under a null may be any
+                values = numbers(table[at], f"f{field.type.byte_width}") + 0
+            table = table.set_column(at, field, array_of(values, is_valid(table[at])))
+    return table
+
+
+def _typed(name: str, texts: pa.Array, fields: CsvFields) -> Any:
+    rows = np.flatnonzero(is_valid(texts))
+    rows = rows[~_matches(texts.take(array_of(rows)), BLANK)]
+    if not len(rows):
+        return pa.nulls(len(texts))
+    filled = texts.take(array_of(rows))
+    is_number = _matches(filled, NUMBER)
+    for at in (is_number.argmax(), is_number.argmin()):
+        fields.see(name, filled[at].as_py(), is_number=bool(is_number[at]))
+    if is_number[0]:
+        try:
+            filled = converted_fields(filled, UndeclaredFloat)
+        except Rounded as error:
+            raise rounded(name, error.args[0]) from None
+        except pa.ArrowInvalid:  # a spelling that only Python reads
+            filled = array_of(np.array(list(map(exact_float, filled.to_pylist()))))
+    positions = np.full(len(texts), -1)
+    positions[rows] = np.arange(len(rows))
+    return filled.take(array_of(positions, positions >= 0))
+
+
+def _matches(texts: pa.Array, pattern: str) -> Any:
+    return flags(pc.match_substring_regex(texts, rf"\A({pattern})\z"))

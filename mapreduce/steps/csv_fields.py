@@ -1,0 +1,148 @@
+"""The type rule for CSV fields that no `types=` declares, wherever in a job a ready-made step meets them.
+
+Such fields are strings. Three things set them apart from strings that have that type by declaration:
+
+* In the column of `sum`, `min`, `max`, `mean` or `top`, numbers are floats and a blank field is null.
+* In the key of a join, an empty field matches nothing, as null does.
+* A column may be named with other case, spaces or underscores than in the header.
+
+Which columns hold such fields follows from the job alone, so all tasks agree. User code may rename columns.
+Behind it, every column counts unless the reader declares that name.
+
+Shell: looks at readers, which open files.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator
+from typing import Any
+
+from mapreduce import readers
+from mapreduce.columns.rows import Names, Row
+from mapreduce.errors import BadValue
+from mapreduce.job import Job, Step, identity
+from mapreduce.readers.field_types import Rounded, exact_float, rounded
+from mapreduce.readers.rows import columns_like
+from mapreduce.steps.operations import Aggregate, CountDistinct, Join, Operation
+from mapreduce.values.columns import short_repr
+
+# Python's `re` and Arrow's RE2 both read these patterns.
+BLANK = r"[ \t]*"
+NUMBER = rf"{BLANK}[+-]?(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?|nan|NaN|inf|Infinity){BLANK}"
+_is_blank, _is_number = re.compile(BLANK).fullmatch, re.compile(NUMBER).fullmatch
+
+
+class CsvFields:
+    """Applies the rule in one task of a ready-made step.
+
+    Attributes:
+        numeric: the columns whose strings become numbers.
+        blank_keys: the key columns of a join in which "" matches nothing.
+    """
+
+    def __init__(self, job: Job, step: Step) -> None:
+        operation = step.operation
+        assert operation is not None
+        self._operation = operation
+        self._is_from_csv = any(type(reader) is readers.Csv for reader in readers_before(job, step))
+        untyped = [name for name in operation.needed if self._is_from_csv and _is_untyped(job, step, name)]
+        self.numeric = tuple(name for name in untyped if name in operation.numeric)
+        self.blank_keys = tuple(untyped) if isinstance(operation, Join) else ()
+        self._examples: dict[tuple[str, bool], str] = {}
+
+    def spelled(self, names: Collection[str]) -> Names:
+        """Return the names of columns, with the step's spelling for those that it needs."""
+        needed = self._operation.needed
+        alike = {name: columns_like(tuple(names), name) for name in needed if name not in names}
+        renamed = {found[0]: name for name, found in alike.items() if len(found) == 1 and self._is_from_csv}
+        return tuple(name if name in needed else renamed.get(name, name) for name in names)
+
+    def see(self, column: str, text: str, *, is_number: bool) -> None:
+        """Note a field of a numeric column that is not blank.
+
+        Raises:
+            BadValue: the column holds both numbers and other text, which have no common order.
+        """
+        self._examples[column, is_number] = text
+        if (column, not is_number) in self._examples:
+            number, other = (short_repr(self._examples[column, kind]) for kind in (True, False))
+            raise BadValue(
+                f"column {column!r} holds numbers, such as {number}, and other text, such as {other}; name "
+                f"the words for null in the reader's nulls=, or declare text with types={{{column!r}: str}}"
+            )
+
+    def prepared(self, names: Names | None, rows: list[Row]) -> tuple[Names | None, list[Row]]:
+        """Return column names and rows as the step is to see them; the given rows stay unchanged."""
+        if names and (spelled := self.spelled(names)) != tuple(names):
+            names, rows = spelled, [dict(zip(spelled, row.values(), strict=True)) for row in rows]
+        for name in self.numeric:
+            rows = [
+                {**row, name: self._value(name, row[name])} if type(row.get(name)) is str else row
+                for row in rows
+            ]
+        return names, rows
+
+    def _value(self, column: str, text: str) -> Any:
+        is_number = bool(_is_number(text))
+        if not is_number and _is_blank(text):
+            return None
+        if (column, is_number) not in self._examples:
+            self.see(column, text, is_number=is_number)
+        try:
+            return exact_float(text) if is_number else text
+        except Rounded:
+            raise rounded(column, text) from None
+
+
+def _readers_of(step: Step) -> tuple[Any, ...]:
+    reader = getattr(step.reader, "reader", step.reader)  # `--limit` wraps it
+    return getattr(reader, "sides", (reader,))
+
+
+def readers_before(job: Job, step: Step) -> Iterator[Any]:
+    """Yield the readers whose records reach a step."""
+    seen: set[str] = set()
+    waiting = [step]
+    while waiting:
+        one = waiting.pop()
+        yield from _readers_of(one)
+        waiting += [job.steps[name] for name in one.after if name not in seen]
+        seen.update(one.after)
+
+
+def _is_untyped(job: Job, step: Step, column: str, *, is_renamed: bool = False) -> bool:
+    """Whether strings in a column that a step's operation or reducer gets may be undeclared CSV fields."""
+    is_renamed = is_renamed or step.mapper not in (None, identity)
+    if not step.after:
+        return _is_undeclared(_readers_of(step), column, is_renamed)
+    for before in map(job.steps.__getitem__, step.after):
+        operation = before.operation
+        source = column if operation is None or is_renamed else _source_of(operation, column)
+        if source and _is_untyped(job, before, source, is_renamed=is_renamed or operation is None):
+            return True
+    return False
+
+
+def _source_of(operation: Operation, column: str) -> str | None:
+    """Return the input column whose values an output column has unchanged."""
+    if isinstance(operation, (Aggregate, CountDistinct)):
+        return next(iter(columns_like(operation.key, column)), None)
+    if columns_like(operation.numeric, column):
+        return None
+    return re.sub(r"(?<=.)(_right)+$", "", column) if isinstance(operation, Join) else column
+
+
+def _is_undeclared(sides: tuple[Any, ...], column: str, is_renamed: bool) -> bool:
+    declared = {name: kind for one in sides for name, kind in (getattr(one, "types", None) or {}).items()}
+    texts = tuple(name for name, kind in declared.items() if kind is str)
+    if columns_like(texts, column) or (is_renamed and texts and column in ("key", "value")):
+        return False
+    for reader in sides:
+        if type(reader) is not readers.Csv:
+            continue
+        typed = tuple(reader.types or ())
+        others = tuple(name for name in reader.columns or (column,) if not columns_like(typed, name))
+        if columns_like(others, column) or (is_renamed and others):
+            return True
+    return False

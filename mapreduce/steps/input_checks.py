@@ -1,0 +1,157 @@
+"""Compares a job that reads tables with its input files, before any task starts.
+
+These mistakes show only in the input as a whole, which no task sees: a side of a join without any input, a
+declared JSON field that no record has, and the files of a table's earlier versions.
+
+Shell: looks into inputs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import replace
+from typing import Any
+
+from mapreduce import readers
+from mapreduce.columns.rows import missing_column
+from mapreduce.errors import InputError, JobDefinitionError
+from mapreduce.inputs.planning import Source
+from mapreduce.inputs.remarks import Remarks
+from mapreduce.inputs.streams import shown
+from mapreduce.job import Job, Step
+from mapreduce.plan import Split
+from mapreduce.readers.folders import folder_columns, folder_type
+from mapreduce.readers.rows import columns_like
+from mapreduce.steps.operations import LEFT, RIGHT, Join
+
+# The search for declared JSON fields usually ends in the first batch. It ends for certain after these.
+SEARCHED_BYTES = 8 << 20
+SEARCHED_FILES = 64
+BATCH_BYTES = 16 << 10
+
+Warn = Callable[[str], Any]
+
+
+def checked_sources(
+    job: Job, sources: Sequence[Source], named: Collection[str], remarks: Remarks, warn: Warn
+) -> list[Source]:
+    """Return the files that a job is to read.
+
+    Args:
+        job: the job.
+        sources: all files that its inputs stand for.
+        named: the inputs as the user gave them.
+        remarks: of their listing.
+        warn: takes a line for the user.
+
+    Raises:
+        UsageError: the job would give a wrong answer for this input.
+    """
+    firsts = [step for step in job.steps.values() if not step.after]
+    for name, step in job.steps.items():
+        if isinstance(step.operation, Join) and step.after:
+            _check_later_join(name, step, step.operation)
+    for step in firsts:
+        if isinstance(step.operation, Join):
+            _check_first_join(step.operation, sources)
+    read = _files_by_reader(firsts, sources)
+    parquet = [file for _, reader, files in read if type(reader) is readers.Parquet for file in files]
+    if parquet:
+        from mapreduce.readers.lake_tables import live_files
+
+        stale = set(parquet) - set(live_files(list(dict.fromkeys(parquet)), set(named), remarks, warn))
+        sources = [source for source in sources if source not in stale] if stale else sources
+    for step, reader, files in _files_by_reader(firsts, sources):
+        _check_folders(reader, files, warn)
+        if type(reader) is readers.JsonLines and (reader.types or reader.columns):
+            _check_json_fields(step, reader, files, warn)
+    return list(sources)
+
+
+def _files_by_reader(
+    steps: list[Step], sources: Sequence[Source]
+) -> Iterator[tuple[Step, Any, Sequence[Source]]]:
+    for step in steps:
+        sides = getattr(step.reader, "sides", None)
+        if sides is None or not isinstance(join := step.operation, Join):
+            yield step, step.reader, sources
+            continue
+        for side in (LEFT, RIGHT):
+            yield step, sides[side], [one for one in sources if join.side_of(one.name) == side]
+
+
+def _check_first_join(join: Join, sources: Sequence[Source]) -> None:
+    found = {join.side_of(source.name) for source in sources}
+    for side in (LEFT, RIGHT):
+        if side not in found:
+            raise InputError(
+                f"join: no input matches {join.table_name(side)!r}; name it among the job's inputs"
+            )
+
+
+def _check_later_join(name: str, step: Step, join: Join) -> None:
+    for side in (LEFT, RIGHT):
+        if not any(join.may_match(side, before) for before in step.after):
+            raise JobDefinitionError(
+                f"step {name!r}: {join.table_name(side)!r} is none of the steps that this join reads "
+                f"({', '.join(map(repr, step.after))}); give the file a step of its own, and join the two "
+                "steps with Job(steps=…) and steps.as_step(…, after=[…])"
+            )
+
+
+def _check_folders(reader: Any, files: Sequence[Source], warn: Warn) -> None:
+    """Warn of columns in folder names that a reader leaves out, and refuse those of several types."""
+    if type(reader) not in (readers.Csv, readers.JsonLines, readers.Parquet):
+        return
+    examples: dict[str, dict[type, str]] = {}
+    for folder in dict.fromkeys(file.name[: file.name.rfind("/") + 1] for file in files):
+        for column, text in folder_columns(folder).items():
+            if text is not None:
+                examples.setdefault(column, {}).setdefault(folder_type(text), f"{column}={text}")
+    for column, kinds in examples.items():
+        folders = " and ".join(map(shown, kinds.values()))
+        if type(reader) is not readers.Parquet:
+            warn(f"only Parquet() makes a column of folder names such as {folders}; see task.input_path")
+        elif (
+            len(kinds) > 1
+            and column in (reader.columns or [column])
+            and column not in (reader.folder_types or ())
+        ):
+            raise InputError(
+                f"the folders {folders} give column {column!r} different types; "
+                f"read it with Parquet(folder_types={{{column!r}: str}})"
+            )
+
+
+def _check_json_fields(step: Step, reader: Any, files: Sequence[Source], warn: Warn) -> None:
+    declared = list(dict.fromkeys([*(reader.columns or ()), *(reader.types or ())]))
+    seen, is_all = _json_fields(replace(reader, columns=None, types=None, nulls=()), files, set(declared))
+    needed = step.operation.needed if step.operation and step.mapper is None else ()
+    for name in (name for name in declared if seen and name not in seen):
+        problem = missing_column(name, seen)
+        if is_all and (name in needed or set(columns_like(tuple(seen), name)) - set(declared)):
+            raise InputError(f"JsonLines: {problem}")
+        warn(f"JsonLines: the {'' if is_all else 'first '}records have {problem}")
+
+
+def _json_fields(reader: Any, files: Sequence[Source], wanted: set[str]) -> tuple[dict[str, None], bool]:
+    """Return the fields of the first records, until all wanted ones are seen, and whether that was all."""
+    seen: dict[str, None] = {}
+    # This process cannot read the files of the ring, which have no path here.
+    readable = [file for file in files if not file.name.startswith("ring:")][:SEARCHED_FILES]
+    is_all = len(readable) == len(files)
+    share = SEARCHED_BYTES // max(1, len(readable))
+    for file in readable:
+        read_bytes = 0
+        try:
+            for batch in reader.batches(Split(path=file.path, name=file.name), BATCH_BYTES):
+                for record in batch.each():
+                    seen.update(dict.fromkeys(record if isinstance(record, dict) else ()))
+                    if wanted <= seen.keys():
+                        return seen, False
+                if (read_bytes := read_bytes + batch.size_bytes) > share:
+                    is_all = False
+                    break
+        except InputError:  # its task will report it
+            is_all = False
+    return seen, is_all
