@@ -67,7 +67,12 @@ def pair(ring: Ring, users: Users) -> None:
         ring.add()
     ring.heal()
     users.read_everything()
+    if random.random() < 0.5:  # it is a ring of two again, also with a new partner
+        TASKS.gate = GATE
+        users.submit("input", split_bytes=LINE_BYTES)
+        ring.wait(2.0)
     ring.lose(survivor)
+    TASKS.gate = inf
     users.read_everything()
 
 
@@ -90,7 +95,7 @@ def pair_lock(ring: Ring, users: Users) -> None:
 
 
 def minority(ring: Ring, users: Users) -> None:
-    """One of three peers is cut off during a job, which may have begun on two. That peer commits nothing."""
+    """One of three peers is cut off during a job, which may have begun on two. It must decide nothing."""
     random, world = ring.random, ring.world
     ring.found(random.randint(2, 3))
     job = _half_done(ring, users)
@@ -105,8 +110,13 @@ def minority(ring: Ring, users: Users) -> None:
     ring.wait(2.0)
     world.winners.barred = alone.name
     TASKS.gate = inf
-    users.finish(users.result(job, others, must=True))
+    users.finish(users.result(job, others, must=True), users.put("input", others, force=True, must=True))
+    users.get("input", [alone])
+    users.put("new", [alone])
+    users.put("new", others)
     ring.wait(30.0)
+    users.get("input", [alone])
+    ring.wait(3.0)
     world.winners.barred = ""
     ring.mend()
     users.read_everything()

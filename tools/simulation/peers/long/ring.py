@@ -163,6 +163,7 @@ class Ring:
         self.world.note(f"{machine.name} is switched on")
         machine.is_off = False
         self.world.start(machine)
+        machine.options.pop("is_restored", None)
 
     def restart(self, machines: Sequence[Machine]) -> None:
         """Kill peers, and start them again a moment later."""
@@ -239,8 +240,9 @@ class Ring:
         return shutil.copytree(machine.disk.directory, f"{machine.disk.directory}.backup")
 
     def restore(self, machine: Machine, backup: str) -> None:
-        """Give a machine that is switched off a new disk with its backup on it."""
+        """Give a machine that is switched off a new disk with its backup on it, for a start with --restored."""
         self.world.count(Fault.RESTORE, machine.name)
         machine.disk.forget()
+        machine.options["is_restored"] = True
         os.rename(backup, machine.disk.directory)
         machine.disk.sync_all(self.world.disks.number_of)
