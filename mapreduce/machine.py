@@ -89,7 +89,7 @@ def usable_cores(root: str = "/") -> int:
 def available_memory_bytes(root: str = "/") -> int:
     """Return how much memory can be had without swapping and without being ended for it.
 
-    Where the system does not tell, that is 2 GiB.
+    Without `/proc`, as on macOS, that is half of the physical memory; where even that is unknown, 2 GiB.
 
     Args:
         root: where `proc` and `sys` lie.
@@ -99,7 +99,16 @@ def available_memory_bytes(root: str = "/") -> int:
         if line.startswith("MemAvailable:"):
             known.append(int(line.split()[1]) << 10)
     least = min(known, default=inf)
-    return UNKNOWN_MEMORY_BYTES if least == inf else int(least)
+    return _assumed_memory_bytes() if least == inf else int(least)
+
+
+def _assumed_memory_bytes() -> int:
+    try:
+        pages, page_bytes = os.sysconf("SC_PHYS_PAGES"), os.sysconf("SC_PAGE_SIZE")
+    except (ValueError, OSError):
+        return UNKNOWN_MEMORY_BYTES
+    # How much other programs use is unknown, so leave them half.
+    return pages * page_bytes // 2 if pages > 0 < page_bytes else UNKNOWN_MEMORY_BYTES
 
 
 def _quota_cores(level: str, version: int) -> float:

@@ -13,6 +13,7 @@ Shell: reads the environment and the C sources, once.  No result depends on what
 from __future__ import annotations
 
 import os
+import sys
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -36,6 +37,8 @@ def _sources() -> bytes:
 def _load() -> tuple[Core | None, str]:
     if os.environ.get(SWITCH, "").lower() not in ("", "0", "false", "no", "off"):
         return None, f"pure Python: {SWITCH} is set"
+    if "t" in getattr(sys, "abiflags", ""):  # importing it would switch the GIL on, with a warning
+        return None, "pure Python: the C extension needs the GIL, and this Python is free-threaded"
     try:
         module = __import__(f"{__name__}._core", fromlist=["sources"])
         if module.sources() != _sources():

@@ -48,7 +48,17 @@ def test_without_groups_the_affinity_and_the_free_memory_count(tree: Tree) -> No
     assert (usable_cores(tree.root), available_memory_bytes(tree.root)) == (16, 64 * GIB)
 
 
-def test_a_system_that_tells_nothing_is_taken_for_a_small_one(tmp_path: Path) -> None:
+def test_without_proc_half_the_physical_memory_is_assumed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("os.sysconf", {"SC_PHYS_PAGES": 2 << 20, "SC_PAGE_SIZE": 16 << 10}.get)
+    assert available_memory_bytes(str(tmp_path)) == 16 * GIB
+
+
+def test_a_system_that_tells_nothing_is_taken_for_a_small_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("os.sysconf", lambda _: -1)
     assert available_memory_bytes(str(tmp_path)) == 2 * GIB
 
 

@@ -75,3 +75,11 @@ def test_every_c_file_is_built_and_embedded() -> None:
 def test_no_private_function_of_the_interpreter_is_used() -> None:
     for path in FOLDER.glob("*.[ch]"):
         assert not re.findall(r"\b(?:_Py|PyUnstable)\w+", path.read_text()), path.name
+
+
+def test_a_free_threaded_python_does_not_import_the_extension(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv(compiled.SWITCH, raising=False)
+    monkeypatch.setattr(sys, "abiflags", "t")
+    core, status = compiled._load()
+    assert core is None
+    assert "free-threaded" in status
