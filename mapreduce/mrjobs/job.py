@@ -30,7 +30,7 @@ from mapreduce.mrjobs.step import STAGE_PARAMS, MRStep, SparkStep, StepFailedExc
 from mapreduce.mrjobs.util import expand_path, log_to_null, log_to_stream, to_lines
 from mapreduce.values import classes
 
-__all__ = ["MRJob", "UsageError"]
+__all__ = ["MRJob", "UsageError", "counter_name"]
 
 Pair = tuple[Any, Any]
 
@@ -164,7 +164,7 @@ class MRJob:
             raise TypeError(f"amount must be an integer, not {amount!r}")
         names = [str(name).replace(",", ";") for name in (group, counter)]
         if self._stderr is None and classes.in_task:
-            task.counters[": ".join(names)[:MAX_COUNTER_CHARS]] += amount
+            task.counters[counter_name(*names)[:MAX_COUNTER_CHARS]] += amount
         else:
             _report(self, f"reporter:counter:{','.join(names)},{amount}")
 
@@ -444,6 +444,11 @@ class MRJob:
         """Read a line of the output."""
         pair: Pair = self.output_protocol().read(line)
         return pair
+
+
+def counter_name(group: str, name: str) -> str:
+    """Return the engine's name of a counter.  Neither part has a comma, so one can end an ambiguous group."""
+    return f"{group}, {name}" if ": " in group else f"{group}: {name}"
 
 
 def _report(job: MRJob, line: str) -> None:

@@ -26,6 +26,7 @@ from mapreduce.job import Job, Step, identity
 from mapreduce.mrjobs.compat import jobconf_from_dict
 from mapreduce.mrjobs.conf import combine_jobconfs, combine_lists, with_conf_files
 from mapreduce.mrjobs.job_class import JobClass, Script, ScriptLoaded
+from mapreduce.mrjobs.stdout import PRINTED
 from mapreduce.mrjobs.step import MRStep, StepFailedException
 from mapreduce.mrjobs.tasks import MapTask, ReduceTask, counters_by_step, value_order
 from mapreduce.streaming.inputs import Lines, WholeFiles
@@ -41,6 +42,10 @@ log = logging.getLogger("mrjob.runner")
 _IGNORED_PROPERTIES = (
     "mapreduce.job.output.key.comparator.class",
     "mapreduce.partition.keypartitioner.options",
+)
+_PRINTED_WARNING = (
+    b"warning: what tasks printed went to the log, not to the output; to make it output, as mrjob's "
+    b"local and Hadoop runners do, add -r local; for messages, print to sys.stderr\n"
 )
 
 
@@ -110,6 +115,9 @@ class MRJobRunner:
                 failed.add_note(str(details))
             raise failed from error
         self._counters = counters_by_step(counters, len(job.steps))
+        if counters.get(PRINTED):  # also with --quiet: results may be missing from the output
+            self._job.stderr.write(_PRINTED_WARNING)
+            self._job.stderr.flush()
 
     def cat_output(self) -> Iterator[bytes]:
         """Yield the output, in chunks of bytes; an empty one ends a part."""
@@ -182,7 +190,7 @@ class MRJobRunner:
                 environment={name: str(value) for name, value in options.cmdenv.items()},
                 home="",
             )
-            fields = (job_class, arguments, number, len(steps), setup, py_files)
+            fields = (job_class, arguments, number, len(steps), setup, py_files, options.runner == "local")
             described = step.description(number)
             mapper: Any = MapTask(*fields) if "mapper" in described else identity
             reducer: Any = ReduceTask(*fields) if "reducer" in described else None
@@ -191,7 +199,7 @@ class MRJobRunner:
                 reducer=reducer,
                 partitions=_reduce_tasks(properties) if reducer else None,
                 sort_values=value_order if reducer and job.sort_values() else False,
-                reader=None if number else WholeFiles() if step["mapper_raw"] else Lines(),
+                reader=None if number else WholeFiles() if step["mapper_raw"] else Lines(newline_only=True),
                 after=(f"step-{number}",) if number else (),
             )
         # Under Hadoop every task is a new process, and jobs keep a task's state in class attributes.

@@ -22,16 +22,20 @@ from itertools import chain, islice, repeat, starmap
 from typing import Any, ClassVar
 
 from mapreduce.context import MAX_COUNTER_CHARS, task
-from mapreduce.inputs.streams import is_url, open_stored
+from mapreduce.inputs.names import is_url
+from mapreduce.inputs.streams import open_source, open_stored
 from mapreduce.mrjobs import stages
-from mapreduce.mrjobs.job import MRJob
+from mapreduce.mrjobs.job import MRJob, counter_name
 from mapreduce.mrjobs.job_class import JobClass
 from mapreduce.mrjobs.protocol import TextValueProtocol
+from mapreduce.mrjobs.stdout import PRINTED, Printed, Written, route_prints
 from mapreduce.mrjobs.wire import JsonWire, LineWire, Pair, Wire, cut, is_method_of
+from mapreduce.plan import task_name
 from mapreduce.shuffle.groups import Groups
 from mapreduce.shuffle.heavy_keys import SHORT_CHARS, HeavyKeys
 from mapreduce.streaming.directories import TEMPORARY, task_directory
 from mapreduce.streaming.inputs import SplitInfo
+from mapreduce.streaming.process import Reporter
 from mapreduce.streaming.tasks import TaskSetup, joined
 
 __all__ = ["MapTask", "ReduceTask", "counters_by_step", "value_order"]
@@ -41,6 +45,25 @@ ROUND_PAIRS, ROUND_BYTES = 4_000_000, 96 << 20
 CHUNK_PAIRS = 4_096
 _EVERY = 64  # the size of every 64th value is measured
 _METHODS = {"mapper": "map_pairs", "combiner": "combine_pairs", "reducer": "reduce_pairs"}
+
+
+_RETURNS = re.compile(rb"\r+\n")
+
+
+class _Reporter(Reporter):
+    counter_name = staticmethod(counter_name)
+
+
+class _Commands(TaskSetup):
+    """Runs commands and filters as mrjob does."""
+
+    def line_ends(self, chunks: Iterable[bytes]) -> Iterable[bytes]:
+        """Return the output unchanged: only a newline ends a line."""
+        return chunks
+
+    def reporter(self) -> Reporter:
+        """Return the handler of one program's standard error."""
+        return _Reporter()
 
 
 @dataclass(frozen=True)
@@ -54,6 +77,7 @@ class _Task:
         steps: how many the job has.
         setup: files and environment.
         py_files: zip files in the task's directory to import from.
+        as_local_runner: as with mrjob's `-r local`, printed text is output and `mapper_raw` gets plain files.
     """
 
     job: JobClass
@@ -62,24 +86,32 @@ class _Task:
     steps: int
     setup: TaskSetup
     py_files: tuple[str, ...] = ()
+    as_local_runner: bool = False
 
     def new_job(self, stage: str) -> Any:
         """Return a new instance of the job's class for a stage."""
-        return self.job.value([f"--{stage}", f"--step-num={self.step}", *self.arguments])
+        job = self.job.value([f"--{stage}", f"--step-num={self.step}", *self.arguments])
+        job._stdout = Written(os.path.abspath(TEMPORARY))
+        route_prints(job._stdout)
+        return job
 
     @contextmanager
     def entered(self, role: str, part: SplitInfo | None) -> Iterator[None]:
-        """Switch to the task's directory, environment, module path and counters."""
+        """Switch to the task's directory, environment, module path, counters and standard output."""
         environment, module_path, temporary = dict(os.environ), list(sys.path), tempfile.tempdir
-        counters = task.counters
+        counters, stdout = task.counters, sys.stdout
         with task_directory(self.setup.files, self.setup.archives) as directory, chdir(directory):
             os.environ.update(self.setup.environment_in(directory, role, part))
             extra = filter(None, self.setup.environment.get("PYTHONPATH", "").split(os.pathsep))
             sys.path[:0] = map(os.path.abspath, (".", *self.py_files, *extra))
             task.counters = Counter()
+            sys.stdout = printed = Printed(stdout, self.as_local_runner)
             try:
                 yield
             finally:
+                sys.stdout = stdout
+                if printed.has_logged:
+                    counters[PRINTED] += 1
                 prefix = f"step {self.step + 1}, " if self.steps > 1 else ""
                 for name, count in task.counters.items():
                     counters[(prefix + name)[:MAX_COUNTER_CHARS]] += count
@@ -91,13 +123,13 @@ class _Task:
         self, job: Any, stage: str, blocks: Iterable[bytes], wire: Wire | None, part: SplitInfo | None
     ) -> Iterator[Pair]:
         """Run a stage's filter, then its command or method, over blocks of lines; encode for `wire`."""
-        step = job.steps()[self.step]
+        step, commands = job.steps()[self.step], _Commands(**vars(self.setup))
         if pre_filter := step[f"{stage}_pre_filter"]:
             # Its exit code is ignored, as in a shell pipeline: grep exits with 1 if nothing matches.
-            blocks = self.setup.run(("sh", "-c", pre_filter), blocks, stage, part, may_fail=True)
+            blocks = commands.run(("sh", "-c", pre_filter), blocks, stage, part, may_fail=True)
         if command := step.command(stage):
-            lines = lines_of(self.setup.run(tuple(shlex.split(command)), blocks, stage, part))
-            return zip(lines, repeat(None)) if wire is None else map(cut, lines)
+            lines = lines_of(commands.run(tuple(shlex.split(command)), blocks, stage, part))
+            return zip(lines, repeat(None)) if wire is None else map(cut, _without_returns(lines))
         pairs = read_pairs(job.pick_protocols(self.step, stage)[0], blocks)
         return self.encode(job, stage, getattr(job, _METHODS[stage])(pairs, self.step), wire)
 
@@ -118,11 +150,15 @@ class _Task:
         return self.encode(job, stage, stages.call(job, self.step, stage, source.groups(groups)), target)
 
     def encode(self, job: Any, stage: str, pairs: Iterable[Pair], wire: Wire | None) -> Iterator[Pair]:
-        """Encode the pairs of user code for the next stage, or without a wire as output lines."""
+        """Encode what user code yields and writes: for the next stage, or without a wire as output lines."""
+        written: Written = job._stdout
         if wire is not None:
-            return wire.sent(pairs)
-        write = job.pick_protocols(self.step, stage)[1]
-        return ((write(key, value), None) for key, value in pairs)
+            return chain(wire.sent(pairs), map(cut, _without_returns(written.lines())))
+        return written.merged(starmap(job.pick_protocols(self.step, stage)[1], pairs))
+
+
+def _without_returns(lines: Iterable[bytes]) -> Iterator[bytes]:
+    return (line.rstrip(b"\r") for line in lines)  # as mrjob does before a protocol reads them
 
 
 def _has_command(step: Any, stage: str) -> bool:
@@ -133,8 +169,11 @@ def counters_by_step(counters: Mapping[str, int], steps: int) -> list[dict[str, 
     """Convert the engine's counters to {group: {counter: count}} for each step."""
     result: list[dict[str, dict[str, int]]] = [{} for _ in range(steps)]
     for name, count in counters.items():
-        if found := re.fullmatch(r"(?:step (\d+), )?(.*?): (.*)", name, re.DOTALL):
-            result[int(found[1] or 1) - 1].setdefault(found[2], {})[found[3]] = count
+        prefix = re.match(r"step (\d+), ", name) if steps > 1 else None
+        rest = name[prefix.end() :] if prefix else name
+        group, found, counter = rest.partition(", " if ", " in rest else ": ")  # see `counter_name`
+        if found:
+            result[int(prefix[1]) - 1 if prefix else 0].setdefault(group, {})[counter] = count
     return result
 
 
@@ -149,7 +188,8 @@ def lines_of(blocks: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def read_pairs(read: Any, blocks: Iterable[bytes]) -> Iterator[Pair]:
-    """Read lines by a protocol; text is decoded many lines at a time."""
+    """Read lines by a protocol, without final carriage returns; text is decoded many lines at a time."""
+    blocks = (_RETURNS.sub(b"\n", block) if b"\r" in block else block for block in blocks)
     if not is_method_of(read, TextValueProtocol):
         return map(read, lines_of(blocks))
     return chain.from_iterable(map(_text_pairs, blocks))
@@ -179,7 +219,7 @@ class MapTask(_Task):
 
     def __call__(self, records: Iterator[Any]) -> Iterator[Pair]:
         """Map a split: in the first step a `SplitInfo` and blocks of lines, in later steps pairs."""
-        part = next(records) if self.step == 0 else None
+        part = next(records) if self.step == 0 else SplitInfo(f"/{task.input_path}", 0, 0)
         with self.entered("mapper", part):
             job = self.new_job("mapper")
             target = stages.wire_after(job, self.step, "mapper")
@@ -194,6 +234,7 @@ class MapTask(_Task):
                 yield from self.run_on_groups(
                     self.new_job("combiner"), "combiner", groups, (wire, target), part
                 )
+                route_prints(job._stdout)
 
     def _map(
         self, job: Any, records: Iterator[Any], wire: Wire | None, part: SplitInfo | None
@@ -201,7 +242,9 @@ class MapTask(_Task):
         step = job.steps()[self.step]
         if step["mapper_raw"]:
             path, name = next(records)
-            pairs = stages.call(job, self.step, "mapper_raw", [(_local_path(path, name), name)])
+            pairs = stages.call(
+                job, self.step, "mapper_raw", [(_local_path(path, name, self.as_local_runner), name)]
+            )
             return self.encode(job, "mapper", pairs, wire)
         if self.step > 0:
             source = stages.wire_before(job, self.step, "mapper")
@@ -240,6 +283,11 @@ class ReduceTask(_Task):
 
     def __call__(self, groups: Iterator[tuple[bytes, Iterable[Any]]]) -> Iterator[Pair]:
         """Reduce a partition."""
+        first = next(groups, None)
+        # mrjob starts a reducer without input only if the step has no input at all, and then only one.
+        if first is None and not (task._step_is_empty and task.task_id == task_name("reduce", 0)):
+            return
+        groups = chain([first] if first else [], groups)
         with self.entered("reducer", None):
             job = self.new_job("reducer")
             source = stages.wire_before(job, self.step, "reducer")
@@ -247,12 +295,15 @@ class ReduceTask(_Task):
             yield from self.run_on_groups(job, "reducer", groups, (source, target))
 
 
-def _local_path(path: str, name: str) -> str:
+def _local_path(path: str, name: str, unpacks: bool) -> str:
     """Return a local path of an input file that ends in the file's name, copying the file if necessary."""
     base = os.path.basename(name) or "input"
+    unpacks = unpacks and base.endswith((".gz", ".bz2"))
+    if unpacks:
+        base = base.rpartition(".")[0] or "input"
     if not is_url(path) and os.path.basename(path) == base:
         return path
     target = os.path.join(tempfile.mkdtemp(dir=os.path.abspath(TEMPORARY)), base)
-    with open_stored(path, name) as source, open(target, "wb") as file:
+    with (open_source if unpacks else open_stored)(path, name) as source, open(target, "wb") as file:
         shutil.copyfileobj(source, file, 1 << 20)
     return target

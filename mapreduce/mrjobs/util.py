@@ -9,8 +9,8 @@ import logging
 import os
 import random
 import shlex
+import shutil
 from collections.abc import Iterable, Iterator, Mapping
-from shutil import which
 from typing import IO, Any
 
 __all__ = [
@@ -23,6 +23,7 @@ __all__ = [
     "safeeval",
     "shlex_split",
     "to_lines",
+    "unarchive",
     "unique",
     "which",
 ]
@@ -97,6 +98,18 @@ def _lines(chunks: Iterable[bytes]) -> Iterator[bytes]:
             yield line + b"\n"
     if rest:
         yield rest
+
+
+def unarchive(archive_path: str, dest: str) -> None:
+    """Unpack a tar or zip archive into a directory, which is created if it is missing."""
+    from mapreduce.streaming.directories import unpack
+
+    unpack(archive_path, dest)
+
+
+def which(cmd: str, path: str | None = None) -> str | None:
+    """Return the path of a program in the directories of `path`, by default of the PATH."""
+    return shutil.which(cmd, path=path)
 
 
 def unique(items: Iterable[Any]) -> Iterator[Any]:

@@ -19,10 +19,12 @@ from typing import Any
 from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 
-__all__ = ["TEMPORARY", "task_directory"]
+__all__ = ["OUTPUT", "TEMPORARY", "task_directory", "unpack"]
 
 # The TMPDIR inside each task's directory.
 TEMPORARY = ".tmp"
+# What programs find in `mapreduce.task.output.dir`.
+OUTPUT = ".output"
 # Larger files are not copied but linked to.
 MAX_COPIED_BYTES = 16 << 20
 
@@ -36,11 +38,12 @@ def task_directory(files: Iterable[str], archives: Mapping[str, str]) -> Iterato
         archives: {name of a side file: directory into which it is unpacked}.
 
     Raises:
-        JobDefinitionError: an archive cannot be unpacked.
+        JobDefinitionError: an archive cannot be unpacked, or the block has left files in `OUTPUT`.
     """
-    home = task._directory or None
+    home = os.path.abspath(task._directory) if task._directory else None
     with tempfile.TemporaryDirectory(prefix="task-", dir=home, ignore_cleanup_errors=True) as directory:
-        os.mkdir(os.path.join(directory, TEMPORARY))
+        for name in (TEMPORARY, OUTPUT):
+            os.mkdir(os.path.join(directory, name))
         if files or archives:
             shared = os.path.join(home or directory, ".files")
             if not os.path.isdir(shared):
@@ -48,6 +51,17 @@ def task_directory(files: Iterable[str], archives: Mapping[str, str]) -> Iterato
             for name in os.listdir(shared):
                 os.symlink(os.path.join(shared, name), os.path.join(directory, name))
         yield directory
+        _refuse_side_outputs(os.path.join(directory, OUTPUT))
+
+
+def _refuse_side_outputs(directory: str) -> None:
+    """Fail if a task has left files that Hadoop would move into the output; here they would be lost."""
+    if left := sorted(name for _, _, names in os.walk(directory) for name in names):
+        raise JobDefinitionError(
+            f"the task has left the file {left[0]!r} in mapreduce.task.output.dir, but only standard output "
+            "reaches the job's output; print the data, write it to a shared directory, or use $TMPDIR for "
+            "temporary files"
+        )
 
 
 def _fill(shared: str, files: Iterable[str], archives: Mapping[str, str]) -> None:
@@ -59,7 +73,7 @@ def _fill(shared: str, files: Iterable[str], archives: Mapping[str, str]) -> Non
             os.makedirs(os.path.dirname(path), exist_ok=True)
             _copy_or_link(task.side_file(name), path)
         for name, directory in archives.items():
-            _unpack(task.side_file(name), name, os.path.join(begun, directory))
+            _unpack_for_tasks(task.side_file(name), name, os.path.join(begun, directory))
         with suppress(OSError):  # another process was faster
             os.rename(begun, shared)
     finally:
@@ -68,22 +82,39 @@ def _fill(shared: str, files: Iterable[str], archives: Mapping[str, str]) -> Non
 
 def _copy_or_link(source: str, path: str) -> None:
     if os.path.getsize(source) > MAX_COPIED_BYTES:
-        os.symlink(source, path)
+        os.symlink(os.path.abspath(source), path)
         return
     shutil.copyfile(source, path)
     os.chmod(path, 0o755)  # scripts are often sent without execute permission
 
 
-def _unpack(source: str, name: str, directory: str) -> None:
-    os.makedirs(directory)
-    safely: Any = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
+def unpack(source: str, directory: str) -> None:
+    """Unpack a tar or zip archive.  Links may point anywhere, but nothing is written outside the directory.
+
+    Raises:
+        OSError, ValueError, tarfile.TarError: it is no archive, is damaged, or would write elsewhere.
+    """
+    os.makedirs(directory, exist_ok=True)
+    if not tarfile.is_tarfile(source):
+        shutil.unpack_archive(source, directory, "zip")
+        return
+    safely: Any = {"filter": _checked_member} if hasattr(tarfile, "data_filter") else {}
+    with tarfile.open(source) as archive:
+        archive.extractall(directory, **safely)
+
+
+def _checked_member(member: tarfile.TarInfo, directory: str) -> tarfile.TarInfo:
+    """Apply tarfile's "data" filter, but not to a link's target: a venv's `bin/python` is absolute."""
+    if not member.issym():
+        return tarfile.data_filter(member, directory)
+    checked = tarfile.data_filter(member.replace(linkname=".", deep=False), directory)
+    return checked.replace(linkname=member.linkname, deep=False)
+
+
+def _unpack_for_tasks(source: str, name: str, directory: str) -> None:
     try:
-        if tarfile.is_tarfile(source):
-            with tarfile.open(source) as archive:
-                archive.extractall(directory, **safely)
-        else:
-            shutil.unpack_archive(source, directory, "zip")
-    except (OSError, ValueError, tarfile.TarError, shutil.ReadError) as error:
+        unpack(source, directory)
+    except (OSError, ValueError, tarfile.TarError) as error:
         raise JobDefinitionError(f"the archive {name} cannot be unpacked: {error}") from None
     for place, _, names in os.walk(directory):
         for inner in names:

@@ -65,14 +65,20 @@ class FramedMapTask(_Framed):
 
     def __call__(self, records: Iterator[Any]) -> Iterator[Pair]:
         """Map a split."""
-        part, of_line = next(records), FORMS[self.form].of_line
-        lines = (b"".join(map(of_line, block.split(b"\n")[:-1])) for block in records)
-        pairs = self.run(self.program, lines, "mapper", part)
+        part = next(records)
+        pairs = self.run(self.program, map(self._encoded, records), "mapper", part)
         if self.combiner:
             bare = FORMS[self.form].bare
             in_order = map(b"".join, sorted(pairs, key=lambda pair: bare(pair[0])))
             pairs = self.run(self.combiner, in_order, "combiner", part)
         yield from self.given(pairs)
+
+    def _encoded(self, block: bytes | list[tuple[int | bytes, bytes]]) -> bytes:
+        """Encode a block of lines, or of (key, value) from `KeyedLines(as_pairs=True)`."""
+        of_line = FORMS[self.form].of_line
+        if isinstance(block, bytes):
+            return b"".join(map(of_line, block.split(b"\n")[:-1]))
+        return b"".join(of_line(value, key) for key, value in block)
 
 
 @dataclass(frozen=True)

@@ -28,8 +28,8 @@ class Incomplete(Exception):
 class Form(Protocol):
     """A binary form of elements."""
 
-    def of_line(self, line: bytes) -> bytes:
-        """Encode an input line as a pair."""
+    def of_line(self, line: bytes, key: int | bytes = 0) -> bytes:
+        """Encode an input line as a pair; its key is its offset in the file, or text."""
 
     def end(self, data: bytes, start: int) -> int:
         """Return where the element ends that begins at `start`.
@@ -52,7 +52,7 @@ class Form(Protocol):
 class RawBytes:
     """Elements of bytes."""
 
-    def of_line(self, line: bytes) -> bytes:
+    def of_line(self, line: bytes, key: int | bytes = 0) -> bytes:  # noqa: ARG002 - the key is empty
         return _sized(b"") + _sized(line)
 
     def end(self, data: bytes, start: int) -> int:
@@ -71,8 +71,9 @@ class RawBytes:
 class TypedBytes:
     """Elements that begin with a type code."""
 
-    def of_line(self, line: bytes) -> bytes:
-        return struct.pack(">Bq", _LONG, 0) + bytes([_TEXT]) + _sized(line)
+    def of_line(self, line: bytes, key: int | bytes = 0) -> bytes:
+        first = struct.pack(">Bq", _LONG, key) if isinstance(key, int) else bytes([_TEXT]) + _sized(key)
+        return first + bytes([_TEXT]) + _sized(line)
 
     def end(self, data: bytes, start: int) -> int:
         return self._read(data, start)[1]

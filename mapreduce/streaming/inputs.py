@@ -4,26 +4,41 @@ Lines end as Hadoop's do, with a newline, a carriage return or both, and reach t
 The first record of a split tells which part of which file it is (`SplitInfo`); all others are blocks of whole
 lines.
 
+A compressed file is recognised by its first bytes, and read by one task.  Any other bytes reach the program
+as they are, as in Hadoop, unless they are compressed with a codec that is not supported.
+
 Shell: reads records of files.
 """
 
 from __future__ import annotations
 
+import os
+import re
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
-from itertools import islice
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from itertools import islice, starmap
 from typing import BinaryIO, ClassVar, NamedTuple
 
-from mapreduce.inputs.streams import open_source, reading, shown
+from mapreduce.errors import InputError
+from mapreduce.inputs.compression import HEAD_BYTES, decompressed
+from mapreduce.inputs.failures import reading
+from mapreduce.inputs.names import codec_of, is_remote, shown
+from mapreduce.inputs.sniffing import Packed, Refused, sniff
+from mapreduce.inputs.streams import first_bytes, is_plain_text, open_stored
 from mapreduce.plan import Split
 from mapreduce.readers.batches import Batch, ListBatch
 from mapreduce.readers.lines import MAX_RECORD_BYTES, line_chunks
 
-__all__ = ["BetweenMarks", "KeyedLines", "Lines", "SplitInfo", "WholeFiles"]
+__all__ = ["BetweenMarks", "BetweenPatterns", "KeyedLines", "Lines", "SplitInfo", "WholeFiles"]
 
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 SEARCH_BYTES = 1 << 20
 BLOCK_LINES = 4096
+# A match of a regular expression is accepted once so many bytes behind it are known.
+LOOKAHEAD_BYTES = 64 << 10
+# Hadoop's own framing of these codecs has no signature.
+_UNSUPPORTED_ENDINGS = (".br", ".lz4", ".lzo", ".lzo_deflate", ".snappy")
 
 
 class SplitInfo(NamedTuple):
@@ -40,17 +55,76 @@ class SplitInfo(NamedTuple):
     length: int
 
 
+def _codec(head: bytes, name: str) -> str | None:
+    """Return the codec of a file that begins with these bytes; None if it is not compressed.
+
+    Raises:
+        InputError: the codec is not supported.
+    """
+    ending = os.path.splitext(name)[1].lower()
+    if is_plain_text(head):
+        return codec_of(name)
+    found = sniff(head)
+    if isinstance(found, Packed):
+        return found.codec
+    is_unsupported = isinstance(found, Refused) and found.kind.endswith(" data")
+    if is_unsupported or ending in _UNSUPPORTED_ENDINGS:
+        kind = found.kind if isinstance(found, Refused) else f"{ending[1:]} data"
+        raise InputError(
+            f"{shown(name)}: {kind} cannot be read; decompress the file first (as with hadoop fs -text), or "
+            "compress it with gzip, bzip2, xz, zstd or deflate"
+        )
+    return "zlib" if ending == ".deflate" else codec_of(name)
+
+
+@contextmanager
+def _opened(split: Split) -> Iterator[tuple[BinaryIO, Split]]:
+    """Open a split's file, decompressed; gives it with the range of it that this task reads."""
+    with open_stored(split.path, split.name) as file:
+        # Planning has looked at the head, except on servers.  On a ring it may be on another peer.
+        if split.start and not is_remote(split.path):
+            yield file, split
+            return
+        with reading(split.name):
+            head = file.peek(HEAD_BYTES)[:HEAD_BYTES]  # type: ignore[attr-defined]
+        codec = _codec(head, split.name)
+        if codec is None:
+            yield file, split
+        elif split.start:
+            yield file, replace(split, start=0, end=0)  # the first split has all of it
+        else:
+            with decompressed(file, codec, split.name, is_sure=codec != codec_of(split.name)) as plain:
+                yield plain, replace(split, end=-1)
+
+
+def _alignment_bytes(path: str) -> int:
+    """Return 1 if a split can begin at any byte, 0 if the file is compressed."""
+    # Asking a server about each of ten thousand files would take longer than reading them.
+    if is_remote(path):
+        return int(not path.endswith((".deflate", *_UNSUPPORTED_ENDINGS)))
+    try:
+        return int(_codec(first_bytes(path), path) is None)
+    except InputError:
+        return 0  # the task reports it, under the name that the user knows
+
+
 @dataclass(frozen=True)
 class Lines:
-    """Blocks of whole lines."""
+    """Blocks of whole lines.
+
+    Attributes:
+        newline_only: as in mrjob, only a newline ends a line, and all bytes are passed on.
+    """
+
+    newline_only: bool = field(default=False, kw_only=True)
 
     gives_pairs: ClassVar[bool] = False
     splittable: ClassVar[bool] = True
     batch_kinds: ClassVar[tuple[str, ...]] = ("records",)
 
-    def alignment_bytes(self, path: str) -> int:  # noqa: ARG002  # all files are alike
-        """Return 1: a split can begin at any byte."""
-        return 1
+    def alignment_bytes(self, path: str) -> int:
+        """Return 1 if a split can begin at any byte, else 0."""
+        return _alignment_bytes(path)
 
     def batches(self, split: Split, batch_bytes: int) -> Iterator[Batch]:
         """Yield the `SplitInfo`, then blocks of lines.
@@ -59,8 +133,12 @@ class Lines:
             InputError: the file cannot be read, or a line is too long.
         """
         yield _batch(split, _part_of(split), 0, split.start)
-        with open_source(split.path, split.name) as file:
-            for offset, data, stop in line_chunks(file, split, batch_bytes, MAX_RECORD_BYTES):
+        with _opened(split) as (file, share):
+            if self.newline_only:
+                for offset, block in _newline_blocks(file, share, batch_bytes):
+                    yield _batch(split, block if block.endswith(b"\n") else block + b"\n", len(block), offset)
+                return
+            for offset, data, stop in line_chunks(file, share, batch_bytes, MAX_RECORD_BYTES):
                 block = data[:stop]
                 if not offset:
                     block = block.removeprefix(BYTE_ORDER_MARK)
@@ -68,6 +146,32 @@ class Lines:
                     block = block.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
                 if block:
                     yield _batch(split, block if block.endswith(b"\n") else block + b"\n", stop, offset)
+
+
+def _newline_blocks(file: BinaryIO, split: Split, batch_bytes: int) -> Iterator[tuple[int, bytes]]:
+    """Yield (offset, lines) for the lines that begin in a split, where only a newline ends a line."""
+
+    def rest_of_line() -> bytes:
+        rest = file.readline(MAX_RECORD_BYTES)
+        if len(rest) == MAX_RECORD_BYTES:
+            raise InputError(f"{shown(split.name)}: a line longer than {MAX_RECORD_BYTES:,} bytes")
+        return rest
+
+    offset = split.start
+    if offset:
+        with reading(split.name):
+            file.seek(offset - 1)
+            offset += len(rest_of_line()) - 1
+    while split.end < 0 or offset < split.end:
+        with reading(split.name):
+            block = file.read(batch_bytes if split.end < 0 else min(batch_bytes, split.end - offset))
+            block += b"" if block.endswith(b"\n") else rest_of_line()
+        if not block:
+            if split.end >= 0:
+                raise InputError(f"{shown(split.name)}: has shrunk since the job began")
+            return
+        yield offset, block
+        offset += len(block)
 
 
 @dataclass(frozen=True)
@@ -78,11 +182,15 @@ class KeyedLines(Lines):
         separator: written between key and value; None: only the value is passed.
         key_ends_at: the key is the text before this separator; None: the key is the line's byte offset.
         group: yield blocks of exactly this many lines, counted from the start of the file; 0: any number.
+        key_only: only the key is passed.
+        as_pairs: a block is a list of (key, value), where an offset is a number.
     """
 
     separator: bytes | None = b"\t"
     key_ends_at: bytes | None = None
     group: int = 0
+    key_only: bool = False
+    as_pairs: bool = False
 
     def batches(self, split: Split, batch_bytes: int) -> Iterator[Batch]:
         """Yield the `SplitInfo`, then the blocks that begin in the split.
@@ -91,25 +199,31 @@ class KeyedLines(Lines):
             InputError: the file cannot be read, or a line is too long.
         """
         yield _batch(split, _part_of(split), 0, split.start)
-        # Only counting from the start of the file tells where a group begins.
-        scanned = replace(split, start=0, end=-1) if self.group > 1 else split
-        with open_source(split.path, split.name) as file:
+        with _opened(split) as (file, share):
+            # Only counting from the start of the file tells where a group begins.
+            scanned = replace(share, start=0, end=-1) if self.group > 1 and share.end else share
             lines = _lines_with_offsets(file, scanned, batch_bytes)
             while block := list(islice(lines, self.group or BLOCK_LINES)):
                 start = block[0][0]
-                if 0 <= split.end <= start:
+                if 0 <= share.end <= start:
                     return
-                if start >= split.start:
-                    text = b"".join(self._format(offset, line) + b"\n" for offset, line in block)
-                    yield _batch(split, text, sum(len(line) for _, line in block), start)
+                if start >= share.start:
+                    pairs = list(starmap(self._pair, block))
+                    record = pairs if self.as_pairs else b"".join(starmap(self._line, pairs))
+                    yield _batch(split, record, sum(len(line) for _, line in block), start)
 
-    def _format(self, offset: int, line: bytes) -> bytes:
+    def _pair(self, offset: int, line: bytes) -> tuple[int | bytes, bytes]:
         line = (line if offset else line.removeprefix(BYTE_ORDER_MARK)).rstrip(b"\r\n")
         if self.key_ends_at is None:
-            key, value = b"%d" % offset, line
-        else:
-            key, _, value = line.partition(self.key_ends_at)
-        return value if self.separator is None else key + self.separator + value
+            return offset, line
+        key, _, value = line.partition(self.key_ends_at)
+        return key, value
+
+    def _line(self, key: int | bytes, value: bytes) -> bytes:
+        text = b"%d" % key if isinstance(key, int) else key
+        if self.key_only:
+            return text + b"\n"
+        return (value if self.separator is None else text + self.separator + value) + b"\n"
 
 
 def _lines_with_offsets(file: BinaryIO, split: Split, batch_bytes: int) -> Iterator[tuple[int, bytes]]:
@@ -152,9 +266,9 @@ class BetweenMarks:
     splittable: ClassVar[bool] = True
     batch_kinds: ClassVar[tuple[str, ...]] = ("records",)
 
-    def alignment_bytes(self, path: str) -> int:  # noqa: ARG002  # all files are alike
-        """Return 1: a record belongs to the split in which its first mark begins."""
-        return 1
+    def alignment_bytes(self, path: str) -> int:
+        """Return 1 unless the file is compressed: a record belongs to the split of its first mark."""
+        return _alignment_bytes(path)
 
     def batches(self, split: Split, batch_bytes: int) -> Iterator[Batch]:  # noqa: ARG002
         """Yield the `SplitInfo`, then each record with a newline.
@@ -163,11 +277,11 @@ class BetweenMarks:
             InputError: the file cannot be read.
         """
         yield _batch(split, _part_of(split), 0, split.start)
-        with open_source(split.path, split.name) as file:
-            if split.start:
+        with _opened(split) as (file, share):
+            if share.start:
                 with reading(split.name):
-                    file.seek(split.start)
-            for offset, record in self._records(file, split):
+                    file.seek(share.start)
+            for offset, record in self._records(file, share):
                 yield _batch(split, record + b"\n", len(record), offset)
 
     def _records(self, file: BinaryIO, split: Split) -> Iterator[tuple[int, bytes]]:
@@ -192,9 +306,60 @@ class BetweenMarks:
             data += more
 
 
+@dataclass(frozen=True)
+class BetweenPatterns(BetweenMarks):
+    """Records between matches of two regular expressions, for `slowmatch=true`.
+
+    Matches in CDATA sections do not count.  Only reading from the start tells where those are, so each file
+    is read by one task.
+    """
+
+    splittable: ClassVar[bool] = False
+
+    def _records(self, file: BinaryIO, split: Split) -> Iterator[tuple[int, bytes]]:
+        begin, end = (re.compile(mark) for mark in (self.begin, self.end))
+        offset, data, has_ended = 0, b"", False
+        searched = 0
+        while True:
+            known = len(data) if has_ended else len(data) - LOOKAHEAD_BYTES
+            first, keep = _search_outside_cdata(begin, data, searched, known)
+            if first is not None:
+                last, keep = _search_outside_cdata(end, data, first.start(), known)[0], first.start()
+                if last is not None:
+                    yield offset + first.start(), data[first.start() : last.end()]
+                    searched = max(last.end(), first.start() + 1)
+                    continue
+            if has_ended:
+                return
+            offset, data, searched = offset + keep, data[keep:], 0
+            if len(data) > MAX_RECORD_BYTES:
+                raise InputError(f"{shown(split.name)}, byte {offset:,}: a record without an end mark")
+            with reading(split.name):
+                more = file.read(max(SEARCH_BYTES, len(data)))
+            data, has_ended = data + more, not more
+
+
+def _search_outside_cdata(
+    pattern: re.Pattern[bytes], data: bytes, start: int, stop: int
+) -> tuple[re.Match[bytes] | None, int]:
+    """Return the first match that ends by `stop`; without one, also where to search again in more data."""
+    while start <= stop:
+        found = pattern.search(data, start)
+        section = data.find(b"CDATA[", start, found.start() if found else len(data))
+        if section < 0:
+            if found is not None and found.end() <= stop:
+                return found, start
+            return None, min(stop, found.start()) if found else stop
+        closed = data.find(b"]]>", section)
+        if closed < 0 or closed > stop:
+            return None, min(stop, section)
+        start = closed + len(b"]]>")
+    return None, start
+
+
 def _part_of(split: Split) -> SplitInfo:
     return SplitInfo(split.name, split.start, split.size_bytes)
 
 
-def _batch(split: Split, record: SplitInfo | bytes | tuple[str, str], size_bytes: int, offset: int) -> Batch:
+def _batch(split: Split, record: object, size_bytes: int, offset: int) -> Batch:
     return ListBatch(split.name, size_bytes, [record], lambda _: f"{shown(split.name)}, byte {offset:,}")

@@ -2,6 +2,7 @@
 
 Scripts ask for `python`, `python2` or /usr/bin/python2.7, which few systems have, and many of them run under
 any Python.  In scripts from Windows, a carriage return or a byte order mark breaks the #! line.
+On a file system that is mounted noexec, only its interpreter can start a script.
 
 `python` meant Python 2 when many of these scripts were written.  A script that asks for it and is not valid
 Python 3 gets Python 2, if that is installed and can compile it.
@@ -52,14 +53,17 @@ def resolve_interpreter(words: Sequence[str], search_path: str, directory: str) 
     line = line.removeprefix(BOM_UTF8)
     if not line.startswith(b"#!"):
         return list(words)
-    interpreter = line[2:].decode(errors="replace").split()
+    text = line[2:].decode(errors="replace").strip()
+    interpreter = text.split()
+    # The kernel passes all that follows the interpreter as one argument.
+    started = list(words) if os.access(program, os.X_OK) else [*text.split(maxsplit=1), *words]
     if interpreter and os.path.basename(interpreter[0]) == "env":
         del interpreter[0]
     if not interpreter or interpreter[0].startswith("-"):
-        return list(words)
+        return started
     if _is_python(interpreter[0]):
         return [_python(interpreter[0], program, search_path), *interpreter[1:], *words]
-    return [*interpreter, *words] if is_from_windows else list(words)
+    return [*interpreter, *words] if is_from_windows else started
 
 
 def _is_python(program: str) -> bool:

@@ -114,9 +114,9 @@ def _take(name: str, left: list[str], command_line: CommandLine) -> None:
             kind.get(name, command_line.files).extend(values)
         case "D" | "jobconf":
             key, equals, text = value.partition("=")
-            if not equals or not key:
+            if not equals or not key.strip():
                 raise UsageError(f"-{name} {value}: expected NAME=VALUE")
-            command_line.properties[new_name(key)] = text
+            command_line.properties[new_name(key.strip())] = text  # Hadoop trims the name only
         case "cmdenv":
             key, equals, text = value.partition("=")
             if not equals or not key:

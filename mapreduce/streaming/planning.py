@@ -8,6 +8,7 @@ from __future__ import annotations
 import getpass
 import glob
 import os
+import re
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -21,14 +22,15 @@ from mapreduce.plan import DEFAULT_SPLIT_BYTES
 from mapreduce.streaming.classes import FieldSelection, aggregate, identity
 from mapreduce.streaming.framed_tasks import FramedMapTask, FramedReduceTask
 from mapreduce.streaming.frames import FORMS
-from mapreduce.streaming.inputs import BetweenMarks, KeyedLines, Lines
+from mapreduce.streaming.globs import inputs_of
+from mapreduce.streaming.inputs import BetweenMarks, BetweenPatterns, KeyedLines, Lines
 from mapreduce.streaming.key_fields import KeyPart, SortKey, parse_key_parts, partition_of
-from mapreduce.streaming.lines import KeyValue
+from mapreduce.streaming.lines import KeyOnly, KeyValue
 from mapreduce.streaming.options import CommandLine
-from mapreduce.streaming.properties import CHANGE_RESULTS, names_of, new_name
+from mapreduce.streaming.properties import CHANGE_RESULTS, expanded, names_of, new_name
 from mapreduce.streaming.shipping import JobFiles
 from mapreduce.streaming.tasks import MapTask, Output, Partitioner, Program, ReduceTask, Shuffle, TaskSetup
-from mapreduce.streaming.words import expand_braces, split_paths
+from mapreduce.streaming.words import split_paths
 
 __all__ = ["StreamingPlan", "plan_job"]
 
@@ -38,6 +40,7 @@ _INPUT_FORMATS = ("TextInputFormat", "KeyValueTextInputFormat", "CombineTextInpu
 _CODECS = {"GzipCodec": "gzip", "ZStandardCodec": "zstd", "DefaultCodec": "gzip"}
 # Hadoop's default.  Many reducers depend on it, such as one that finds a global maximum.
 REDUCE_TASKS = 1
+KEY_ONLY = "keyonlytext"
 MIN_SPLIT_BYTES = 64
 NLINE_TASKS = 256
 # Linux cannot start a process with an environment variable of more than 128 KiB.
@@ -56,6 +59,7 @@ class StreamingPlan:
         compress: of the parts, None: not at all.
         split_bytes: how much a mapper reads.
         without_effect: properties that are only in the environment of the programs.
+        differences: from Hadoop that this job meets, one line each.
     """
 
     job: Job
@@ -65,6 +69,7 @@ class StreamingPlan:
     compress: str | None
     split_bytes: int
     without_effect: list[str] = field(default_factory=list)
+    differences: list[str] = field(default_factory=list)
 
 
 class _Properties:
@@ -74,13 +79,21 @@ class _Properties:
         self.given = dict(given)
         self._used: set[str] = set()
         for name, why in CHANGE_RESULTS.items():
-            if self.given.get(name, "false") != "false":
+            if self.given.get(name, "false").strip() != "false":
                 raise UsageError(f"-D {self._as_written(name)} is not supported: {why}")
 
     def text(self, name: str, default: str = "") -> str:
         """Return a property's value."""
         self._used.add(name)
         return self.given.get(name, default)
+
+    def word(self, name: str, default: str = "") -> str:
+        """Return a property that names a class or a format, without spaces around it."""
+        return self.text(name, default).strip()
+
+    def has_format(self, stream: str, name: str) -> bool:
+        """Return whether a stream such as "map.input" has this format."""
+        return self.word(f"stream.{stream}").lower() == name
 
     def number(self, name: str, default: int, least: int = 0) -> int:
         """Return a property that is a whole number.
@@ -118,13 +131,16 @@ class _Properties:
         return " or ".join(names_of(name))
 
 
-def plan_job(command_line: CommandLine, *, remote: bool, downloads: str | None = None) -> StreamingPlan:
+def plan_job(
+    command_line: CommandLine, *, remote: bool, downloads: str | None = None, hidden: bool = False
+) -> StreamingPlan:
     """Build the job that a command line describes.
 
     Args:
         command_line: the options.
         remote: it will run on other machines.
         downloads: as of `JobFiles`.
+        hidden: input patterns match names that begin with "." or "_" too.
 
     Raises:
         UsageError: something is missing, is not known, or cannot be done here.
@@ -143,7 +159,7 @@ def plan_job(command_line: CommandLine, *, remote: bool, downloads: str | None =
     job_files = JobFiles(files, archives, remote=remote, downloads=downloads)
     mapper = _program(texts.get("mapper"), job_files, properties, "map")
     combiner = _program(texts["combiner"], job_files, properties, "map") if "combiner" in texts else None
-    if combiner is aggregate:  # it removes the aggregators' names, which the reducer needs
+    if combiner in (aggregate, identity):  # aggregate removes the aggregators' names, which the reducer needs
         combiner = None
     reducer = _program(reducer_text, job_files, properties, "reduce") if reduces else identity
     partitioner = _partitioner_command(texts, job_files, reduces)
@@ -172,7 +188,10 @@ def plan_job(command_line: CommandLine, *, remote: bool, downloads: str | None =
     step = replace(step, reader=reader)
     attempts = max(properties.number(f"mapreduce.{stage}.maxattempts", 3, 1) for stage in ("map", "reduce"))
     inputs = [
-        path for text in command_line.inputs for listed in _paths(text) for path in _alternatives(listed)
+        path
+        for text in command_line.inputs
+        for listed in _paths(text)
+        for path in inputs_of(listed, hidden=hidden)
     ]
     split_bytes = _nline_split_bytes(inputs) if by_lines else _split_bytes(properties)
     return StreamingPlan(
@@ -183,7 +202,21 @@ def plan_job(command_line: CommandLine, *, remote: bool, downloads: str | None =
         compress=_compression(properties),
         split_bytes=split_bytes,
         without_effect=properties.unused(),
+        differences=_differences(texts, properties, mapper, reader),
     )
+
+
+def _differences(
+    texts: Mapping[str, str], properties: _Properties, mapper: Program, reader: Any
+) -> list[str]:
+    found = []
+    if _form(properties) == "rawbytes":
+        found.append(
+            "-io rawbytes: the mapper gets an empty key and the bare line, not Hadoop's serialised forms"
+        )
+    if mapper is identity and type(reader) is Lines and "KeyValue" not in _input_format(texts, properties):
+        found.append("without a mapper program, lines pass unchanged; Hadoop puts each line's offset first")
+    return found
 
 
 def _step(
@@ -205,32 +238,35 @@ def _step(
         process_per_record, partitioner: as in `MapTask`.
     """
     mapper, combiner, reducer = programs
-    map_cut = KeyValue(
-        properties.separator("stream.map.output.field.separator"),
-        properties.number("stream.num.map.output.key.fields", 1, 1),
-    )
+    map_cut, reduce_cut = _cut(properties, "map"), _cut(properties, "reduce")
+    reducer_separator = _bytes(properties.text("stream.reduce.input.field.separator", "\t"))
+    reads_keys_only = properties.has_format("reduce.input", KEY_ONLY)
     separator = _bytes(properties.text("mapreduce.output.textoutputformat.separator", "\t"))
+    # The stream.reduce.* properties apply to programs, and not to Hadoop's built-in classes.
+    if isinstance(reducer, tuple):
+        passed_separator, output = reducer_separator, Output(reduce_cut, separator)
+    elif reducer is identity and not (map_cut.is_default and reduce_cut.is_default):
+        passed_separator, output = separator, Output()  # the key may contain tabs, so do not cut again
+    else:
+        passed_separator, output = b"\t", Output(separator=separator)
+    combines = isinstance(combiner, tuple)
+    combiner_cut = _combiner_cut(map_cut, reduce_cut, reducer_separator) if combines else KeyValue()
+    cut = map_cut
+    if reads_keys_only and (combines or isinstance(reducer, tuple)):
+        cut = KeyOnly(map_cut.separator, map_cut.fields)
+    if reads_keys_only and isinstance(reducer, tuple):
+        combiner_cut = KeyOnly(reduce_cut.separator, reduce_cut.fields)
     partition = _partition("" if partitioner else texts.get("partitioner"), properties)
     shuffle = Shuffle(
-        cut=map_cut,
-        separator=_bytes(properties.text("stream.reduce.input.field.separator", "\t")),
+        cut=cut,
+        separator=passed_separator,
         sort_key=_sort_key(properties),
         partition=partial(partition, partitions=reduces) if reduces > 1 and not partitioner else None,
     )
     _check_output_format(texts, properties)
     # The engine's reducer type covers only reducers of a single key.
     reduce_task: Any = ReduceTask(
-        program=reducer,
-        setup=setup,
-        shuffle=shuffle,
-        has_partitioner=bool(partitioner),
-        output=Output(
-            KeyValue(
-                properties.separator("stream.reduce.output.field.separator"),
-                properties.number("stream.num.reduce.output.key.fields", 1, 1),
-            ),
-            separator,
-        ),
+        program=reducer, setup=setup, shuffle=shuffle, has_partitioner=bool(partitioner), output=output
     )
     form = _form(properties)
     if form != "text":
@@ -246,6 +282,8 @@ def _step(
             combiner=combiner if reduces else None,
             process_per_record=process_per_record,
             partitioner=partitioner,
+            combiner_separator=reducer_separator if combines else b"\t",
+            combiner_cut=combiner_cut,
         ),
         reducer=reduce_task if reduces else None,
         partitioner=Partitioner(partition) if reduces > 1 else None,
@@ -253,10 +291,31 @@ def _step(
     )
 
 
+def _cut(properties: _Properties, stage: str) -> KeyValue:
+    """Return how the output lines of a "map" or "reduce" program fall into key and value."""
+    if properties.has_format(f"{stage}.output", KEY_ONLY):
+        return KeyValue(b"\n")  # no line contains it, so each is a key
+    return KeyValue(
+        properties.separator(f"stream.{stage}.output.field.separator"),
+        properties.number(f"stream.num.{stage}.output.key.fields", 1, 1),
+    )
+
+
+def _combiner_cut(map_cut: KeyValue, reduce_cut: KeyValue, reducer_separator: bytes) -> KeyValue:
+    """Return how a combiner's lines are cut: as a reducer's, unless that would only shorten the sorted key.
+
+    Then the reducer reads the same lines either way, and Hadoop leaves the order of the ties open.
+    """
+    is_same_text = map_cut.separator == reduce_cut.separator == reducer_separator
+    return map_cut if is_same_text and map_cut.fields > reduce_cut.fields else reduce_cut
+
+
 def _form(properties: _Properties) -> str:
     """Return the format in which programs read and write."""
     streams = ("map.input", "map.output", "reduce.input", "reduce.output")
-    names = {properties.text(f"stream.{stream}", "text").lower() for stream in streams} - {"keyonlytext"}
+    names = {
+        properties.word(f"stream.{stream}", "text").lower().replace(KEY_ONLY, "text") for stream in streams
+    }
     if len(names) > 1 or not names <= {"text", *FORMS}:
         raise UsageError(
             f"-io: all four streams must use the same format (text, {' or '.join(FORMS)}); got: "
@@ -285,14 +344,6 @@ def _paths(text: str) -> list[str]:
     return [text] if os.path.exists(text) else split_paths(text)
 
 
-def _alternatives(path: str) -> list[str]:
-    """Expand braces in a path; as in Hadoop, drop the alternatives that do not exist."""
-    if os.path.exists(path):
-        return [path]
-    paths = expand_braces(path.removeprefix("file://"))
-    return [one for one in paths if len(paths) > 1 and glob.glob(one)] or paths
-
-
 def _all_properties(command_line: CommandLine) -> dict[str, str]:
     found: dict[str, str] = {}
     for path in command_line.configurations:
@@ -305,7 +356,8 @@ def _all_properties(command_line: CommandLine) -> dict[str, str]:
     if "io" in command_line.texts:
         for stage in ("map.input", "map.output", "reduce.input", "reduce.output"):
             found[f"stream.{stage}"] = command_line.texts["io"]
-    return found
+    known = expanded({"mapreduce.job.user.name": getpass.getuser(), **found}, os.environ)
+    return {name: known[name] for name in found}
 
 
 def _read_configuration(path: str) -> dict[str, str]:
@@ -349,7 +401,7 @@ def _is_class(text: str, *names: str) -> bool:
 
 
 def _sort_key(properties: _Properties) -> SortKey | None:
-    comparator = properties.text("mapreduce.job.output.key.comparator.class")
+    comparator = properties.word("mapreduce.job.output.key.comparator.class")
     options = properties.text("mapreduce.partition.keycomparator.options")
     if not comparator or _is_class(comparator, "Text$Comparator"):
         return None
@@ -368,7 +420,7 @@ def _partitioner_command(texts: Mapping[str, str], job_files: JobFiles, reduces:
 
 def _partition(partitioner: str | None, properties: _Properties) -> Any:
     """Return the function that computes a key's partition."""
-    partitioner = partitioner or properties.text("mapreduce.job.partitioner.class")
+    partitioner = partitioner or properties.word("mapreduce.job.partitioner.class")
     options = properties.text("mapreduce.partition.keypartitioner.options")
     count = properties.number("num.key.fields.for.partition", 0)
     separator = properties.separator(_SEPARATOR)
@@ -383,32 +435,53 @@ def _partition(partitioner: str | None, properties: _Properties) -> Any:
 def _reader(texts: Mapping[str, str], properties: _Properties) -> Any:
     """Return the reader of the input."""
     if "inputreader" in texts:
-        name, *settings = texts["inputreader"].split(",")
-        marks = dict(setting.partition("=")[::2] for setting in settings)
-        if name.rpartition(".")[2] not in ("StreamXmlRecord", "StreamXmlRecordReader") or not (
-            marks.get("begin") and marks.get("end")
-        ):
-            raise UsageError(
-                f"-inputreader {texts['inputreader']}: only StreamXmlRecord,begin=…,end=… is supported"
-            )
-        return BetweenMarks(marks["begin"].encode(), marks["end"].encode())
-    name = texts.get("inputformat") or properties.text("mapreduce.job.inputformat.class", "TextInputFormat")
+        return _xml_reader(texts["inputreader"], properties)
+    name = _input_format(texts, properties)
     if not _is_class(name, *_INPUT_FORMATS):
         raise UsageError(f"-inputformat {name} is not supported; choose one of {', '.join(_INPUT_FORMATS)}")
     separator: bytes | None = properties.separator("stream.map.input.field.separator")
     if properties.is_true("stream.map.input.ignoreKey", _is_class(name, "TextInputFormat")):
         separator = None
+    reader = KeyedLines(
+        separator,
+        key_only=properties.has_format("map.input", KEY_ONLY),
+        as_pairs=properties.has_format("map.input", "typedbytes"),
+    )
     if _is_class(name, "NLineInputFormat"):
-        group = properties.number("mapreduce.input.lineinputformat.linespermap", 1, 1)
-        return KeyedLines(separator, group=group)
+        return replace(reader, group=properties.number("mapreduce.input.lineinputformat.linespermap", 1, 1))
     if _is_class(name, "KeyValueTextInputFormat"):
         key_ends_at = properties.separator("mapreduce.input.keyvaluelinerecordreader.key.value.separator")[:1]
-        return Lines() if key_ends_at == separator else KeyedLines(separator, key_ends_at)
-    return Lines() if separator is None else KeyedLines(separator)
+        reader = replace(reader, key_ends_at=key_ends_at)
+    passes_lines = reader.key_ends_at == separator and not (reader.key_only or reader.as_pairs)
+    return Lines() if passes_lines else reader
+
+
+def _input_format(texts: Mapping[str, str], properties: _Properties) -> str:
+    return texts.get("inputformat") or properties.word("mapreduce.job.inputformat.class", "TextInputFormat")
+
+
+def _xml_reader(text: str, properties: _Properties) -> BetweenMarks:
+    name, *given = text.split(",")
+    settings = {key: properties.text(f"stream.recordreader.{key}") for key in ("begin", "end", "slowmatch")}
+    settings |= dict(setting.partition("=")[::2] for setting in given)
+    begin, end = settings["begin"].encode(), settings["end"].encode()
+    if name.rpartition(".")[2] not in ("StreamXmlRecord", "StreamXmlRecordReader") or not (begin and end):
+        raise UsageError(f"-inputreader {text}: only StreamXmlRecord,begin=…,end=… is supported")
+    if settings["slowmatch"].strip().lower() != "true":
+        return BetweenMarks(begin, end)
+    for mark in (begin, end):
+        try:
+            re.compile(mark)
+        except re.error as error:
+            raise UsageError(
+                f"-inputreader {text}: with slowmatch, {mark.decode()!r} must be a regular expression in "
+                f"Python's syntax: {error}"
+            ) from None
+    return BetweenPatterns(begin, end)
 
 
 def _check_output_format(texts: Mapping[str, str], properties: _Properties) -> None:
-    name = texts.get("outputformat") or properties.text(
+    name = texts.get("outputformat") or properties.word(
         "mapreduce.job.outputformat.class", "TextOutputFormat"
     )
     if not _is_class(name, "TextOutputFormat"):
@@ -416,7 +489,7 @@ def _check_output_format(texts: Mapping[str, str], properties: _Properties) -> N
 
 
 def _compression(properties: _Properties) -> str | None:
-    codec = properties.text("mapreduce.output.fileoutputformat.compress.codec", "DefaultCodec")
+    codec = properties.word("mapreduce.output.fileoutputformat.compress.codec", "DefaultCodec")
     if not properties.is_true("mapreduce.output.fileoutputformat.compress"):
         return None
     name = codec.rpartition(".")[2]

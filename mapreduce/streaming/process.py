@@ -22,7 +22,7 @@ from typing import IO
 
 from mapreduce.context import MAX_COUNTER_CHARS, task
 
-__all__ = ["CommandFailed", "Reporter", "run_process", "whole_lines"]
+__all__ = ["CommandFailed", "Reporter", "run_process", "whole_lines", "with_newlines"]
 
 PIPE_BYTES = 1 << 20
 _SET_PIPE_SIZE = getattr(fcntl, "F_SETPIPE_SZ", None)
@@ -75,8 +75,13 @@ class Reporter:
             count = int(fields[2])
         except ValueError:
             return False
-        task.counters[f"{fields[0]}: {fields[1]}"[:MAX_COUNTER_CHARS]] += count
+        task.counters[self.counter_name(fields[0], fields[1])[:MAX_COUNTER_CHARS]] += count
         return True
+
+    @staticmethod
+    def counter_name(group: str, name: str) -> str:
+        """Return the engine's name of a counter in a group."""
+        return f"{group}: {name}"
 
 
 def run_process(
@@ -180,6 +185,15 @@ def _exchange(
                 end(pipe)
 
 
+def with_newlines(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    r"""Replace `\r\n` and `\r` by `\n`: Hadoop reads a program's output with the reader of its inputs."""
+    after_return = False
+    for chunk in filter(None, chunks):
+        rest = chunk.removeprefix(b"\n") if after_return else chunk
+        after_return = chunk.endswith(b"\r")
+        yield rest.replace(b"\r\n", b"\n").replace(b"\r", b"\n") if b"\r" in rest else rest
+
+
 def whole_lines(chunks: Iterable[bytes], least_bytes: int = 256 << 10) -> Iterator[bytes]:
     """Join chunks to blocks of whole lines, each ended by a newline, the last one too."""
     held: deque[bytes] = deque()
@@ -205,6 +219,8 @@ def _not_started(role: str, command: Sequence[str], error: OSError) -> str:
             "the job's files (-files), or the interpreter in its #! line is missing"
         )
     reason = error.strerror
+    if error.errno == errno.EACCES and os.path.isfile(command[0]) and os.stat(command[0]).st_mode & 0o100:
+        reason += "; is its file system mounted noexec? Then choose another --data or --temp-dir"
     if error.errno == errno.ENOEXEC:
         reason = "its first line must name an interpreter, as in #!/usr/bin/env python3"
     return f"the {role} ({_shown(command)}) cannot be started: {reason}"

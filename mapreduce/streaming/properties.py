@@ -9,7 +9,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
-__all__ = ["CHANGE_RESULTS", "NEW_NAMES", "as_environment", "names_of", "new_name"]
+from mapreduce.errors import UsageError
+
+__all__ = ["CHANGE_RESULTS", "NEW_NAMES", "as_environment", "expanded", "names_of", "new_name"]
 
 # Each line: the name since Hadoop 2, then older ones.
 _NAMES = """
@@ -88,6 +90,10 @@ _ROWS = [line.split() for line in _NAMES.split("\n") if line]
 NEW_NAMES = {old: names[0] for names in _ROWS for old in names[1:]}
 _ALL_NAMES = {names[0]: tuple(names) for names in _ROWS}
 
+MAX_REFERENCES = 20  # in one value, as in Hadoop
+_REFERENCE = re.compile(r"\$\{([^}$ ]+)\}")
+_VARIABLE = re.compile(r"env\.([^:-]+)(:?-)?(.*)")
+
 # Unsupported properties that change the result in Hadoop, with the reason.
 CHANGE_RESULTS = {
     "mapreduce.input.linerecordreader.line.maxlength": "long lines are never skipped",
@@ -110,6 +116,36 @@ def new_name(name: str) -> str:
 def names_of(name: str) -> tuple[str, ...]:
     """Return all names of a property, given any of them."""
     return _ALL_NAMES.get(new_name(name), (name,))
+
+
+def expanded(properties: Mapping[str, str], environment: Mapping[str, str]) -> dict[str, str]:
+    """Replace `${name}`, `${env.NAME}` and `${env.NAME:-default}` in all values; unknown names stay.
+
+    Raises:
+        UsageError: a property refers to itself, or references are nested too deeply.
+    """
+
+    def value_of(reference: re.Match[str]) -> str:
+        if variable := _VARIABLE.fullmatch(reference[1]):
+            name, mark, default = variable.groups()
+            found = environment.get(name)
+            if mark and (found is None or (mark == ":-" and not found)):
+                return default
+        else:
+            found = properties.get(new_name(reference[1]))
+        if found is None:
+            return reference[0]
+        nonlocal replaced
+        replaced += 1
+        if replaced > MAX_REFERENCES:
+            raise UsageError(f"-D {current}: more than {MAX_REFERENCES} references; does it refer to itself?")
+        return _REFERENCE.sub(value_of, found)
+
+    result = {}
+    for current, text in properties.items():
+        replaced = 0
+        result[current] = _REFERENCE.sub(value_of, text)
+    return result
 
 
 def as_environment(properties: Mapping[str, str] | Iterable[tuple[str, str]]) -> dict[str, str]:

@@ -4,30 +4,35 @@ Equal lines of a mapper, such as (word, 1), are shuffled once with their count. 
 key's values are sorted too and every run gives the same bytes.  If a job sorts by parts of the key, ties keep
 their input order, so lines are not counted.
 
+A combiner is a reducer, as in Hadoop: it runs once for each partition of a mapper's output, its lines are cut
+by the reducer's settings, and they stay in that partition.
+
+Stored jobs hold these classes, so a new field needs a default.
+
 Shell: runs the programs of a job.
 """
 
 from __future__ import annotations
 
 import os
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from itertools import chain, islice, starmap
 from operator import itemgetter
 from typing import Any, ClassVar
 
 from mapreduce.context import task
 from mapreduce.shuffle.heavy_keys import HeavyKeys
-from mapreduce.streaming.directories import TEMPORARY, task_directory
+from mapreduce.streaming.directories import OUTPUT, TEMPORARY, task_directory
 from mapreduce.streaming.inputs import SplitInfo
 from mapreduce.streaming.interpreters import resolve_interpreter
 from mapreduce.streaming.key_fields import SortKey
 from mapreduce.streaming.key_sample import sampled
-from mapreduce.streaming.lines import KeyValue, decoded, encoded, key_of
-from mapreduce.streaming.process import CommandFailed, Reporter, run_process, whole_lines
+from mapreduce.streaming.lines import KeyValue, decoded, encoded, key_of, pinned, pinned_partition, unpinned
+from mapreduce.streaming.process import CommandFailed, Reporter, run_process, whole_lines, with_newlines
 from mapreduce.streaming.properties import as_environment
 from mapreduce.streaming.words import PIPE
 from mapreduce.values.keys import Pair
@@ -80,7 +85,15 @@ class TaskSetup:
         if not isinstance(program, tuple):
             lines = chain.from_iterable(block.split(b"\n")[:-1] for block in blocks)
             return joined(program(lines))
-        return whole_lines(self.run_raw(program, blocks, role, part, may_fail))
+        return whole_lines(self.line_ends(self.run_raw(program, blocks, role, part, may_fail)))
+
+    def line_ends(self, chunks: Iterable[bytes]) -> Iterable[bytes]:
+        """Return a program's output with a newline at each line end."""
+        return with_newlines(chunks)
+
+    def reporter(self) -> Reporter:
+        """Return the handler of one program's standard error."""
+        return Reporter(self.reporter_prefix)
 
     def run_raw(
         self,
@@ -108,7 +121,7 @@ class TaskSetup:
                 directory=directory,
                 environment=environment,
                 role=role,
-                reporter=Reporter(self.reporter_prefix),
+                reporter=self.reporter(),
                 may_fail=may_fail or self.may_fail,
             )
 
@@ -136,8 +149,10 @@ class TaskSetup:
             "mapreduce.task.id": f"task_{name}",
             "mapreduce.task.attempt.id": f"attempt_{name}_{task.attempt - 1}",
             "mapreduce.job.local.dir": directory,
-            "mapreduce.task.output.dir": directory,
+            "mapreduce.task.output.dir": os.path.join(directory, OUTPUT),
         }
+        if task._map_tasks:
+            properties["mapreduce.job.maps"] = str(task._map_tasks)
         if part is not None:
             properties |= {
                 "mapreduce.map.input.file": self.url_of(part.name),
@@ -163,7 +178,7 @@ class Shuffle:
         cut: how a mapper's line falls into key and value.
         separator: between both, as a reducer reads them.
         sort_key: orders keys by parts of them; None: by their bytes.
-        partition: gives the partition of a key where `sort_key` is there and partitions are several.
+        partition: gives the partition of a key; None: there is only one, or a command chooses.
     """
 
     cut: KeyValue = DEFAULT_CUT
@@ -171,17 +186,8 @@ class Shuffle:
     sort_key: SortKey | None = None
     partition: Callable[[bytes], int] | None = None
 
-    def pairs(
-        self, blocks: Iterator[bytes], combine: Callable[[Iterable[bytes]], Iterable[bytes]] | None
-    ) -> Iterable[Pair] | dict[bytes, int]:
-        """Convert a mapper's blocks to the engine's pairs, or to one dict of them.
-
-        Args:
-            blocks: of whole lines.
-            combine: makes fewer lines of sorted ones; takes and gives blocks.
-        """
-        if combine is not None:
-            return chain.from_iterable(self._combined(blocks, combine))
+    def pairs(self, blocks: Iterator[bytes]) -> Iterable[Pair] | dict[bytes, int]:
+        """Convert blocks of whole lines to the engine's pairs, or to one dict of them."""
         if self.sort_key is not None:
             return self._ordered(blocks)
         counts = self._counted(blocks)
@@ -193,18 +199,14 @@ class Shuffle:
             counts.items(), chain.from_iterable(self._counted(rest).items() for rest in _until_empty(rest))
         )
 
-    def _combined(
-        self, blocks: Iterator[bytes], combine: Callable[[Iterable[bytes]], Iterable[bytes]]
-    ) -> Iterator[Iterable[Pair]]:
-        if self.sort_key is not None:
-            ordered = self._ordered(blocks)
-            while held := list(islice(ordered, MAX_LINES)):
-                yield self._ordered(combine(self.blocks(_in_order(held))))
+    def rounds(self, blocks: Iterator[bytes]) -> Iterator[Iterable[Pair]]:
+        """Convert blocks of whole lines to the engine's pairs, as many at a time as can be held."""
+        if self.sort_key is None:
+            yield from (self._counted(rest).items() for rest in _until_empty(blocks))
             return
-        for rest in _until_empty(blocks):
-            fewer = iter(combine(self.blocks(_in_order(self._counted(rest).items()))))
-            for some in _until_empty(fewer):
-                yield self._counted(some).items()
+        ordered = self._ordered(blocks)
+        while held := list(islice(ordered, MAX_LINES)):
+            yield held
 
     def _counted(self, blocks: Iterator[bytes]) -> dict[bytes, int]:
         """Count equal lines until the input ends or `ROUND_BYTES` is reached."""
@@ -242,6 +244,10 @@ class Shuffle:
         return map(partial(decoded, separator=self.separator), _repeated(groups))
 
 
+def _items(pairs: Iterable[Pair] | dict[bytes, int]) -> Iterator[Pair]:
+    return iter(pairs.items() if isinstance(pairs, dict) else pairs)
+
+
 def _in_order(pairs: Iterable[Pair]) -> Iterator[tuple[Any, list[Any]]]:
     return ((key, [value]) for key, value in sorted(pairs, key=itemgetter(0)))
 
@@ -264,7 +270,7 @@ def _repeated(groups: Iterable[tuple[bytes, Iterable[int]]]) -> Iterator[bytes]:
     held: list[bytes] = []
     size = 0
     for line, counts in groups:
-        text, count = line + b"\n", sum(counts)
+        text, count = unpinned(line) + b"\n", sum(counts)
         most = max(1, BLOCK_BYTES // len(text))
         while count:
             times = min(count, most)
@@ -288,6 +294,8 @@ class MapTask:
         output: how lines of a job without a reducer are written.
         shuffle: how lines go on; None: they are the job's output.
         combiner: a program that runs over sorted lines before they go on.
+        combiner_separator: between key and value, as the combiner reads them; None: as the reducer does.
+        combiner_cut: how the combiner's lines fall into key and value; None: as the mapper's.
         process_per_record: start a process for each block that the reader yields, not one for the split.
         partitioner: a command that prints the partition of each line; its last word is their number.
         heavy_keys: where to report frequent keys.
@@ -301,6 +309,8 @@ class MapTask:
     process_per_record: bool = False
     partitioner: tuple[str, ...] = ()
     heavy_keys: HeavyKeys | None = None
+    combiner_separator: bytes | None = None
+    combiner_cut: KeyValue | None = None
 
     __batch__: ClassVar[str] = "split"
 
@@ -324,20 +334,55 @@ class MapTask:
             # Only its program knows where a partitioner command sends a key.
             engine_key = None if self.partitioner else self.shuffle.engine_key
             blocks = sampled(blocks, self.shuffle.cut, engine_key, self.heavy_keys)
-        combine = (
-            partial(run, self.combiner, role="combiner", part=part) if self.combiner is not None else None
-        )
-        pairs = self.shuffle.pairs(blocks, combine)
-        if not self.partitioner:
-            return pairs
-        return self._partitioned(iter(pairs.items() if isinstance(pairs, dict) else pairs), part)
+        if self.combiner is not None:
+            return chain.from_iterable(self._combined(blocks, part))
+        pairs = self.shuffle.pairs(blocks)
+        return self._partitioned(self.shuffle, _items(pairs), part) if self.partitioner else pairs
 
-    def _partitioned(self, pairs: Iterator[Any], part: SplitInfo) -> Iterator[Pair]:
-        """Extend each key with the partition that the partitioner prints for its line."""
+    def _combined(self, blocks: Iterator[bytes], part: SplitInfo) -> Iterator[Iterable[Pair]]:
+        """Run the combiner over each partition of each round; yield the pairs of each run."""
         assert self.shuffle is not None
+        assert self.combiner is not None
+        before = self.shuffle
+        if self.combiner_separator is not None:
+            before = replace(before, separator=self.combiner_separator)
+        after = replace(self.shuffle, cut=self.combiner_cut or self.shuffle.cut, partition=None)
+        for pairs in before.rounds(blocks):
+            partition_of = cache(before.partition) if before.partition is not None else None
+            partitions: defaultdict[int, list[Pair]] = defaultdict(list)
+            if self.partitioner:
+                for (key, partition), value in self._partitioned(before, iter(pairs), part):
+                    partitions[partition].append((key, value))
+            elif partition_of is None:
+                partitions[0] += pairs
+            else:
+                for pair in pairs:
+                    key = pair[0]
+                    partitions[key[1] if before.sort_key else partition_of(key_of(key))].append(pair)
+            for partition in sorted(partitions):
+                lines = before.blocks(_in_order(partitions.pop(partition)))
+                fewer = _items(after.pairs(self.setup.run(self.combiner, lines, "combiner", part)))
+                yield self._kept_in(partition, fewer, partition_of)
+
+    def _kept_in(
+        self, partition: int, pairs: Iterator[Pair], partition_of: Callable[[bytes], int] | None
+    ) -> Iterator[Pair]:
+        """Give a combiner's pairs keys that `Partitioner` sends to one partition."""
+        assert self.shuffle is not None
+        if self.partitioner or (partition_of is not None and self.shuffle.sort_key is not None):
+            return (((key, partition), value) for key, value in pairs)
+        if partition_of is None:
+            return pairs
+        return (
+            (line if partition_of(key_of(line)) == partition else pinned(line, partition), count)
+            for line, count in pairs
+        )
+
+    def _partitioned(self, shuffle: Shuffle, pairs: Iterator[Any], part: SplitInfo) -> Iterator[Pair]:
+        """Extend each key with the partition that the partitioner prints for its line."""
         partitions = int(self.partitioner[-1])
         while chunk := list(islice(pairs, MAX_LINES)):
-            lines = joined(starmap(self.shuffle.line, chunk))
+            lines = joined(starmap(shuffle.line, chunk))
             answers = b"".join(self.setup.run(self.partitioner, lines, "partitioner", part)).splitlines()
             if len(answers) != len(chunk):
                 raise CommandFailed(f"the partitioner read {len(chunk)} lines but printed {len(answers)}")
@@ -421,4 +466,7 @@ class Partitioner:
         """Return the partition of an encoded key."""
         if partitions == 1:
             return 0
-        return key[1] if type(key) is tuple else self.of_key(key_of(key), partitions)
+        if type(key) is tuple:
+            return int(key[1])
+        partition = pinned_partition(key)
+        return self.of_key(key_of(key), partitions) if partition is None else partition

@@ -37,7 +37,7 @@ def command_words(command: str, is_program: Callable[[str], bool] = lambda _: Fa
 def split_paths(text: str) -> list[str]:
     """Cut a list of paths at its commas, but not within braces."""
     paths, depth = [""], 0
-    for character in text:
+    for character in re.findall(r"\\.|.", text, re.DOTALL):  # a backslash escapes
         depth += (character == "{") - (character == "}")
         if character == "," and depth <= 0:
             paths.append("")

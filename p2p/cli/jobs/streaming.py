@@ -130,7 +130,11 @@ def _plan_and_run(command_line: Any, given: dict[str, Any], downloads: str) -> i
     from mapreduce.plan import DEFAULT_SPLIT_BYTES
     from mapreduce.streaming.planning import plan_job
 
-    plan = plan_job(command_line, remote=given["peer"] is not None, downloads=downloads)
+    plan = plan_job(
+        command_line, remote=given["peer"] is not None, downloads=downloads, hidden=given["hidden"]
+    )
+    for difference in () if given["quiet"] else plan.differences:
+        click.echo(f"warning: {difference}", err=True)
     if plan.without_effect and not given["quiet"]:
         click.echo(
             "properties without effect, passed only as environment variables: "

@@ -1,0 +1,220 @@
+"""Streaming jobs give Hadoop's answer where it is not the obvious one, or fail and name the difference."""
+
+from __future__ import annotations
+
+import bz2
+import gzip
+import io
+import os
+import tarfile
+import zlib
+from pathlib import Path
+
+import pytest
+
+from mapreduce.context import task
+from mapreduce.errors import InputError, JobDefinitionError, UsageError
+from mapreduce.streaming import inputs
+from mapreduce.streaming.directories import task_directory, unpack
+from mapreduce.streaming.interpreters import resolve_interpreter
+from mapreduce.streaming.key_fields import partition_of
+from mapreduce.streaming.options import parse
+from mapreduce.streaming.planning import plan_job
+from mapreduce.streaming.process import with_newlines
+from tests.mapreduce.streaming.test_jobs import run
+
+CAT = ("-mapper", "cat")
+SUM = """awk -F\\t '{ n[$1] += $2 } END { for (w in n) print w "\\t" n[w] | "sort" }'"""
+BY_FIELDS = (
+    *("-D", "mapreduce.job.output.key.comparator.class=KeyFieldBasedComparator"),
+    *("-D", "mapreduce.partition.keycomparator.options=-k1,1"),
+)
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def write(files: dict[str, bytes]) -> None:
+    for name, data in files.items():
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_bytes(data)
+
+
+@pytest.mark.parametrize("order", [(), BY_FIELDS])
+def test_a_combiner_is_a_reducer_and_never_splits_a_key(order: tuple[str, ...]) -> None:
+    write({"in/a": b"x,1\nx,1\ny,1\n", "in/b": b"x,1\ny,3\n"})
+    comma = ("-D", "stream.map.output.field.separator=,")
+    parts = run(*comma, *order, *CAT, "-combiner", SUM, "-reducer", SUM, "-numReduceTasks", "2")
+    assert parts == [b"y\t4\n", b"x\t3\n"]
+
+
+@pytest.mark.parametrize("order", [(), BY_FIELDS])
+def test_a_combiner_that_changes_keys_leaves_lines_in_their_partition(order: tuple[str, ...]) -> None:
+    words = [b"a", b"b", b"c", b"d", b"e"]
+    write({"in": b"".join(word + b"\t1\n" for word in words)})
+    parts = run(*order, *CAT, "-combiner", "sed s/^/new/", "-numReduceTasks", "3")
+    partition = {word: partition_of(word, 3, parts=(), separator=b"\t") for word in words}
+    assert parts == [b"".join(b"new%b\t1\n" % w for w in words if partition[w] == at) for at in range(3)]
+
+
+def test_a_partitioner_program_sees_the_mappers_lines_not_the_combiners() -> None:
+    write({"in": b"0\t1\n1\t1\n"})
+    partitioner = ("-partitioner", "sh -c 'cut -c1'", "-numReduceTasks", "2")
+    assert run(*CAT, "-combiner", "sed s/^/n/", *partitioner) == [b"n0\t1\n", b"n1\t1\n"]
+
+
+def test_the_reducers_separators_apply_to_programs_only() -> None:
+    write({"in": b"x,a:b,1\n"})
+    given = ("-D", "stream.map.output.field.separator=,", "-D", "stream.reduce.input.field.separator=:")
+    assert run(*given, *CAT) == [b"x\ta:b,1\n"]
+    assert run(*given, *CAT, "-reducer", "cat") == [b"x:a:b,1\n"]
+    assert run(*given, *CAT, "-combiner", "tr : -") == [b"x-a-b,1\n"]
+    write({"in": b"a\tb\tc\n"})
+    two_fields = ("-D", "stream.num.map.output.key.fields=2", "-D", "mapred.textoutputformat.separator=;")
+    assert run(*two_fields, *CAT) == [b"a\tb;c\n"]
+
+
+def test_carriage_returns_end_the_lines_of_every_program() -> None:
+    write({"in": b"b\t1\na\t2\n"})
+    windows = "awk '{ printf \"%s\\r\\n\", $0 }'"
+    assert run("-mapper", windows, "-combiner", windows, "-reducer", windows) == [b"a\t2\nb\t1\n"]
+    assert b"".join(with_newlines([b"a\r", b"\nb\r", b"", b"\r", b"\n", b"\nc\rd"])) == b"a\nb\n\n\nc\nd"
+
+
+def test_a_file_left_for_the_output_fails_the_job_instead_of_vanishing() -> None:
+    write({"in": b"a\n"})
+    with pytest.raises(JobDefinitionError, match=r"'extra' in mapreduce\.task\.output\.dir"):
+        run("-mapper", "sh -c 'echo x > $mapred_work_output_dir/extra'")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "read"),
+    [
+        ("d/*", "a1 b1 c/x {e} q*q"),
+        ("d/*1", "a1 b1"),
+        ("d/[^a]1", "b1"),
+        ("d/[!a]1", "b1"),
+        ("d/{a,z,_t}*", "a1 _t/x"),
+        ("d/_1", "_1"),
+        ("d/*/x", ".g/x _t/x c/x"),
+        ("d/**", "a1 b1 c/x {e} q*q"),
+        (r"d/q\*?", "q*q"),
+        (r"d/\{e\}", "{e}"),
+    ],
+)
+def test_globs_match_as_hadoops_do(pattern: str, read: str) -> None:
+    write({f"d/{name}": name.encode() for name in ("a1", "b1", "_1", "_t/x", ".g/x", "c/x", "{e}", "q*q")})
+    assert run("-input", pattern, *CAT)[0].decode().split() == sorted(read.split())
+
+
+def test_globs_in_urls_and_on_the_ring_match_as_hadoops_do() -> None:
+    import fsspec
+
+    fsspec.filesystem("memory").pipe({f"/globs/{name}": name.encode() for name in ("a", "b/x", "_logs/x")})
+    assert run("-input", "memory://globs/*", *CAT) == [b"a\nb/x\n"]
+    assert run("-input", "memory://globs/{missing,[^b]}", *CAT) == [b"a\n"]
+    fsspec.filesystem("memory").rm("/globs", recursive=True)
+    plan = plan_job(parse(["-input", "ring:out/*,ring:[^a]1"]), remote=True)
+    assert plan.inputs == ["ring:out/[!_.]*", "ring:[!a]1"]
+
+
+@pytest.mark.parametrize("name", ["part.deflate", "part.gz.1", "part"])
+def test_compressed_inputs_are_recognised_and_read_once(name: str) -> None:
+    text = b"".join(b"%03d\n" % number for number in range(100))
+    compress = {"part.deflate": zlib.compress, "part.gz.1": gzip.compress, "part": bz2.compress}[name]
+    write({name: compress(text)})
+    assert run("-input", name, *CAT, split_bytes=60) == [text]
+
+
+@pytest.mark.parametrize(("name", "data"), [("a.snappy", b"\0\0\0\4\0\0\0\6"), ("a", b"\x04\x22\x4d\x18\0")])
+def test_other_codecs_are_refused_but_other_bytes_are_passed_on(name: str, data: bytes) -> None:
+    write({name: data, "in": b"\0\1\2\n"})
+    with pytest.raises(InputError, match="data cannot be read; decompress"):
+        run("-input", name, *CAT)
+    assert run(*CAT) == [b"\0\1\2\n"]
+
+
+@pytest.mark.parametrize("search_bytes", [1, 7, 1 << 20])
+def test_with_slowmatch_marks_are_regular_expressions_outside_cdata(
+    monkeypatch: pytest.MonkeyPatch, search_bytes: int
+) -> None:
+    monkeypatch.setattr(inputs, "SEARCH_BYTES", search_bytes)
+    monkeypatch.setattr(inputs, "LOOKAHEAD_BYTES", 8)
+    records = [b"<p>a</p>", b"<p id='1'><![CDATA[ some text </p> ]]>b</p>", b"<p>c</p>"]
+    write({"in": b"<pre> no record </pre><![CDATA[ long before <p> ]]> and far behind".join([b"", *records])})
+    reader = ("-inputreader", "StreamXmlRecord,begin=<p[ >],end=</p>,slowmatch=true")
+    assert run(*reader, *CAT, "-reducer", "NONE", split_bytes=9) == [b"\n".join(records) + b"\n"]
+
+
+def test_keyonlytext_drops_values_on_the_way_in_and_keeps_lines_whole_on_the_way_out() -> None:
+    write({"in": b"a\t1\na\t2\n"})
+    assert run("-D", "stream.reduce.input=keyonlytext", *CAT, "-reducer", "uniq") == [b"a\n"]
+    assert run("-D", "stream.map.input=keyonlytext", *CAT) == [b"0\n4\n"]
+    whole = ("-D", "stream.map.output=keyonlytext", "-D", "stream.reduce.input.field.separator=:")
+    assert run(*whole, *CAT, "-reducer", "cat") == [b"a\t1\na\t2\n"]
+
+
+def test_a_typed_mapper_gets_each_lines_key() -> None:
+    write({"in": b"a\t1\r\nb\t2\n"})
+    typed = ("-io", "typedbytes", *CAT, "-reducer", "NONE")
+    assert run(*typed) == [b"0\ta\t1\n5\tb\t2\n"]
+    assert run(*typed, "-inputformat", "KeyValueTextInputFormat") == [b"a\t1\nb\t2\n"]
+
+
+def test_properties_are_trimmed_expanded_and_complete(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("WHO", "me")
+    write({"in/a": b"a\n", "in/b": b"b\n"})
+    given = ("-D", " mapred.reduce.tasks = ${n}", "-D", "n=2", "-D", "x=${env.WHO} ${env.NO:-or} ${unknown}")
+    parts = run(*given, "-mapper", "sh -c 'echo $x $mapreduce_job_maps'")
+    assert sorted(parts) == [b"", b"me or ${unknown} 2\n" * 2]
+    with pytest.raises(UsageError, match="refer to itself"):
+        run("-D", "x=${x}")
+
+
+def test_differences_that_a_job_meets_are_reported() -> None:
+    def differences(*arguments: str) -> str:
+        return " ".join(plan_job(parse(["-input", "in", *arguments]), remote=False).differences)
+
+    assert differences(*CAT) == ""
+    assert "offset" in differences("-reducer", "cat")
+    assert "rawbytes" in differences(*CAT, "-io", "rawbytes")
+
+
+def tar_of(path: str, members: dict[str, str | bytes]) -> None:
+    """Write an archive of files, given as bytes, and links, given as their targets."""
+    with tarfile.open(path, "w") as archive:
+        for name, content in members.items():
+            member = tarfile.TarInfo(name)
+            if isinstance(content, str):
+                member.type, member.linkname = tarfile.SYMTYPE, content
+                archive.addfile(member)
+            else:
+                member.size = len(content)
+                archive.addfile(member, io.BytesIO(content))
+
+
+def test_an_archive_may_link_to_anywhere_but_not_write_there(tmp_path: Path) -> None:
+    write({"in": b"a\n", "elsewhere/kept": b"kept"})
+    tar_of("env.tar", {"bin/python": "/bin/cat", "bin/python3": "python"})
+    assert run("-archives", "env.tar#env", "-mapper", "env/bin/python3") == [b"a\n"]
+    elsewhere = str(tmp_path / "elsewhere")
+    for number, name in enumerate(("link/kept", "link/new", "file")):
+        tar_of("bad.tar", {"link": elsewhere, "file": f"{elsewhere}/kept", name + "/.": b"written"})
+        with pytest.raises(tarfile.TarError):
+            unpack("bad.tar", f"unpacked-{number}")
+    assert {path.name: path.read_bytes() for path in Path(elsewhere).iterdir()} == {"kept": b"kept"}
+
+
+def test_shipped_files_are_found_below_a_relative_work_directory(monkeypatch: pytest.MonkeyPatch) -> None:
+    write({"work/side": b"content"})
+    monkeypatch.setattr(task, "_directory", "work")
+    monkeypatch.setattr(task, "_side_files", {"name": "work/side"})
+    with task_directory(["name"], {}) as directory:
+        assert Path(directory, "name").read_bytes() == b"content"
+
+
+def test_a_script_that_may_not_be_executed_is_started_by_its_interpreter() -> None:
+    write({"m.sh": b"#!/usr/bin/env -S sh -e\ncat\n"})
+    assert resolve_interpreter(["m.sh", "x"], os.defpath, ".") == ["/usr/bin/env", "-S sh -e", "m.sh", "x"]
