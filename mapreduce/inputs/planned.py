@@ -22,7 +22,7 @@ _files: ContextVar[Mapping[str, Split] | None] = ContextVar("planned files", def
 @contextmanager
 def reading_split(split: Split | None) -> Iterator[None]:
     """Declare the split that is read in a `with` block; None: the task reads no input files."""
-    token = _files.set(split and {file.path: file for file in split.files or (split,)})
+    token = _files.set(None if split is None else {file.path: file for file in split.files or (split,)})
     try:
         yield
     finally:

@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import chdir, contextmanager
 from dataclasses import dataclass, replace
-from itertools import chain, islice, repeat, starmap
+from itertools import chain, repeat, starmap
 from typing import Any, ClassVar
 
 from mapreduce.context import MAX_COUNTER_CHARS, task
@@ -37,13 +37,14 @@ from mapreduce.streaming.directories import TEMPORARY, task_directory
 from mapreduce.streaming.inputs import SplitInfo
 from mapreduce.streaming.process import Reporter
 from mapreduce.streaming.tasks import TaskSetup, joined
+from mapreduce.values.sizes import LARGE_BYTES, next_chunk
 
 __all__ = ["MapTask", "ReduceTask", "counters_by_step", "value_order"]
 
 # A mapper's output is combined after this many pairs, or about this many bytes of values.
-ROUND_PAIRS, ROUND_BYTES = 4_000_000, 96 << 20
+ROUND_PAIRS, ROUND_BYTES = 4_000_000, 64 << 20
 CHUNK_PAIRS = 4_096
-_EVERY = 64  # the size of every 64th value is measured
+_EVERY = 64  # the size of every 64th small value is measured
 _METHODS = {"mapper": "map_pairs", "combiner": "combine_pairs", "reducer": "reduce_pairs"}
 
 
@@ -257,10 +258,11 @@ class MapTask(_Task):
 def _rounds(pairs: Iterator[Pair], heavy: HeavyKeys | None) -> Iterator[Iterable[tuple[bytes, list[Any]]]]:
     """Group pairs, as many at a time as can be held; where a round ends depends on the pairs alone."""
     groups, count, size = Groups(), 0, 0
-    while chunk := list(islice(pairs, CHUNK_PAIRS)):
+    while chunk := list(weighed := next_chunk(pairs, CHUNK_PAIRS)):
         groups.add_pairs(iter(chunk))
         count += len(chunk)
-        size += _EVERY * sum(len(value) for _, value in chunk[::_EVERY] if type(value) in (bytes, str))
+        sampled = (len(value) for _, value in chunk[::_EVERY] if type(value) in (bytes, str))
+        size += weighed.large_bytes + _EVERY * sum(length for length in sampled if length < LARGE_BYTES)
         if count >= ROUND_PAIRS or size >= ROUND_BYTES:
             yield _take(groups, heavy)
             count = size = 0

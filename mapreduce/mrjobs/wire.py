@@ -26,6 +26,7 @@ Write = Callable[[Any, Any], bytes]
 _ATOMS: frozenset[type] = frozenset({int, str, bool, float, type(None)})
 # The size of the cache of encoded keys.
 MAX_REMEMBERED = 200_000
+MAX_REMEMBERED_BYTES = 256  # of one key
 
 
 class Wire(Protocol):
@@ -50,7 +51,9 @@ class _Written(dict[str, bytes]):
     def __missing__(self, key: str) -> bytes:
         if len(self) > MAX_REMEMBERED:
             self.clear()
-        written = self[key] = to_json(key)
+        written = to_json(key)
+        if len(written) <= MAX_REMEMBERED_BYTES:
+            self[key] = written
         return written
 
 

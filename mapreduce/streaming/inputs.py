@@ -29,6 +29,7 @@ from mapreduce.inputs.streams import first_bytes, is_plain_text, open_stored
 from mapreduce.plan import Split
 from mapreduce.readers.batches import Batch, ListBatch
 from mapreduce.readers.lines import MAX_RECORD_BYTES, line_chunks
+from mapreduce.values.sizes import next_chunk
 
 __all__ = ["BetweenMarks", "BetweenPatterns", "KeyedLines", "Lines", "SplitInfo", "WholeFiles"]
 
@@ -203,7 +204,7 @@ class KeyedLines(Lines):
             # Only counting from the start of the file tells where a group begins.
             scanned = replace(share, start=0, end=-1) if self.group > 1 and share.end else share
             lines = _lines_with_offsets(file, scanned, batch_bytes)
-            while block := list(islice(lines, self.group or BLOCK_LINES)):
+            while block := list(islice(lines, self.group) if self.group else next_chunk(lines, BLOCK_LINES)):
                 start = block[0][0]
                 if 0 <= share.end <= start:
                     return

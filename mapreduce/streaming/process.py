@@ -218,7 +218,7 @@ def _not_started(role: str, command: Sequence[str], error: OSError) -> str:
             f"the {role} cannot be started: there is no program {command[0]!r} on the PATH or among "
             "the job's files (-files), or the interpreter in its #! line is missing"
         )
-    reason = error.strerror
+    reason = str(error.strerror)
     if error.errno == errno.EACCES and os.path.isfile(command[0]) and os.stat(command[0]).st_mode & 0o100:
         reason += "; is its file system mounted noexec? Then choose another --data or --temp-dir"
     if error.errno == errno.ENOEXEC:

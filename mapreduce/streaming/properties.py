@@ -90,7 +90,8 @@ _ROWS = [line.split() for line in _NAMES.split("\n") if line]
 NEW_NAMES = {old: names[0] for names in _ROWS for old in names[1:]}
 _ALL_NAMES = {names[0]: tuple(names) for names in _ROWS}
 
-MAX_REFERENCES = 20  # in one value, as in Hadoop
+MAX_DEPTH = 20  # of references in a value
+MAX_VALUE_CHARS = 128 << 10  # Linux passes no longer variable to a program
 _REFERENCE = re.compile(r"\$\{([^}$ ]+)\}")
 _VARIABLE = re.compile(r"env\.([^:-]+)(:?-)?(.*)")
 
@@ -125,27 +126,26 @@ def expanded(properties: Mapping[str, str], environment: Mapping[str, str]) -> d
         UsageError: a property refers to itself, or references are nested too deeply.
     """
 
-    def value_of(reference: re.Match[str]) -> str:
-        if variable := _VARIABLE.fullmatch(reference[1]):
-            name, mark, default = variable.groups()
-            found = environment.get(name)
-            if mark and (found is None or (mark == ":-" and not found)):
-                return default
-        else:
-            found = properties.get(new_name(reference[1]))
-        if found is None:
-            return reference[0]
-        nonlocal replaced
-        replaced += 1
-        if replaced > MAX_REFERENCES:
-            raise UsageError(f"-D {current}: more than {MAX_REFERENCES} references; does it refer to itself?")
-        return _REFERENCE.sub(value_of, found)
+    def resolved(reference: re.Match[str]) -> str:
+        variable = _VARIABLE.fullmatch(reference[1])
+        if variable is None:
+            return properties.get(new_name(reference[1]), reference[0])
+        name, mark, default = variable.groups()
+        if mark == ":-":
+            return environment.get(name) or default
+        return environment.get(name, default if mark else reference[0])
 
-    result = {}
-    for current, text in properties.items():
-        replaced = 0
-        result[current] = _REFERENCE.sub(value_of, text)
-    return result
+    def value_of(name: str) -> str:
+        text = properties[name]
+        for _ in range(MAX_DEPTH):
+            before, text = text, _REFERENCE.sub(resolved, text)
+            if text == before or len(text) > MAX_VALUE_CHARS:
+                break
+        if any(new_name(inner) in properties for inner in _REFERENCE.findall(text)):
+            raise UsageError(f"-D {name}: its references are nested too deeply; does it refer to itself?")
+        return text
+
+    return {name: value_of(name) for name in properties}
 
 
 def as_environment(properties: Mapping[str, str] | Iterable[tuple[str, str]]) -> dict[str, str]:

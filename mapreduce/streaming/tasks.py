@@ -36,6 +36,7 @@ from mapreduce.streaming.process import CommandFailed, Reporter, run_process, wh
 from mapreduce.streaming.properties import as_environment
 from mapreduce.streaming.words import PIPE
 from mapreduce.values.keys import Pair
+from mapreduce.values.sizes import chunks
 
 __all__ = ["MapTask", "Partitioner", "Program", "ReduceTask", "Shuffle", "TaskSetup", "joined"]
 
@@ -44,6 +45,7 @@ ROUND_BYTES = 64 << 20
 LINE_OVERHEAD_BYTES = 120
 MAX_LINES = 500_000
 BLOCK_BYTES = 256 << 10
+BLOCK_LINES = 4_096
 
 DEFAULT_CUT = KeyValue()
 
@@ -205,18 +207,22 @@ class Shuffle:
             yield from (self._counted(rest).items() for rest in _until_empty(blocks))
             return
         ordered = self._ordered(blocks)
-        while held := list(islice(ordered, MAX_LINES)):
+        while held := _held(ordered):
             yield held
 
     def _counted(self, blocks: Iterator[bytes]) -> dict[bytes, int]:
         """Count equal lines until the input ends or `ROUND_BYTES` is reached."""
         counts: Counter[bytes] = Counter()
         is_default = self.cut.is_default and self.separator == b"\t"
+        size_bytes = 0
         for block in blocks:
+            known = len(counts)
             lines = (encoded(block) if is_default else block).split(b"\n")
             lines.pop()
             counts.update(lines if is_default else map(self.cut.encoded, lines))
-            if len(counts) * (LINE_OVERHEAD_BYTES + len(block) // len(lines)) > ROUND_BYTES:
+            new = islice(reversed(counts), len(counts) - known)
+            size_bytes += sum(map(len, new)) + (len(counts) - known) * LINE_OVERHEAD_BYTES
+            if size_bytes > ROUND_BYTES:
                 break
         return counts
 
@@ -244,6 +250,19 @@ class Shuffle:
         return map(partial(decoded, separator=self.separator), _repeated(groups))
 
 
+def _held(pairs: Iterator[Pair]) -> list[Pair]:
+    """Take the next pairs, until there are `MAX_LINES` or they need about `ROUND_BYTES`."""
+    held: list[Pair] = []
+    size_bytes = 0
+    for some in chunks(islice(pairs, MAX_LINES), BLOCK_LINES):
+        held += some
+        # A pair is (line, count), or (sort key, line) with a key that is made of parts of the line.
+        size_bytes += sum(len(key) if type(value) is int else 2 * len(value) for key, value in some)
+        if size_bytes >= ROUND_BYTES:
+            break
+    return held
+
+
 def _items(pairs: Iterable[Pair] | dict[bytes, int]) -> Iterator[Pair]:
     return iter(pairs.items() if isinstance(pairs, dict) else pairs)
 
@@ -260,9 +279,7 @@ def _until_empty(blocks: Iterator[bytes]) -> Iterator[Iterator[bytes]]:
 
 def joined(lines: Iterable[bytes]) -> Iterator[bytes]:
     """Join lines into blocks."""
-    rest = iter(lines)
-    while some := list(islice(rest, 4096)):
-        yield b"\n".join(some) + b"\n"
+    return (b"\n".join([*some, b""]) for some in chunks(lines, BLOCK_LINES))
 
 
 def _repeated(groups: Iterable[tuple[bytes, Iterable[int]]]) -> Iterator[bytes]:
@@ -381,7 +398,7 @@ class MapTask:
     def _partitioned(self, shuffle: Shuffle, pairs: Iterator[Any], part: SplitInfo) -> Iterator[Pair]:
         """Extend each key with the partition that the partitioner prints for its line."""
         partitions = int(self.partitioner[-1])
-        while chunk := list(islice(pairs, MAX_LINES)):
+        while chunk := _held(pairs):
             lines = joined(starmap(shuffle.line, chunk))
             answers = b"".join(self.setup.run(self.partitioner, lines, "partitioner", part)).splitlines()
             if len(answers) != len(chunk):
