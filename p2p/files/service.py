@@ -22,7 +22,6 @@ from typing import Any, assert_never
 from msgspec.structs import replace
 
 from mapreduce.copies.placement import DRAINING, FAILING, FULL, why_no_holder
-from mapreduce.worker.worker import Worker
 from membership.features import supports
 from membership.view import NodeId
 from p2p.engine.context import Context
@@ -96,12 +95,11 @@ class RingFiles(JobPart):
     Args:
         context: this peer.
         table: its jobs, which may read files of the ring.
-        worker: knows which of them have ended since this peer's start.
+        is_over: tells whether one of them is known to have ended.
         transfers, repairs: see `BlockKeeper`.
         store: holds the blocks.
         names: entries on disk; None: they are kept in memory only.
         rng: the only source of randomness.
-        has_ended: tells whether a job has ended by what this peer has stored.
     """
 
     handles = frozenset((*_FROM_CLIENTS, *_AMONG_PEERS))
@@ -110,7 +108,7 @@ class RingFiles(JobPart):
         self,
         context: Context,
         table: JobTable,
-        worker: Worker,
+        is_over: Callable[[str], bool],
         store: Store,
         transfers: Transfers,
         repairs: RepairBudget,
@@ -118,7 +116,6 @@ class RingFiles(JobPart):
         rng: random.Random,
         *,
         now: float,
-        has_ended: Callable[[str], bool] = lambda _job: False,
     ) -> None:
         self._context = context
         self._store = store
@@ -135,13 +132,7 @@ class RingFiles(JobPart):
             context, self.catalogue, self._comparisons, voter_file, lambda: self._catching_up.is_done, now
         )
         self._questions = HeldQuestions(context, self._catching_up, self.confirming, self._answer)
-        self._inputs = JobInputs(
-            context,
-            table,
-            store,
-            self.catalogue,
-            lambda job: worker.fate_of(job) is not None or has_ended(job),
-        )
+        self._inputs = JobInputs(context, table, store, self.catalogue, is_over)
         keeps_unnamed = names is not None and bool(names.unknown)
         self.blocks = BlockKeeper(
             context,

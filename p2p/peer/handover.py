@@ -33,7 +33,7 @@ class Handover:
         others = [member.id for member in parts.swim.view.ring_members if can_hold(member)]
         if not others:
             return True  # nobody is left to take it, as where all peers leave at once
-        has_blocks_elsewhere = parts.ring_files.blocks.has_handed_over(now)
+        has_blocks_elsewhere = parts.ring_files.has_handed_over(now)
         is_free = parts.worker.may_leave and has_blocks_elsewhere and parts.results.has_handed_over()
         return is_free and not is_needed(
             parts.context, parts.table, parts.registers, parts.lifetimes, now - self._began_at, now

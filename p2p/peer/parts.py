@@ -192,7 +192,7 @@ class EngineParts:
         self.ring_files = RingFiles(
             context,
             table,
-            worker,
+            self.lifetimes.is_over,
             store,
             transfers,
             self.bulk.repairs,
