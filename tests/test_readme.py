@@ -20,6 +20,7 @@ NAMES = sorted(set(re.findall(r"`((?:mapreduce|membership|p2p)/[\w/]+\.py)`\s+`(
 LINKS = [
     (page, link) for page, text in PAGES.items() for link in re.findall(r"\]\(((?!https?:|#)[^)]+)\)", text)
 ]
+FRONT_PAGES = ("README.md", "docs/index.md")
 PROMISES = [f"G{number}" for number in range(1, 11)]
 
 
@@ -59,7 +60,9 @@ def test_links_lead_somewhere() -> None:
 
 
 def test_the_readme_leads_to_each_page() -> None:
-    assert [page for page in PAGES if page != "README.md" and f"]({page})" not in PAGES["README.md"]] == []
+    assert [
+        page for page in PAGES if page not in FRONT_PAGES and f"]({page})" not in PAGES["README.md"]
+    ] == []
 
 
 def test_files_that_are_named_exist() -> None:
@@ -72,7 +75,7 @@ def test_tests_and_other_names_stand_in_their_files() -> None:
 
 @pytest.mark.parametrize("promise", PROMISES)
 def test_each_promise_has_a_test_that_shows_it(promise: str) -> None:
-    rows = section("docs/guarantees.md", "Tests and long runs").splitlines()
+    rows = section("docs/contributing.md", "What shows each guarantee").splitlines()
     (row,) = [line for line in rows if line.startswith(f"| {promise} |")]
     assert re.search(r"`tests/[\w/]+\.py::\w+`", row)
 

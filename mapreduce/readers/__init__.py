@@ -176,7 +176,7 @@ def reader(
     """Make a reader of a function that takes a binary file and yields its records.
 
     The file is open at its start and decompressed; it can seek if it is not compressed.  Each file is
-    read by one task.
+    read by one task::
 
         @reader
         def messages(file):

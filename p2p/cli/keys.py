@@ -55,7 +55,9 @@ def init(keys: Path | None, cluster: str | None, token: str | None, update: bool
         _refuse_others(made, key_files.load(directory, made.cluster), path)
     if not key_files.store(made, directory, replaces=update):
         click.echo(
-            f"error: {path} already exists: remove it first, or name another --cluster or --keys", err=True
+            f"error: {path} already exists, and peers can use it as it is. "
+            "For another cluster, name another --cluster or --keys; this one's peers need these keys",
+            err=True,
         )
         return 2
     click.echo(path)

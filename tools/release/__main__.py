@@ -23,7 +23,7 @@ from tools.release.environments import PROJECT, PYPROJECT, ROOT, environment, lo
 PYTHONS = re.findall(r"Python :: (3\.\d+)", " ".join(PROJECT["classifiers"]))
 CHECKS = ("packages", "minimum", *PYTHONS[1:])
 # `python -m tools.engines --minimum` covers the two engines.
-EXTRAS = sorted(PROJECT["optional-dependencies"].keys() - {"test", "bench", "dask", "ray"})
+EXTRAS = sorted(PROJECT["optional-dependencies"].keys() - {"test", "docs", "bench", "dask", "ray"})
 BUILD_TOOLS = ("build", "twine", *PYPROJECT["build-system"]["requires"])
 TESTS = ("tests/test_installation.py", "tests/mapreduce/engines/test_lock_use.py")
 _NOT_SOURCE = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "*.so", "build", "dist")

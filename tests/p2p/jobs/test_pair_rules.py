@@ -71,7 +71,10 @@ def test_the_two_sides_never_number_their_attempts_alike() -> None:
     rng = Random(0)
     for _ in range(500):
         bases = rng.randrange(1 << 24), rng.randrange(1 << 24)
-        drawn = generation_after(bases[0], A.node, B.node, rng), generation_after(bases[1], B.node, A.node, rng)
+        drawn = (
+            generation_after(bases[0], A.node, B.node, rng),
+            generation_after(bases[1], B.node, A.node, rng),
+        )
         assert is_another_generation(*sorted(drawn))
         assert all(map(is_another_generation, bases, drawn))
 

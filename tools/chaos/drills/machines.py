@@ -103,10 +103,9 @@ class Machines:
         job, first = f"{self._rng.getrandbits(128):032x}", next(iter(ring.peers))
         ring.await_members()
         ring.command(first, "put", "napping.py", "kept")
-        ring.command(first, "submit", "napping.py", "words.txt", *self._options, "--detach", "-q",
-                     "--job-id", job, "--param", f"nap_s={NAP_S}")  # fmt: skip
         named = list(ring.peers)[number // 2 % 2 - 1]
-        client = ring.start(named, "attach", job[:12], "-o", "out", "--report", "report.json")
+        options = ("--job-id", job, "--param", f"nap_s={NAP_S}", "-o", "out", "--report", "report.json")
+        client = ring.start(named, "submit", "napping.py", "words.txt", *self._options, *options)
         leader, found.maps_done = ring.await_maps(job, self._rng.randint(4, MAP_TASKS - 8))
         began_at = time.monotonic()
         if found.way == "joiner":
@@ -120,7 +119,7 @@ class Machines:
         found.after_s = time.monotonic() - began_at
         survivor = next(iter(ring.peers))
         ring.command(survivor, "result", job[:12], "-o", "again")
-        ring.command(survivor, "get", "kept", "kept.py")
+        ring.command(survivor, "get", "kept", "-o", "kept.py")
         found.wrong += self._differences(ring.laptop.disk)
 
     def _differences(self, disk: Path) -> list[str]:
@@ -196,6 +195,9 @@ class _Ring:
     def await_maps(self, job: str, count: int) -> tuple[str, int]:
         """Return the leader and the number of committed maps, once there are so many."""
         swarm = Swarm([host.address for host, _ in self.peers.values()], keys=self._hosts.keys)
+        deadline = time.monotonic() + START_LIMIT_S
+        while all(row.job != job for row in swarm.jobs()) and time.monotonic() < deadline:
+            time.sleep(0.2)
         with closing(swarm.job(job)) as handle:
             for event in handle.events(JOB_LIMIT_S):
                 view = event.view

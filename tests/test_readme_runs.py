@@ -1,0 +1,65 @@
+"""The README's blocks run from top to bottom, in one shell, in a fresh copy of the project."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import sysconfig
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[1]
+BLOCKS = re.findall(r"^```(\w*)\n(.*?)^```$", (ROOT / "README.md").read_text("utf-8"), flags=re.M | re.S)
+NOT_IN_A_CLONE = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "*.so", "build", "dist", "out")
+
+
+def test_every_block_is_for_the_shell():
+    assert {kind for kind, _ in BLOCKS} == {"sh"}
+
+
+@pytest.mark.slow
+def test_the_blocks_run_in_order(tmp_path):
+    clone = shutil.copytree(ROOT, tmp_path / "clone", ignore=NOT_IN_A_CLONE)
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin" / "python3").symlink_to(Path(sys.executable).resolve())
+    environment = {
+        "HOME": str(tmp_path),
+        "PATH": f"{tmp_path / 'bin'}:{os.defpath}",
+        # pip builds and installs the clone, but takes the dependencies from this environment.
+        "PYTHONPATH": sysconfig.get_path("purelib"),
+        "PIP_NO_INDEX": "1",
+        "PIP_NO_BUILD_ISOLATION": "0",  # pip reads 0 as "no isolation"
+        "PYTEST_ADDOPTS": "tests/test_readme.py",  # instead of all quick tests once more
+    }
+    script = "".join(text for _, text in BLOCKS) + "wait\n"
+    with subprocess.Popen(
+        ["bash", "-e", "-o", "pipefail"],
+        cwd=clone,
+        env=environment,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        start_new_session=True,
+    ) as shell:
+        try:
+            shown, _ = shell.communicate(script, timeout=600)
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(shell.pid, signal.SIGTERM)
+    assert shell.returncode == 0, shown
+    # A failure before an `&&` does not stop a shell, so each block has to show its result.
+    results = (
+        r"^the\t\d+$",
+        r"^\d+ passed",
+        r"^be\t2\nnot\t1\nor\t1\nto\t2$",
+        "^the same bytes$",
+        r"^\d+\n\Z",
+    )
+    assert [result for result in results if not re.search(result, shown, flags=re.M)] == [], shown
