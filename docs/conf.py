@@ -21,4 +21,4 @@ python_use_unqualified_type_names = True
 
 def setup(app):
     """Leave out the list of each option's variable; the page on commands gives their rule."""
-    app.connect("sphinx-click-process-envars", lambda _app, _context, lines: lines.clear())
+    app.connect("sphinx-click-process-envvars", lambda _app, _context, lines: lines.clear())

@@ -43,6 +43,17 @@ LAYERS = {
     ),
 }
 
+# Imports that point upwards, inside functions: (from this module or folder, to that one) and why.
+UPWARD = {
+    ("mapreduce.job", "mapreduce"): "the methods of Job are how a user's script enters loading and running",
+    ("mapreduce.mrjobs.runner", "mapreduce.local"): "the same for mrjob's make_runner().run()",
+    ("mapreduce.context", "mapreduce.values"): "a message shows a value",
+    ("mapreduce.outputs", "mapreduce.columns"): "Parquet and to_arrow() need the optional Arrow",
+    ("mapreduce.readers", "mapreduce.columns"): "Parquet() and typed fields give the rows of tables",
+    ("mapreduce.shuffle.run_format", "mapreduce.columns"): "a run may hold blocks of tables",
+    ("p2p.__main__", "p2p.cli"): "`python -m p2p` is the command",
+}
+
 # User code like any other: it may do what users do, but only through what users have.
 EXAMPLES = "mapreduce.examples"
 
@@ -283,8 +294,21 @@ def is_upward(module: str, found: Import) -> bool:
     return is_near and is_product and not found.for_types and layer_of(found.module) > layer_of(module)
 
 
+def is_between(module: str, found: Import, source: str, target: str) -> bool:
+    return f"{module}.".startswith(f"{source}.") and f"{found.module}.".startswith(f"{target}.")
+
+
 def test_folders_import_only_those_below_them() -> None:
-    assert offenders(MODULES, lambda module, found: is_upward(module, found) and found.at_import) == []
+    def is_unnamed(module: str, found: Import) -> bool:
+        is_named = not found.at_import and any(is_between(module, found, *ends) for ends in UPWARD)
+        return is_upward(module, found) and not is_named
+
+    assert offenders(MODULES, is_unnamed) == []
+
+
+def test_each_named_upward_import_exists() -> None:
+    upward = [(module, found) for module in MODULES for found in imports(module) if is_upward(module, found)]
+    assert [ends for ends in UPWARD if not any(is_between(*one, *ends) for one in upward)] == []
 
 
 def test_pure_modules_touch_nothing_but_their_arguments() -> None:

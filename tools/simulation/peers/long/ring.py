@@ -240,7 +240,7 @@ class Ring:
         return shutil.copytree(machine.disk.directory, f"{machine.disk.directory}.backup")
 
     def restore(self, machine: Machine, backup: str) -> None:
-        """Give a machine that is switched off a new disk with its backup on it, for a start with --restored."""
+        """Give a machine that is off a new disk with its backup on it, for a start with --restored."""
         self.world.count(Fault.RESTORE, machine.name)
         machine.disk.forget()
         machine.options["is_restored"] = True
