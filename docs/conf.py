@@ -1,6 +1,7 @@
 """Sphinx configuration of the manual: `sphinx-build -W docs build/site`."""
 
 import ringreduce
+from p2p.cli import COMMANDS, cli
 
 project = "ringreduce"
 release = ringreduce.__version__
@@ -18,7 +19,7 @@ autodoc_preserve_defaults = True
 napoleon_use_ivar = True
 python_use_unqualified_type_names = True
 
-
-def setup(app):
-    """Leave out the list of each option's variable; the page on commands gives their rule."""
-    app.connect("sphinx-click-process-envvars", lambda _app, _context, lines: lines.clear())
+# sphinx-click hides a hidden option, but would still refer to it from its environment variable.
+for name in COMMANDS:
+    command = cli.get_command(None, name)
+    command.params = [param for param in command.params if not getattr(param, "hidden", False)]
