@@ -1,22 +1,34 @@
 """What a job is and how it runs, in one process or as a leader and workers.
 
-    from mapreduce import Job
-
-The names below are loaded when first used: a child process that runs one mapper should not import
-what only the engine needs.
+Users import these names from `ringreduce`.  They are loaded when first used: a child process that runs one
+mapper should not import what only the engine needs.
 """
 
 from __future__ import annotations
 
 TYPE_CHECKING = False  # of `typing`, which takes longer to import than all that is here
 if TYPE_CHECKING:
-    from typing import Any
-
     from mapreduce import steps
     from mapreduce.columns.table import Table
     from mapreduce.context import task
-    from mapreduce.errors import JobError
+    from mapreduce.engines.backend import ClusterUnavailable
+    from mapreduce.errors import (
+        BadKey,
+        BadValue,
+        EnvironmentFailed,
+        InputError,
+        Interrupted,
+        JobDefinitionError,
+        JobError,
+        OutputError,
+        RanTooLong,
+        RingreduceError,
+        TaskFailed,
+        TooManyBadRecords,
+        UsageError,
+    )
     from mapreduce.job import Job, Step, TotalOrder, batch, identity
+    from mapreduce.outputs.result import Result
     from mapreduce.readers import (
         Csv,
         FixedLength,
@@ -29,20 +41,41 @@ if TYPE_CHECKING:
         WholeFile,
         reader,
     )
+    from mapreduce.report.progress import Progress
+    from mapreduce.specs.options import RunOptions, SubmitOptions
+    from mapreduce.traces.trace import JobTrace
 
 __all__ = [
+    "BadKey",
+    "BadValue",
+    "ClusterUnavailable",
     "Csv",
+    "EnvironmentFailed",
     "FixedLength",
+    "InputError",
+    "Interrupted",
     "Job",
+    "JobDefinitionError",
     "JobError",
+    "JobTrace",
     "Json",
     "JsonLines",
+    "OutputError",
     "Pairs",
     "Parquet",
+    "Progress",
+    "RanTooLong",
+    "Result",
+    "RingreduceError",
+    "RunOptions",
     "Step",
+    "SubmitOptions",
     "Table",
+    "TaskFailed",
     "Text",
+    "TooManyBadRecords",
     "TotalOrder",
+    "UsageError",
     "Warc",
     "WholeFile",
     "batch",
@@ -52,25 +85,28 @@ __all__ = [
     "task",
 ]
 
-_HOME = {
-    "JobError": "errors",
-    "Job": "job",
-    "Step": "job",
-    "Table": "columns.table",
-    "TotalOrder": "job",
-    "batch": "job",
-    "identity": "job",
-    "task": "context",
+# The module of each name; all other names are in `errors`.
+_HOMES = {
+    "columns.table": "Table",
+    "context": "task",
+    "engines.backend": "ClusterUnavailable",
+    "job": "Job Step TotalOrder batch identity",
+    "outputs.result": "Result",
+    "readers": "Csv FixedLength Json JsonLines Pairs Parquet Text Warc WholeFile reader",
+    "report.progress": "Progress",
+    "specs.options": "RunOptions SubmitOptions",
+    "traces.trace": "JobTrace",
 }
 
+if not TYPE_CHECKING:  # so that type checkers find a misspelt name
 
-def __getattr__(name: str) -> Any:
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    import importlib
+    def __getattr__(name: str) -> object:
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        import importlib
 
-    if name == "steps":
-        return importlib.import_module("mapreduce.steps")
-    value = getattr(importlib.import_module(f"mapreduce.{_HOME.get(name, 'readers')}"), name)
-    globals()[name] = value
-    return value
+        if name == "steps":
+            return importlib.import_module("mapreduce.steps")
+        home = next((module for module, names in _HOMES.items() if name in names.split()), "errors")
+        value = globals()[name] = getattr(importlib.import_module(f"mapreduce.{home}"), name)
+        return value

@@ -14,8 +14,12 @@ import errno
 from typing import ClassVar
 
 
-class JobError(Exception):
-    """Base of all errors that a job's user may meet; `str(error)` is one line that says what and where."""
+class RingreduceError(Exception):
+    """Base of all errors of ringreduce: `JobError` for a job, `PeerError` for a swarm and its peers."""
+
+
+class JobError(RingreduceError):
+    """Base of the errors of a job, its inputs and its output; `str(error)` says what and where."""
 
     exit_code: ClassVar[int] = 1
     may_retry: ClassVar[bool] = False
@@ -28,7 +32,7 @@ class UsageError(JobError):
 
 
 class JobDefinitionError(UsageError):
-    """The job is not one: a missing mapper, a wrong arity, a cycle of steps, a file that does not import."""
+    """The job is invalid: a missing mapper, a wrong arity, a cycle of steps, a file that does not import."""
 
 
 class InputError(UsageError):

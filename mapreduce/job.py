@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from mapreduce.specs.options import RunOptions
     from mapreduce.steps.operations import Operation
 
+    FilePath = str | os.PathLike[str]
+
 Pair = tuple[Any, Any]
 # Gives pairs; a batch mapper may return a dict and mean its items, and a step on tables takes rows or tables.
 Mapper = Callable[..., Any]
@@ -244,7 +246,7 @@ class Job:
         steps: Mapping[str, Step] | None = None,
         name: str | None = None,
         params: Mapping[str, Any] | None = None,
-        side_files: Mapping[str, str] | Sequence[str] | str = (),
+        side_files: Mapping[str, FilePath] | Sequence[FilePath] | FilePath = (),
         max_attempts: int = 3,
         task_timeout_s: float | None = None,
         fresh: bool = False,
@@ -264,7 +266,7 @@ class Job:
             on_bad_record=on_bad_record,
             key=key,
         )
-        if isinstance(side_files, str):
+        if not isinstance(side_files, Iterable) or isinstance(side_files, str):
             side_files = (side_files,)
         for what, given in (("steps", steps), ("params", params)):
             if given is not None and not isinstance(given, Mapping):
@@ -364,7 +366,7 @@ class Job:
 
     def run(
         self,
-        inputs: str | os.PathLike[str] | Sequence[str | os.PathLike[str]] = (),
+        inputs: FilePath | Sequence[FilePath] = (),
         **options: Unpack[RunOptions],
     ) -> Result:
         """Run the job on this machine's cores, or with `on=` on a swarm, Dask or Ray, and wait for its end.

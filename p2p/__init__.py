@@ -1,30 +1,117 @@
 """How a job runs on real peers: wire, keys, transport, disk, the peer process and the command line.
 
-    from p2p import LocalSwarm, Swarm
-
-The names below are loaded when first used: a command that asks one question should not import what only a
-submission needs.
+Users import these names from `ringreduce`.  They are loaded when first used: a command that asks one question
+should not import what only a submission needs.
 """
 
 from __future__ import annotations
 
 TYPE_CHECKING = False  # of `typing`, which takes longer to import than all that is here
 if TYPE_CHECKING:
-    from typing import Any
-
+    from p2p.client.drain import DrainFailed
+    from p2p.client.files import FileExists, FileLost, FileRefused, FileUnknown, RingFull
+    from p2p.client.jobs import JobEvent, JobHandle, JobTimeout, JobUnknown, QuorumMissing
+    from p2p.client.local_peers import PeerStartFailed
     from p2p.client.local_swarm import LocalSwarm
+    from p2p.client.restart import NotRestarted
+    from p2p.client.results import ResultGone, SwarmResult, TemporaryFileFailed
+    from p2p.client.submission import InputsNotThere, PerhapsSubmitted, SubmissionRefused
     from p2p.client.swarm import Swarm
+    from p2p.errors import (
+        AddressInUse,
+        BadAddress,
+        BadConfig,
+        DataDirectoryBusy,
+        DataDirectoryUnusable,
+        IdentityTaken,
+        KeysMissing,
+        KeysUnsafe,
+        KeysUnusable,
+        LibraryTooOld,
+        MalformedFrame,
+        NameNotResolved,
+        NewerFormat,
+        NoPeerReached,
+        NotAllowed,
+        NotOurFrame,
+        OversizedFrame,
+        PeerError,
+        RequestRefused,
+        SelfTestFailed,
+        UnknownMessage,
+        WireError,
+        WrongCluster,
+        WrongVersion,
+    )
 
-__all__ = ["LocalSwarm", "Swarm"]
+__all__ = [
+    "AddressInUse",
+    "BadAddress",
+    "BadConfig",
+    "DataDirectoryBusy",
+    "DataDirectoryUnusable",
+    "DrainFailed",
+    "FileExists",
+    "FileLost",
+    "FileRefused",
+    "FileUnknown",
+    "IdentityTaken",
+    "InputsNotThere",
+    "JobEvent",
+    "JobHandle",
+    "JobTimeout",
+    "JobUnknown",
+    "KeysMissing",
+    "KeysUnsafe",
+    "KeysUnusable",
+    "LibraryTooOld",
+    "LocalSwarm",
+    "MalformedFrame",
+    "NameNotResolved",
+    "NewerFormat",
+    "NoPeerReached",
+    "NotAllowed",
+    "NotOurFrame",
+    "NotRestarted",
+    "OversizedFrame",
+    "PeerError",
+    "PeerStartFailed",
+    "PerhapsSubmitted",
+    "QuorumMissing",
+    "RequestRefused",
+    "ResultGone",
+    "RingFull",
+    "SelfTestFailed",
+    "SubmissionRefused",
+    "Swarm",
+    "SwarmResult",
+    "TemporaryFileFailed",
+    "UnknownMessage",
+    "WireError",
+    "WrongCluster",
+    "WrongVersion",
+]
 
-_HOME = {"LocalSwarm": "client.local_swarm", "Swarm": "client.swarm"}
+# The module of each name; all other names are in `errors`.
+_HOMES = {
+    "client.drain": "DrainFailed",
+    "client.files": "FileExists FileLost FileRefused FileUnknown RingFull",
+    "client.jobs": "JobEvent JobHandle JobTimeout JobUnknown QuorumMissing",
+    "client.local_peers": "PeerStartFailed",
+    "client.local_swarm": "LocalSwarm",
+    "client.restart": "NotRestarted",
+    "client.results": "ResultGone SwarmResult TemporaryFileFailed",
+    "client.submission": "InputsNotThere PerhapsSubmitted SubmissionRefused",
+    "client.swarm": "Swarm",
+}
 
+if not TYPE_CHECKING:  # so that type checkers find a misspelt name
 
-def __getattr__(name: str) -> Any:
-    if name not in _HOME:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    import importlib
+    def __getattr__(name: str) -> object:
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        import importlib
 
-    value = getattr(importlib.import_module(f"p2p.{_HOME[name]}"), name)
-    globals()[name] = value
-    return value
+        home = next((module for module, names in _HOMES.items() if name in names.split()), "errors")
+        value = globals()[name] = getattr(importlib.import_module(f"p2p.{home}"), name)
+        return value

@@ -13,6 +13,8 @@ from __future__ import annotations
 import re
 from typing import ClassVar, Self
 
+from mapreduce.errors import RingreduceError
+
 __all__ = [
     "AddressInUse",
     "BadAddress",
@@ -41,7 +43,7 @@ __all__ = [
 ]
 
 
-class WireError(Exception):
+class WireError(RingreduceError):
     """A frame that is refused.  It reached no machine and changed nothing.
 
     `kind` names the counter under which the refusal appears.
@@ -125,7 +127,7 @@ class NotAllowed(WireError):
         super().__init__(f"a key of role {role!r} may not send {message}: that needs role {needed!r}")
 
 
-class NewerFormat(Exception):
+class NewerFormat(RingreduceError):
     """Something stored is in the form of a later release.  It is not damaged, and must stay where it is."""
 
     def __init__(self, what: str, found: int, newest: int) -> None:
@@ -135,8 +137,8 @@ class NewerFormat(Exception):
         )
 
 
-class PeerError(Exception):
-    """Base of what ends a peer or a command; `str(error)` is the one line that the operator gets."""
+class PeerError(RingreduceError):
+    """Base of the errors of a swarm, its peers, keys and files; `str(error)` says what is wrong."""
 
     exit_code: ClassVar[int] = 2
 

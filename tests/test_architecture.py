@@ -326,8 +326,7 @@ def test_pure_modules_do_not_import_the_shell() -> None:
 
 def test_examples_use_what_users_have() -> None:
     def is_private(_: str, found: Import) -> bool:
-        is_ours = package_of(found.module) in PACKAGES and not found.module.startswith(EXAMPLES)
-        return is_ours and found.module != "mapreduce"
+        return package_of(found.module) in PACKAGES and not found.module.startswith(EXAMPLES)
 
     assert offenders((name for name in MODULES if name.startswith(EXAMPLES + ".")), is_private) == []
 

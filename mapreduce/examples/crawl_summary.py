@@ -13,7 +13,7 @@ from io import BytesIO
 from typing import Any, BinaryIO
 from urllib.parse import urlsplit
 
-from mapreduce import Job, reader, task
+from ringreduce import Job, reader, task
 
 Fields = dict[str, str]
 Record = tuple[Fields, bytes]

@@ -14,7 +14,7 @@ import re
 import sys
 from collections.abc import Iterable, Iterator
 
-from mapreduce import Job, JobError, task
+from ringreduce import Job, JobError, task
 
 Degrees = tuple[int, int]  # edges that come in, edges that go out
 # Two numbers, or two names before networkx's attributes: what follows them may contain any separator.

@@ -8,7 +8,7 @@ several batches or tasks, so the reducer removes duplicates too.
 
 from collections.abc import Iterable, Iterator
 
-from mapreduce import Job, batch, task
+from ringreduce import Job, batch, task
 
 
 @batch("text")

@@ -9,7 +9,7 @@ before the orders, so the reducer holds one customer in memory and streams the o
 
 from collections.abc import Iterable, Iterator
 
-from mapreduce import Csv, Job, task
+from ringreduce import Csv, Job, task
 
 Row = dict[str, str]
 CUSTOMER, ORDER = 0, 1

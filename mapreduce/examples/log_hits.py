@@ -9,7 +9,7 @@ A line may begin with a virtual host.  Lines in other formats are skipped and co
 import re
 from collections.abc import Iterable, Iterator
 
-from mapreduce import Job, Text, task
+from ringreduce import Job, Text, task
 
 LINE = re.compile(
     r'(?P<first>\S+) (?P<second>\S+) .*?\] "(?P<request>(?:[^"\\]|\\.)*)" \d{3} (?P<bytes>\d+|-)'

@@ -9,7 +9,8 @@ drop repetitions; the reducer counts.
 import re
 from collections.abc import Iterable, Iterator
 
-from mapreduce import Job, Text, task
+from ringreduce import Job, Text, task
+
 from mapreduce.examples.log_hits import LINE, url_of
 
 HOST = re.compile(r"[^:]+:\d+")

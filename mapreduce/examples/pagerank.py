@@ -20,7 +20,8 @@ from operator import itemgetter
 from typing import Any
 from zlib import crc32
 
-from mapreduce import Job, Step, batch, identity, task
+from ringreduce import Job, Step, batch, identity, task
+
 from mapreduce.examples.degrees import edge_of
 
 BLOCKS = 16  # a block is held in memory: more blocks for larger graphs

@@ -8,7 +8,7 @@ Records with equal keys stay in the order of the input.  The records are the one
 
 from collections.abc import Iterator
 
-from mapreduce import FixedLength, Job, TotalOrder, identity
+from ringreduce import FixedLength, Job, TotalOrder, identity
 
 RECORD_BYTES = 100
 KEY_BYTES = 10

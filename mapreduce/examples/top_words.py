@@ -9,7 +9,8 @@ that the only reduce task chooses among k words a task, however many words there
 from collections.abc import Iterable, Iterator
 from heapq import nsmallest
 
-from mapreduce import Job, Step, task
+from ringreduce import Job, Step, task
+
 from mapreduce.examples.wordcount import job as wordcount
 
 Count = tuple[str, int]

@@ -8,7 +8,7 @@ equally large.  The reducer `identity` passes each line on as often as it occurs
 
 from collections.abc import Iterator
 
-from mapreduce import Job, TotalOrder, identity
+from ringreduce import Job, TotalOrder, identity
 
 
 def mapper(line: str) -> Iterator[tuple[str, None]]:

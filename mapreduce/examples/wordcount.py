@@ -5,7 +5,7 @@ ringreduce run wordcount books/ -o counts
 
 from collections.abc import Iterable, Iterator
 
-from mapreduce import Job
+from ringreduce import Job
 
 
 def mapper(line: str) -> Iterator[tuple[str, int]]:

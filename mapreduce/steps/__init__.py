@@ -1,4 +1,4 @@
-"""Ready-made steps: `from mapreduce import steps`, then `steps.count(by="city", reader=Csv())`.
+"""Ready-made steps: `from ringreduce import steps`, then `steps.count(by="city", reader=Csv())`.
 
 Each function returns a `Job` of one step, to run or to chain with `then`. The step runs on Arrow columns if
 the `[arrow]` extra is installed and its input has typed columns, and in plain Python otherwise. Both give the

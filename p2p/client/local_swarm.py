@@ -47,7 +47,12 @@ class LocalSwarm(Swarm):
     """
 
     def __init__(
-        self, peers: int = 3, *, slots: int | None = None, data: Path | None = None, quiet: bool = True
+        self,
+        peers: int = 3,
+        *,
+        slots: int | None = None,
+        data: str | os.PathLike[str] | None = None,
+        quiet: bool = True,
     ) -> None:
         if not isinstance(peers, int) or isinstance(peers, bool):
             raise TypeError(f"peers: expected a number, got {peers!r}")
@@ -59,7 +64,10 @@ class LocalSwarm(Swarm):
         self.keys_directory = keys = directory / "keys"
         options = ["--keys", str(keys), *(["--slots", str(slots)] if slots is not None else [])]
         self.local = LocalPeers(
-            data=data or directory, options=options, quiet=quiet, holding=(self._held, *self._work.locks)
+            data=Path(data or directory),
+            options=options,
+            quiet=quiet,
+            holding=(self._held, *self._work.locks),
         )
         try:
             self.local.start(peers)
@@ -76,8 +84,14 @@ class LocalSwarm(Swarm):
         return made
 
     def kill(self, node: str) -> PeerProcess:
-        """Kill a peer, by its node id or its address, without any warning; returns it."""
-        peer = next(peer for peer in self.local.peers if node in (peer.id, peer.address))
+        """Kill a peer, by its node id or its address, without any warning; returns it.
+
+        Raises:
+            ValueError: this swarm has no such peer.
+        """
+        peer = next((peer for peer in self.local.peers if node in (peer.id, peer.address)), None)
+        if peer is None:
+            raise ValueError(f"there is no peer {node!r}; the addresses are {', '.join(self.peers)}")
         peer.process.send_signal(signal.SIGKILL)
         peer.process.wait()
         return peer

@@ -9,7 +9,7 @@
     swarm.put("books/", "books")
     swarm.submit(job, "ring:books/")
 
-What a job is when it has been handed in is a `p2p.client.jobs.JobHandle`; files are put, listed and
+A submitted job is a `p2p.client.jobs.JobHandle`; files are put, listed and
 fetched by their names on the ring."""
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class Swarm:
 
     Raises:
         BadAddress: no peer is named, or one of them is no address.
-        KeysMissing, KeysUnusable: as `p2p.transport.key_source.KeySource`.
+        KeysMissing, KeysUnusable: there are no such keys, or they are damaged.
     """
 
     def __init__(

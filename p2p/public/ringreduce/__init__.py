@@ -7,16 +7,43 @@ These are the public names of the packages `mapreduce` and `p2p`.  Each is loade
 
 from __future__ import annotations
 
-import mapreduce
-import p2p
+import os
+import sys
+from importlib.machinery import PathFinder
 
 __version__: str
+
+
+def _refuse_shadows() -> None:
+    """Name a user's module that hides one of our packages, before an import would execute it."""
+    for name in ("mapreduce", "p2p", "membership"):
+        if name in sys.modules:
+            path = getattr(sys.modules[name], "__file__", None)
+        else:
+            path = getattr(PathFinder.find_spec(name), "origin", None)
+        if path is None or not os.path.isfile(path):  # in an archive, or found by an import hook
+            continue
+        directory, file = os.path.split(path)
+        is_package = file.startswith("__init__.")
+        if not (is_package and os.path.exists(os.path.join(directory, "py.typed"))):
+            raise ImportError(
+                f"{directory if is_package else path} hides the package {name!r}, which is a part of "
+                "ringreduce: give it another name",
+                name=name,
+                path=path,
+            )
+
+
+_refuse_shadows()
 
 TYPE_CHECKING = False  # importing `typing` takes longer than all of this
 if TYPE_CHECKING:
     from mapreduce import *  # noqa: F403  # each package's __all__ is the one list of its names
     from p2p import *  # noqa: F403
 else:
+    import mapreduce
+    import p2p
+
     __all__ = sorted([*mapreduce.__all__, *p2p.__all__])  # noqa: PLE0605
 
     def __getattr__(name: str) -> object:
