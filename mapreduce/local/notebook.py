@@ -11,12 +11,13 @@ from __future__ import annotations
 import importlib
 import sys
 import time
-from html import escape
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from mapreduce.report.progress import BAR_AFTER_S, Progress, line
 
-__all__ = ["NotebookProgress", "notebook_progress"]
+__all__ = ["NotebookProgress", "notebook_progress", "shown_in_notebook"]
 
 
 class NotebookProgress:
@@ -36,6 +37,8 @@ class NotebookProgress:
         elapsed_s = time.monotonic() - self._started_s
         if elapsed_s < BAR_AFTER_S:
             return
+        from html import escape
+
         text = line(progress, elapsed_s)
         bar = f'<progress value="{progress.fraction:.3f}"></progress> {escape(text)}'
         self._show({"text/plain": text, "text/html": bar})
@@ -59,3 +62,18 @@ def notebook_progress() -> NotebookProgress | None:
     if shell is None or type(shell).__name__ == "TerminalInteractiveShell":
         return None
     return NotebookProgress(importlib.import_module("IPython.display").display)
+
+
+@contextmanager
+def shown_in_notebook(
+    on_progress: Callable[[Progress], object] | None,
+) -> Iterator[Callable[[Progress], object]]:
+    """Yield the caller's function for progress; without one, a function that draws a bar in a notebook."""
+    bar = notebook_progress() if on_progress is None else None
+    if bar is None:
+        yield on_progress or (lambda _: None)
+        return
+    try:
+        yield bar.update
+    finally:
+        bar.close()

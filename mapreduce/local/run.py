@@ -23,6 +23,7 @@ from mapreduce.job import Job
 from mapreduce.loading.code import pack
 from mapreduce.loading.relative_paths import side_file_paths
 from mapreduce.local.engine import Engine
+from mapreduce.local.notebook import shown_in_notebook
 from mapreduce.local.results import LocalResult
 from mapreduce.machine import MIN_MEMORY_BYTES, room_for_tasks, usable_cores
 from mapreduce.outputs.places import place_of
@@ -42,7 +43,6 @@ from mapreduce.work_directory import WorkDirectory
 if TYPE_CHECKING:
     from mapreduce.engines.executor import ClusterExecutor
     from mapreduce.outputs.publishing import Output
-    from mapreduce.report.progress import Progress
 
 _T = TypeVar("_T")
 
@@ -169,7 +169,7 @@ def _run_in(
             work=work.path,
             side_files=side_files,
             target=target,
-            on_progress=_wrap_callback_errors(_progress_callback(options, stack)),
+            on_progress=_wrap_callback_errors(stack.enter_context(shown_in_notebook(options["on_progress"]))),
             on_message=tell,
             executor=cluster,
         )
@@ -207,16 +207,6 @@ def _expanded(inputs: Sequence[str], options: RunOptions, work: str, remarks: Re
         if options["inline"]:
             _read_from_terminal()
     return expand(inputs, stdin_path=stdin_path, hidden=options["hidden"], remarks=remarks)
-
-
-def _progress_callback(options: RunOptions, stack: ExitStack) -> Callable[[Progress], object]:
-    if options["on_progress"] is None and "IPython" in sys.modules:
-        from mapreduce.local.notebook import notebook_progress
-
-        if (bar := notebook_progress()) is not None:
-            stack.callback(bar.close)
-            return bar.update
-    return options["on_progress"] or (lambda _: None)
 
 
 def _with_critical_path(report: dict[str, Any]) -> dict[str, Any]:

@@ -65,24 +65,23 @@ def spec_of(
     if partitions is not None and not 1 <= partitions <= MAX_PARTITIONS:
         raise UsageError(f"{partitions} partitions: on a swarm choose 1 to {MAX_PARTITIONS:,}")
     order = execution_order(job.steps)
+    # A field of the plan takes the option of its name, unless it is computed here.
+    stored = {field: value for field, value in options.items() if field in JobPlan.__struct_fields__}
     try:
-        plan = JobPlan(
-            name=name if name and job.name == UNNAMED else job.name,
-            steps=tuple(
-                [_step(name, job.steps[name], order, sources, partitions, split_bytes) for name in order]
+        computed: dict[str, Any] = {
+            "name": name if name and job.name == UNNAMED else job.name,
+            "steps": tuple(
+                [_step(one, job.steps[one], order, sources, partitions, split_bytes) for one in order]
             ),
-            replicas=options["replicas"],
-            strict_replicas=options["strict_replicas"],
-            split_bytes=split_bytes,
-            out_format=_stored_format(options),
-            max_attempts=job.max_attempts,
-            task_timeout_s=job.task_timeout_s,
-            priority=options["priority"],
-            ttl_s=float(options["ttl_s"]),
-            python=f"{sys.version_info.major}.{sys.version_info.minor}",
-            fresh=job.fresh,
-            max_runtime_s=job.max_runtime_s,
-        )
+            "out_format": _stored_format(options),
+            "ttl_s": float(options["ttl_s"]),
+            "python": f"{sys.version_info.major}.{sys.version_info.minor}",
+            "max_attempts": job.max_attempts,
+            "task_timeout_s": job.task_timeout_s,
+            "max_runtime_s": job.max_runtime_s,
+            "fresh": job.fresh,
+        }
+        plan = JobPlan(**{**stored, **computed})
     except ValueError as error:
         raise UsageError(str(error)) from None
     values = {**job.params, **(options["params"] or {})}

@@ -8,7 +8,8 @@ Everything else is derived from the entry:
 * the reference, in the docstrings of `RunOptions` and `SubmitOptions`.
 
 Each entrance fills in the defaults and passes the dict on whole. To add an option, declare it here and read
-it where it takes effect. If peers need it, store it in `mapreduce.specs.spec.JobPlan`.
+it where it takes effect. If peers need it, give `mapreduce.specs.spec.JobPlan` a field of the same name.
+Peers of earlier releases ignore such a field; see `Step.limit` for one that they must refuse.
 
 The idea of one table for all entrances is that of mrjob's `options.py`.
 """

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+import weakref
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from functools import cache
@@ -15,13 +16,14 @@ from typing import TYPE_CHECKING, Any
 
 from mapreduce.report.job_report import check_reports, is_page, write_bad_records, write_report
 from mapreduce.specs.options import JobOptions, output_style
-from p2p.client.jobs import JobClient, JobEvent, JobHandle
+from p2p.client.jobs import ID_CHARS, JobClient, JobEvent, JobHandle
 from p2p.errors import PeerError
 
 if TYPE_CHECKING:
     from mapreduce.outputs.result import Result
     from mapreduce.traces.trace import JobTrace
     from p2p.client.results import SwarmResult
+    from p2p.messages.jobs import JobView
 
 __all__ = ["DeliveringHandle", "check_destinations", "print_message", "run_to_end"]
 
@@ -46,6 +48,25 @@ class DeliveringHandle(JobHandle):
         # Without the input from memory, which may be large.
         self._options: JobOptions = {**options, "lines": None, "records": None, "code": None}
         self._is_delivered = False
+        named = [str(path) for path in (options["output"], options["report"], options["bad_records"]) if path]
+        self._warn_unwritten = weakref.finalize(
+            self,
+            options["on_message"] or print_message,
+            f"warning: {', '.join(named)} not written: nothing has waited for job {job[:ID_CHARS]}; call "
+            "wait() or result() on the handle that submit returns",
+        )
+        if not named:
+            self._warn_unwritten.detach()
+
+    def close(self) -> None:
+        """Like `JobHandle.close`; warns if files that the options name were not written."""
+        self._warn_unwritten()
+        super().close()
+
+    def cancel(self) -> JobView | None:
+        """See `JobHandle.cancel`."""
+        self._warn_unwritten.detach()
+        return super().cancel()
 
     def events(self, timeout_s: float | None = None) -> Iterator[JobEvent]:
         """Like `JobHandle.events`; at the job's end, write what the options name."""
@@ -68,6 +89,7 @@ class DeliveringHandle(JobHandle):
     def _deliver_once(self) -> None:
         if self._is_delivered:
             return
+        self._warn_unwritten.detach()
         self._is_delivered = True  # already now: `result` follows the job again
         try:
             self._deliver()

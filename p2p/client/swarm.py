@@ -137,9 +137,16 @@ class Swarm:
         unused = [name for name in LOCAL_ONLY if name not in ("on", "temp_dir")]
         for warning in without_effect(options, unused, "on a swarm, whose peers have their own settings"):
             tell(warning)
-        with self._submit(
-            job, inputs, options, lambda line: line.startswith("warning") and tell(line)
-        ) as handle:
+        from mapreduce.local.notebook import shown_in_notebook
+
+        def tell_warnings(line: str) -> None:
+            if line.startswith("warning: "):
+                tell(line)
+
+        with (
+            shown_in_notebook(options["on_progress"]) as options["on_progress"],
+            self._submit(job, inputs, options, tell_warnings) as handle,
+        ):
             for warning in handle.warnings:
                 tell(f"warning: {warning}")
             return run_to_end(handle, options["temp_dir"])

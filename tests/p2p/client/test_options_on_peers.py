@@ -113,6 +113,12 @@ def test_what_a_task_says_it_does_reaches_the_progress(swarm: LocalSwarm, tmp_pa
     Job(mapper, name="Wörter zählen").run(lines=["a"], on=swarm, on_progress=on_progress, max_runtime_s=60)
 
 
+def test_an_output_that_nobody_waits_for_gives_a_warning(swarm: LocalSwarm, tmp_path: Path) -> None:
+    told: list[str] = []
+    swarm.submit(COUNT, lines=["1"], output=tmp_path / "out", on_message=told.append).close()
+    assert f"{tmp_path / 'out'} not written" in told[-1]
+
+
 def test_a_result_as_input_is_pointed_to_records(swarm: LocalSwarm) -> None:
     result: Any = COUNT.run(lines=["1", "8"], on=swarm)
     swap = Job(lambda key, count: [(count, key)])

@@ -17,6 +17,7 @@ import tempfile
 import time
 from collections import Counter
 from contextlib import chdir
+from dataclasses import replace
 from pathlib import Path
 from types import FrameType
 
@@ -56,6 +57,7 @@ def profiled(question: Question, inputs: list[Path]) -> Row:
     """Run a question's job and return its row of the table."""
     given = dict(option.split("=") for option in question.options if "=" in option)
     job, _, params = load(str(REPOSITORY / question.job), given)
+    job = replace(job, params={**job.params, **params})  # with the arguments of a function that makes the job
     out_format = "msgpack" if "msgpack" in question.options else "text"
     spent_ns: Counter[str] = Counter()
     last_ns = time.thread_time_ns()
@@ -70,9 +72,7 @@ def profiled(question: Question, inputs: list[Path]) -> Row:
         signal.signal(signal.SIGPROF, sample)
         signal.setitimer(signal.ITIMER_PROF, SAMPLE_INTERVAL_S, SAMPLE_INTERVAL_S)
         try:
-            result = job.run(
-                names, output=f"{directory}/out", out_format=out_format, params=params, inline=True
-            )
+            result = job.run(names, output=f"{directory}/out", out_format=out_format, inline=True)
         finally:
             signal.setitimer(signal.ITIMER_PROF, 0)
     shares = (f"{spent_ns[phase] / max(1, spent_ns.total()):.0%}" for phase in PHASES)
