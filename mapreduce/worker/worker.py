@@ -183,6 +183,12 @@ class Worker:
             out.append(Announce(event=JobEnded(job=message.job, status=message.status)))
         return out + self._fill(now)
 
+    def carry_over(self, job: str, ballot: int, generation: int) -> None:
+        """Keep a job's attempts in a new generation, which continues all that leadership `ballot` chose."""
+        known = self._jobs.get(job)
+        if known is not None and not is_another_generation(*sorted((known.ballot, ballot))):
+            known.ballot = max(known.ballot, generation)
+
     def forget(self, job: str) -> None:
         """Forget an expired job without asking for its outcome."""
         known = self._jobs.get(job)

@@ -26,7 +26,8 @@ any        the winner's first record arrives, and `may_replace` it     pair, in 
 =========  ==========================================================  ===========================
 
 Peers meet by exchanging their `Standing`. The side with the better end wins: COMMITTED, then CANCELLED, then
-FAILED, then a job that still runs. Of two running branches the one with more committed tasks wins.
+FAILED, then a job that still runs. Of two running branches the one with more committed tasks wins. A peer
+without a vote takes part with its copy of a final record (`p2p.jobs.result_records`), if it has one.
 
 Why it is safe
 --------------
@@ -39,7 +40,8 @@ Why it is safe
    both votes then show. Such a vote founds no branch while the job runs, and a branch names no keepers. A
    peer leaves `absent` only in a generation that needs its vote, which it casts by giving up its own branch.
 4. *Each result is whole.* A merge takes one side's record as it is. The sides number their attempts
-   differently (`generation_after`), and a worker drops its attempts when the generation changes.
+   differently (`generation_after`), and a worker drops its attempts when the generation changes. Only the
+   founder's worker keeps them, if by point 1 the new record continues all that they are based on.
 5. *No end is lost to a worse one.* Elsewhere the later generation wins. A member of a pair or a branch
    instead ignores other generations, except for a record that ends at least as well as its own. It checks
    this when the record arrives, so a cancel that overtakes the meeting counts. Each refusal starts another
@@ -212,19 +214,30 @@ def on_meeting(mine: Standing, theirs: Standing) -> Move:
     if theirs.group is None:
         return Move.MERGE if other.node in mine.absent else Move.NONE
     lead = mine.group.place.generation - theirs.group.place.generation
-    if lead == 0:
+    if abs(lead) < LEAST_LEAP:  # a stored record gives its ballot, which is a little above its generation
+        return Move.NONE
+    if _shields_locks(mine, theirs) or _shields_locks(theirs, mine):
         return Move.NONE
     if _merit(mine, theirs, lead) < _merit(theirs, mine, -lead):
-        is_replaced = lead < 0 and not theirs.absent and me not in theirs.group.members
+        is_replaced = lead < 0 and me.node not in theirs.absent and me not in theirs.group.members
         return Move.RETIRE if is_replaced else Move.REPLY
     if lead > 0 and other in mine.group.members:
         return Move.RESEND
-    if lead > 0 and not mine.absent:
+    if lead > 0 and other.node not in mine.absent:
         return Move.REPLY
-    # A merge founds the locks anew. They are unused if we were needed for them, or if the job has ended.
-    if theirs.uses_locks and me not in theirs.group.members and not mine.status.is_final:
-        return Move.NONE
     return Move.MERGE
+
+
+def _shields_locks(one: Standing, branch: Standing) -> bool:
+    """Whether a later, running branch must leave a generation alone, since a merge founds the locks anew.
+
+    A generation that needed the branch's own vote has granted none.
+    """
+    if not one.uses_locks or not branch.absent or branch.status.is_final:
+        return False
+    assert one.group is not None
+    assert branch.group is not None
+    return one.group.place < branch.group.place and branch.acceptor not in one.group.members
 
 
 def _merit(one: Standing, other: Standing, lead: int) -> tuple[int, int, int]:

@@ -5,6 +5,7 @@ or a branch. Once a second, and when a peer dies, it
 
 * founds a branch for each pair whose partner is gone, running jobs first;
 * sends the `Standing` of each branch to the other peers, less often while the ring does not change;
+* stops watching an ended job once its final record is stored;
 * fetches missing specs, without which a survivor could neither run a job nor list its result;
 * tells this peer's worker of an end that came with a new generation, since no leader announces that.
 
@@ -29,7 +30,7 @@ from mapreduce.protocol.stages import StageGraph
 from mapreduce.worker.worker import Worker
 from membership.consensus.acceptor import Vote
 from membership.consensus.messages import Accept, Birth, Hearing, Heartbeat
-from membership.consensus.register import NO_BALLOT, AcceptorId, Group, Record
+from membership.consensus.register import NO_BALLOT, AcceptorId, Group, Place, Record
 from membership.view import NodeId, Status
 from p2p.engine.arrivals import JobArrivals
 from p2p.engine.context import Context
@@ -39,8 +40,9 @@ from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
 from p2p.jobs import pair_rules as rules
 from p2p.jobs.pair_rules import Move, Standing
+from p2p.jobs.result_records import ResultRecords
 from p2p.messages.keys import GIVEN_UP_META, JOB_KEY, nodes_of
-from p2p.messages.results import TimeIsOver
+from p2p.messages.results import AskKept, KeepRecord, TimeIsOver
 
 __all__ = ["JobPairs"]
 
@@ -82,6 +84,7 @@ class JobPairs(JobPart):
         registers: its votes.
         worker: knows the leaderships of jobs, and hears of their ends.
         arrivals: brings specs here.
+        records: the stored final records, which need no quorum.
     """
 
     def __init__(
@@ -92,6 +95,7 @@ class JobPairs(JobPart):
         registers: JobRegisters,
         worker: Worker,
         arrivals: JobArrivals,
+        records: ResultRecords,
     ) -> None:
         self._context = context
         self._table = table
@@ -99,6 +103,7 @@ class JobPairs(JobPart):
         self._registers = registers
         self._worker = worker
         self._arrivals = arrivals
+        self._records = records
         self._rng = random.Random(f"{context.me} {context.swim.me.session}")
         self._watched: dict[str, _Watched] = {}
         self._here: set[NodeId] = set()
@@ -184,6 +189,13 @@ class JobPairs(JobPart):
         vote, watched = self._vote(job), self._watched[job]
         if vote is None or vote.place.generation != watched.generation:
             return None  # `vote_saved` is about to be called
+        if (
+            vote.record.terminal
+            and not (watched.absent or watched.has_news)
+            and self._records.stored_number(job)
+        ):
+            del self._watched[job]  # the result is maintained without its register
+            return None
         if (partner := self._lost_partner(vote, now)) is not None and not self._obstacle(vote):
             return partial(self._continue_alone, job, vote, partner)
         has_plan = self._table.plan(job) is not None
@@ -249,6 +261,9 @@ class JobPairs(JobPart):
         first = replace(restarted(record, generation, event), absent=missing)
         payload, terminal = self._table.packed(first), first.status.is_final
         born = Record(generation=generation, epoch=0, members=members, terminal=terminal, payload=payload)
+        vote = self._vote(record.job)
+        if vote is not None and len(vote.record.members) <= 2 and not record.lock_members:
+            self._worker.carry_over(record.job, record.ballot, generation)
         self._registers.found(JOB_KEY + record.job, born, now)
 
     def _highest_ballot(self, job: str, record: JobRecord | None) -> int:
@@ -302,8 +317,14 @@ class JobPairs(JobPart):
             uses_locks=bool(record.lock_members) and not record.status.is_final,
         )
 
+    def _standing_of_copy(self, record: JobRecord, other: NodeId) -> Standing:
+        """Return our standing with a stored final record instead of a vote: a branch of this peer alone."""
+        me = self._registers.me
+        group = Group(key=JOB_KEY + record.job, place=Place(record.ballot, 0), members=(me,))
+        return replace(self._standing(record.job), group=group, status=record.status, absent=(other,))
+
     def admits(self, message: Any, sender: NodeId, now: float) -> bool:
-        """Whether a message of a register or a leader, or a `TimeIsOver`, may be delivered.
+        """Whether a message of a register, a leader or a keeper of results may be delivered.
 
         One of a rival generation is answered with our standing instead.
         """
@@ -330,6 +351,8 @@ class JobPairs(JobPart):
                 return place.generation > ours
             case Heartbeat(fence=fence) | Hearing(fence=fence) if fence is not None:
                 return fence.place.generation > ours
+            case AskKept(record=number) | KeepRecord(record=number):
+                return is_another_generation(ours, number)
             case TimeIsOver():
                 return sender in watched.absent  # its branch has expired; ours has its own end
         ballot = getattr(message, "ballot", None)  # of a leader: its generation plus the takeovers since
@@ -341,7 +364,10 @@ class JobPairs(JobPart):
         if self._table.is_gone(job) or not rules.is_present(theirs.acceptor, self._context.view):
             return
         mine, vote, known = self._standing(job), self._vote(job), self._registers.job_group(job)
-        if vote is None and known and theirs.group and known.place > theirs.group.place:
+        record = self._records.latest(job) if vote is None else self._table.record_in(vote.record)
+        if vote is None and record is not None and theirs.group is not None:
+            mine = self._standing_of_copy(record, sender)
+        elif vote is None and known and theirs.group and known.place > theirs.group.place:
             return  # we have retired, and the members of the later group answer
         match move := rules.on_meeting(mine, theirs):
             case Move.NONE:
@@ -352,13 +378,14 @@ class JobPairs(JobPart):
             case Move.RETIRE:
                 assert theirs.group is not None
                 # Its birth does not depend on our generation, so it need not be settled yet.
-                self._registers.learn(replace(theirs.group, settled=True), now)
+                if vote is not None:
+                    self._registers.learn(replace(theirs.group, settled=True), now)
             case Move.RESEND:
                 assert vote is not None
                 self._context.say(sender, _replayed(JOB_KEY + job, vote, theirs.acceptor))
             case Move.MERGE:
-                assert vote is not None
-                self._merge(self._table.record_in(vote.record), theirs, now)
+                assert record is not None
+                self._merge(record, theirs, now)
             case _:
                 assert_never(move)
 

@@ -31,6 +31,7 @@ from dataclasses import dataclass
 from mapreduce.protocol.generations import is_another_generation
 from mapreduce.protocol.record import JobRecord
 from p2p.errors import MalformedFrame, NewerFormat
+from p2p.jobs.pair_rules import may_replace
 from p2p.jobs.views import row_of
 from p2p.messages.jobs import JobRow
 from p2p.messages.keys import SPEC_ATTEMPT
@@ -72,6 +73,11 @@ class ResultRecords:
         if record is not None:
             self._cache(record)
         return record
+
+    def latest(self, job: str) -> JobRecord | None:
+        """Return the job's final record even if it is superseded, to compare it with the later generation."""
+        summary = self._summaries.get(job)
+        return None if summary is None else self._cached.get(job) or self._read(job, summary.number)
 
     def row(self, job: str) -> JobRow | None:
         """Return the summary of a job's final record, without name and group. This reads no file."""
@@ -122,6 +128,8 @@ class ResultRecords:
         number, known = self.number_of(record), self._summaries.get(record.job)
         if known is not None and known.number > number:
             return False
+        if known is not None and not may_replace(known.row.state, record.status):
+            return False  # the better end comes back in a still later generation
         self._summaries[record.job] = _Summary(number, row_of(record, None, (), is_fresh=True))
         self._cache(record)
         return True

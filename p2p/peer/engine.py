@@ -42,7 +42,7 @@ from p2p.jobs.result_keeper import ResultKeeper
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, LOCK_KEY, nodes_of
-from p2p.messages.results import TimeIsOver
+from p2p.messages.results import AskKept, KeepRecord, TimeIsOver
 from p2p.messages.ring import ClockIs
 from p2p.peer.handover import Handover
 from p2p.peer.parts import EngineParts
@@ -91,7 +91,7 @@ _TO_WORKER = frozenset(get_args(m.ToWorker))
 _TO_LEADER = frozenset(get_args(m.ToLeader))
 _FROM_CLIENTS = frozenset(get_args(Request))
 _OF_CANDIDATES = frozenset((AskHearing, Prepare))
-_OF_GENERATIONS = _REGISTER_MESSAGES | _TO_WORKER | {TimeIsOver}
+_OF_GENERATIONS = _REGISTER_MESSAGES | _TO_WORKER | {TimeIsOver, AskKept, KeepRecord}
 _LOCKS = frozenset((WantLocks, HasLocks))
 
 

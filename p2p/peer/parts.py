@@ -208,7 +208,7 @@ class EngineParts:
         self.lifetimes.remains = self.results
         self.ring_inputs = RingInputs(context, store, runner, self.arrivals, blocks, self._task_failed)
         self.locks = JobLocks(context, table, registers, runner, self.leading, jobs)
-        self.pairs = JobPairs(context, table, queue, registers, worker, self.arrivals)
+        self.pairs = JobPairs(context, table, queue, registers, worker, self.arrivals, records)
         knowledge = JobKnowledge(
             context, table, registers, self.leading, self.finals, self.admission, self.pairs, self.locks
         )

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from mapreduce.protocol.generations import is_another_generation
+from mapreduce.protocol.generations import LEAST_LEAP, is_another_generation
 from mapreduce.protocol.record import JobStatus, born
 from membership.consensus.register import AcceptorId, Group, Place, Record
 from membership.features import said_of_us
@@ -80,7 +80,7 @@ def test_the_two_sides_never_number_their_attempts_alike() -> None:
 
 
 def branch(me: AcceptorId, other: AcceptorId, generation: int, status: JobStatus, done: int) -> Standing:
-    group = Group(key=JOB_KEY + JOB, place=Place(generation, 0), members=(me,))
+    group = Group(key=JOB_KEY + JOB, place=Place(generation * LEAST_LEAP, 0), members=(me,))
     return Standing(job=JOB, acceptor=me, group=group, status=status, done=done, absent=(other.node,))
 
 
@@ -94,6 +94,6 @@ def test_of_two_branches_exactly_one_merges_and_the_other_admits_its_record() ->
 
 
 def test_a_running_branch_does_not_replace_a_generation_whose_locks_may_be_held() -> None:
-    group = Group(key=JOB_KEY + JOB, place=Place(1, 0), members=(A, B))
+    group = Group(key=JOB_KEY + JOB, place=Place(LEAST_LEAP, 0), members=(A, B))
     locking = Standing(job=JOB, acceptor=A, group=group, uses_locks=True)
     assert on_meeting(branch(C, B, 2, JobStatus.RUNNING, 9), locking) is Move.NONE

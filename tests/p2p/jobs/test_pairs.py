@@ -25,13 +25,14 @@ from tests.p2p.memory_swarm import WALL_S, Asker, MemorySwarm, Node
 
 pytestmark = pytest.mark.slow
 
+RUN = "p2p.files.task_inputs.RingInputs.run"
 LONG_S = 60.0
 SPEC = pack_spec(JobSpec(plan=PLAN, code=JobCode(job=b"", files={}, file=None, digest="")))
 
 
 @pytest.fixture
 def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MemorySwarm]:
-    monkeypatch.setattr("p2p.files.task_inputs.RingInputs.run", lambda *_: None)  # tasks never end
+    monkeypatch.setattr(RUN, lambda *_: None)  # tasks never end
     made = MemorySwarm(tmp_path)
     made.meta.update(said_of_us())
     yield made
@@ -66,7 +67,8 @@ def mend(swarm: MemorySwarm) -> None:
 
 def join(swarm: MemorySwarm, name: str, through: Node) -> Node:
     node = swarm.add(name, [through.end.address])
-    node.engine.parts.store.put(JOB, SPEC_STAGE, 0, SPEC_ATTEMPT, SPEC)
+    if node.engine.parts.table.plan(JOB) is None:
+        node.engine.parts.store.put(JOB, SPEC_STAGE, 0, SPEC_ATTEMPT, SPEC)
     return node
 
 
@@ -136,6 +138,39 @@ def test_the_survivor_continues_with_all_that_was_committed(swarm: MemorySwarm, 
     assert swarm.run(2.0, lambda: leads(pair[0]))
     assert record(pair[0]).counters == {"lines": 7}
     assert_goes_on(swarm)
+
+
+def test_the_survivors_running_task_outlives_the_loss_and_the_return_of_the_other(
+    swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    runs: list[str] = []
+    monkeypatch.setattr("p2p.jobs.vetting.JobVetting.open_files", lambda *_: None)
+    monkeypatch.setattr(RUN, lambda inputs, *_: runs.append(inputs._context.me))
+    begin(swarm)
+    (survivor,) = runs
+    (lost,) = swarm.nodes.keys() - {survivor}
+    lose(swarm, [lost], wipe=False)
+    swarm.run(3.0)
+    back = join(swarm, lost, swarm.nodes[survivor])
+    swarm.run(5.0)
+    assert (keepers(back), runs) == ({"a", "b"}, [survivor])
+
+
+def test_a_result_outlives_its_keeper_and_the_return_of_a_peer_that_cancelled_the_job(
+    swarm: MemorySwarm,
+) -> None:
+    a, b = begin(swarm)
+    cut(swarm, [a], [b])
+    end(swarm, a, JobStatus.COMMITTED)
+    end(swarm, b, JobStatus.CANCELLED)
+    view(swarm, a)
+    swarm.crash(b.id)
+    c = join(swarm, "c", a)
+    assert swarm.run(LONG_S, lambda: bool(c.engine.parts.finals.records.stored_number(JOB)))
+    lose(swarm, [a.id])
+    b = join(swarm, b.id, c)
+    swarm.run(15.0)
+    assert view(swarm, b).state is view(swarm, c).state is JobStatus.COMMITTED
 
 
 def test_the_only_peer_that_comes_back_after_a_power_cut_continues(swarm: MemorySwarm) -> None:
