@@ -54,10 +54,12 @@ from mapreduce.copies.placement import can_work
 from mapreduce.errors import RanTooLong
 from mapreduce.leader.counts import Numbers, note_chosen
 from mapreduce.leader.current_stage import CurrentStage
+from mapreduce.leader.departures import Departures, session_of
 from mapreduce.leader.endings import Ending
 from mapreduce.leader.inventories import Inventories
 from mapreduce.leader.openings import warnings_of
 from mapreduce.leader.outbox import Outbox
+from mapreduce.leader.peer_deaths import PeerDeaths
 from mapreduce.leader.proposals import Proposals
 from mapreduce.leader.runtime_limit import RuntimeLimit
 from mapreduce.leader.stage_run import StageRun
@@ -89,7 +91,7 @@ from mapreduce.protocol.messages import (
 from mapreduce.protocol.record import Failure, JobRecord
 from mapreduce.protocol.stages import StageGraph
 from mapreduce.specs.spec import JobPlan
-from membership.view import NodeId, Status, View
+from membership.view import NodeId, View
 
 __all__ = ["Leader", "LeaderPhase"]
 
@@ -174,6 +176,8 @@ class Leader:
         self._stalls = StallWatch(config.stall_s, inf)
         self._ending: Ending | None = None
         self._out = Outbox(record.job, wall_offset_s, self._proposals.note)
+        self._deaths = PeerDeaths(plan, record, view)
+        self._departures = Departures(self._stage, self._keeper, self._deaths, self._numbers, self._out)
 
     # -- what the shell calls ------------------------------------------------------------------------------
 
@@ -189,7 +193,7 @@ class Leader:
                 seat.knows_inventory = True
         self._out.event("leader", self._me, f"takes over from {self.record.leader or 'nobody'}", now)
         for node in fallen(self.record, self._view):
-            self._note_loss(node, now)
+            self._departures.log_death(node, now)
         for text in warnings_of(self._plan, len(self._view.ring_members)):
             self._out.event("warning", self._me, text, now)
         self._note_disks(now)
@@ -223,12 +227,13 @@ class Leader:
         before, self._view = self._view, view
         if self.phase is LeaderPhase.ENDED:
             return []
+        self._deaths.follow_view(view)
         came, gone = self._seats.follow(view)
         for seat in gone:
-            self._leave(seat, now)
-        anew = [seat for seat in self._seats if 0 < _session_of(seat, before) < _session_of(seat, view)]
+            self._departures.gone(seat, view, now)
+        anew = [seat for seat in self._seats if 0 < session_of(seat, before) < session_of(seat, view)]
         for seat in anew:  # before its first word: until then others' reports could count for what is lost
-            self._begin_anew(seat, _session_of(seat, view), now)
+            self._departures.restarted(seat, session_of(seat, view), now)
         self._note_disks(now)
         moved = self._keeper.on_view(view)
         if self.phase is LeaderPhase.TAKING_OVER:
@@ -314,6 +319,7 @@ class Leader:
             for source, order in self._keeper.unanswered(now):
                 self._out.send(source, replace(order, ballot=self.record.ballot))
             if self._stage.run is not None and self._may_grant:
+                self._deaths.note_silent(self._seats, self._stage.run, now - self._config.lease_s)
                 self._out.send_all(self._stage.run.tick(now))
         self._go_on(now)
         return self._out.take()
@@ -389,6 +395,7 @@ class Leader:
                 else:
                     seat.waiting_claim = message
             case Working():
+                self._deaths.worker_reported(seat)
                 if message.stage == run.stage.index:
                     self._out.send_all(run.working(seat, message, now))
             case Finished():
@@ -439,46 +446,20 @@ class Leader:
 
     def _same_process(self, seat: Seat, session: int, now: float) -> bool:
         """Notice when another process stands behind a name; False for what an earlier one said."""
-        known = _session_of(seat, self._view)
+        known = session_of(seat, self._view)
         if session < known:
             return False
         if session > known > 0:
-            self._begin_anew(seat, session, now)
+            self._departures.restarted(seat, session, now)
             if self._stage.run is not None:
                 self._make_offer()  # only of a new version does it count what others say that lies there
         seat.session = session
         return True
 
-    def _begin_anew(self, seat: Seat, session: int, now: float) -> None:
-        """Another process stands behind a name: it has nothing in hand, and may hold nothing."""
-        self._out.event("restarted", seat.node, "is another process than before", now)
-        run = self._stage.run
-        if run is not None:
-            run.leave(seat)
-        self._keeper.forget(seat.node)
-        if run is not None:
-            run.places_gone()
-        seat.begin_session(session)
-
     def _note_disks(self, now: float) -> None:
         """Tell of disks that take nothing any more, or do again; their places move with the view."""
         for node, text in self._disks.look(self._view):
             self._out.event("refuses", node, text, now)
-
-    def _note_loss(self, node: NodeId, now: float) -> None:
-        self._out.event("lost", node, "is dead", now)
-        self._numbers.unsaved_peers_lost += 1
-
-    def _leave(self, seat: Seat, now: float) -> None:
-        """A member is gone, with what it had in hand and all that it held."""
-        member = self._view.get(seat.node)
-        if member is not None and member.status is Status.LEFT:
-            self._out.event("left", seat.node, "has left", now)
-        else:
-            self._note_loss(seat.node, now)
-        if self._stage.run is not None:
-            self._stage.run.leave(seat)
-        self._keeper.forget(seat.node)
 
     # -- following the record --------------------------------------------------------------------------------
 
@@ -546,6 +527,8 @@ class Leader:
             message = f"job {self._plan.name!r}: {self._limit.text()}: {self.waiting_for}"
             self._limit.end()
             self._fail(Failure(kind=RanTooLong.__name__, message=message), now)
+        if self._stage.run is not None and (failure := self._deaths.judge(self._stage.run)) is not None:
+            self._fail(failure, now)
         if self.phase is LeaderPhase.RUNNING:
             for source, order in self._keeper.orders(now):
                 self._out.send(source, replace(order, ballot=self.record.ballot))
@@ -580,8 +563,11 @@ class Leader:
                 text = f"{len(loss.tasks)} outputs of stage {loss.stage} have no copy left"
                 self._out.event("again", self._me, text + ": they are made again", now)
         takes_over = self.phase is LeaderPhase.TAKING_OVER
+        run, deaths, is_urgent = self._stage.run, None, False
+        if run is not None:
+            deaths, is_urgent = self._deaths.change(self.record, self._seats.get(self._me), run)
         proposal = proposals.next(
-            self.record, self._stage.run, self._view, losses, now, takes_over=takes_over
+            self.record, run, self._view, losses, now, is_urgent=takes_over or is_urgent, deaths=deaths
         )
         if proposal is not None:
             self._out.add(Propose(job=self._job, proposal=proposal))
@@ -624,12 +610,6 @@ class Leader:
 
     def _drop(self, stages: Sequence[int]) -> DropOutputs:
         return DropOutputs(job=self._job, ballot=self.record.ballot, stages=tuple(stages))
-
-
-def _session_of(seat: Seat, view: View) -> int:
-    """The newest process that is known to stand behind a name; who has not spoken yet may be in the view."""
-    member = view.get(seat.node)
-    return max(seat.session, member.session if member is not None else 0)
 
 
 def _named(nodes: Iterable[NodeId]) -> str:

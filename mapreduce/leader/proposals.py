@@ -29,6 +29,7 @@ from mapreduce.protocol.changes import (
     CommitTasks,
     Fail,
     Finish,
+    NoteDeaths,
     Proposal,
     changed,
 )
@@ -131,7 +132,8 @@ class Proposals:
         losses: Sequence[Change],
         now: float,
         *,
-        takes_over: bool,
+        is_urgent: bool,
+        deaths: NoteDeaths | None = None,
     ) -> Proposal | None:
         """Return the next proposal if it is due or urgent.
 
@@ -141,16 +143,17 @@ class Proposals:
             view: membership's, to draw places for new stages.
             losses: what must be taken back.
             now: in seconds.
-            takes_over: it is to make the record name the leader, whatever else is in it.
+            is_urgent: propose now, even without changes, as a takeover must.
+            deaths: see `mapreduce.leader.peer_deaths`.
         """
         if self.last_word is not None:
             return self._begin_last(self.last_word, run, now)
-        if now < self._due_at and not losses and not takes_over:
+        if now < self._due_at and not losses and not is_urgent:
             return None
         if now >= self._due_at:
             self._due_at = inf
-        changes = self._changes(record, run, view, losses, now)
-        return self._begin(changes) if changes or takes_over else None
+        changes = self._changes(record, run, view, losses if deaths is None else [*losses, deaths], now)
+        return self._begin(changes) if changes or is_urgent else None
 
     def ended(self) -> Proposal | None:
         """Clear and return the pending proposal, which was chosen or never will be."""

@@ -93,6 +93,7 @@ class StageRun:
         self.ready: dict[int, Commit] = {}
         self.samples: dict[int, PackedColumn] = {}
         self.status = ""
+        self.suspects: tuple[int, ...] = ()  # see `mapreduce.leader.peer_deaths`
         self._workers: frozenset[NodeId] = frozenset()
         self._missing = MissingInputs()
         self._inputs = inputs
@@ -157,7 +158,8 @@ class StageRun:
         if seat.wants_any:
             return self.feed(seat, now) or [self._grant(seat, (), now), *self._help(now)]
         most = self._most(seat)
-        tasks = [t for t in dict.fromkeys(claim.tasks) if self.pool.waits(t) and self._may_run(seat.node, t)]
+        wanted = dict.fromkeys((*self.suspects, *claim.tasks))
+        tasks = [t for t in wanted if self.pool.waits(t) and self._may_run(seat.node, t)]
         return [self._grant(seat, tasks[:most], now)]
 
     def feed(self, seat: Seat, now: float) -> Letters:
@@ -215,6 +217,7 @@ class StageRun:
         for task in tasks:
             attempt = self._numbers.next_attempt()
             tried = self.pool.grant(task, attempt, seat.node, number, now)
+            self.pool.attempts[attempt].is_isolated = bool(self.suspects)
             seat.attempts[attempt] = None
             self._journal.granted(attempt, task, seat.node)
             self._numbers.moves += tried == 1
@@ -226,6 +229,7 @@ class StageRun:
             number=number,
             items=tuple(items),
             lease_s=self._config.lease_s,
+            is_isolated=bool(self.suspects),
         )
 
     def _piece(self, task: int) -> Piece | None:

@@ -28,6 +28,7 @@ Lost            takes back winners whose every copy is gone            for anoth
 Redo            takes back a whole stage whose outputs were dropped    unless it was dropped
 Place           moves a stage's places                                 if the stage is not open
 DropStages      forgets winners that nobody reads any more             for stages not complete, or current
+NoteDeaths      replaces the list of crashed peers                     -
 AddEvents       appends to the bounded event log                       -
                 (when it is full the oldest go, routine lines first)
 Finish          ends the job well                                      unless every stage is complete
@@ -67,7 +68,7 @@ from msgspec.structs import replace
 from mapreduce.protocol.left_out import merged as merged_lines
 from mapreduce.protocol.messages import AttemptResult
 from mapreduce.protocol.outcome import EventRecord, Failure, JobStatus, StageKind, Totals
-from mapreduce.protocol.record import MAX_EVENTS, JobRecord, StageRecord, Winner
+from mapreduce.protocol.record import MAX_EVENTS, JobRecord, PeerDeath, StageRecord, Winner
 from mapreduce.specs.spec import PackedColumn
 from membership.view import NodeId
 
@@ -82,6 +83,7 @@ __all__ = [
     "Finish",
     "Lost",
     "LostTask",
+    "NoteDeaths",
     "OpenStage",
     "Place",
     "Proposal",
@@ -173,6 +175,13 @@ class DropStages(Struct, frozen=True, kw_only=True):
     stages: tuple[int, ...]
 
 
+class NoteDeaths(Struct, frozen=True, kw_only=True):
+    """Replace the record's fields of these names; see `mapreduce.leader.peer_deaths`."""
+
+    deaths: tuple[PeerDeath, ...]
+    on_leader: PeerDeath | None
+
+
 class AddEvents(Struct, frozen=True, kw_only=True):
     """Append to the event log; the oldest go when it is full."""
 
@@ -205,7 +214,19 @@ class Cancel(Struct, frozen=True, kw_only=True):
     is_bare: bool = False
 
 
-Change = OpenStage | CommitTasks | Lost | Redo | Place | DropStages | AddEvents | Finish | Fail | Cancel
+Change = (
+    OpenStage
+    | CommitTasks
+    | Lost
+    | Redo
+    | Place
+    | DropStages
+    | NoteDeaths
+    | AddEvents
+    | Finish
+    | Fail
+    | Cancel
+)
 
 
 class Proposal(Struct, frozen=True, kw_only=True):
@@ -267,6 +288,8 @@ def _changed(record: JobRecord, change: Change) -> JobRecord:
             return _place(record, change)
         case DropStages():
             return _drop(record, change)
+        case NoteDeaths():
+            return replace(record, deaths=change.deaths, on_leader=change.on_leader)
         case AddEvents():
             return _log(record, change)
         case Finish():
@@ -448,7 +471,7 @@ def _drop(record: JobRecord, change: DropStages) -> JobRecord:
 
 def _bare(record: JobRecord) -> JobRecord:
     """The record without all that can be large."""
-    return replace(record, stage=-1, stages=(), nodes=(), counters={}, events=(), left_out=())
+    return replace(record, stage=-1, stages=(), nodes=(), counters={}, events=(), left_out=(), deaths=())
 
 
 def _log(record: JobRecord, change: AddEvents) -> JobRecord:

@@ -176,7 +176,11 @@ class GrantItem(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class Grant(Struct, frozen=True, kw_only=True, array_like=True):
-    """Run these; `number` counts the grants to this worker under this ballot."""
+    """Run these; `number` counts the grants to this worker under this ballot.
+
+    With `is_isolated` the job is suspected of killing peers. The worker then does not run it beside another
+    such job, and reports each attempt that it starts at once (`mapreduce.leader.peer_deaths`).
+    """
 
     job: JobId
     ballot: UInt
@@ -184,6 +188,7 @@ class Grant(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     items: Many[GrantItem]
     lease_s: Finite
+    is_isolated: bool = False
 
 
 class Revoke(Struct, frozen=True, kw_only=True, array_like=True):

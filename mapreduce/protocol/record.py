@@ -11,7 +11,17 @@ from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
 from mapreduce.protocol.outcome import NOBODY, EventRecord, Failure, JobStatus, LeftOut, StageKind, Totals
-from mapreduce.specs.bounds import MAX_STEPS, Count, Counters, Hex, Index, JobId, MaybeStage, OutputDigest
+from mapreduce.specs.bounds import (
+    MAX_STEPS,
+    Count,
+    Counters,
+    Hex,
+    Index,
+    JobId,
+    MaybeStage,
+    OutputDigest,
+    Stage,
+)
 from mapreduce.specs.spec import PackedColumn
 from membership.bounds import Few, Finite, Many, MaybeNode, Most, Text, UInt
 from membership.consensus.register import AcceptorId
@@ -23,6 +33,7 @@ __all__ = [
     "Failure",
     "JobRecord",
     "JobStatus",
+    "PeerDeath",
     "RecordHead",
     "StageKind",
     "StageRecord",
@@ -97,6 +108,21 @@ class StageRecord(Struct, frozen=True, kw_only=True, array_like=True):
         return self.tasks if self.is_dropped else self.tasks - self.winners.count(None)
 
 
+class PeerDeath(Struct, frozen=True, kw_only=True, array_like=True):
+    """A peer's process and the tasks that it held when it crashed; see `mapreduce.leader.peer_deaths`.
+
+    Attributes:
+        tasks: of the stage, queued or running.
+        running: those of them that were known to be running while the job was isolated.
+    """
+
+    node: MaybeNode
+    session: UInt
+    stage: Stage
+    tasks: Many[Index]
+    running: Many[Index] = ()
+
+
 class JobRecord(Struct, frozen=True, kw_only=True, array_like=True):
     """Everything that is agreed about a job.
 
@@ -114,6 +140,8 @@ class JobRecord(Struct, frozen=True, kw_only=True, array_like=True):
             requested.
         left_out: the first of the records that winners have left out, by stage and task.
         absent: peers that may run the job separately, since a ring of two was cut; see `p2p.jobs.pair_rules`.
+        deaths: the crashes of peers that held tasks which have not succeeded since.
+        on_leader: what to add to `deaths` if the leader's own peer crashes.
     """
 
     job: JobId
@@ -137,6 +165,8 @@ class JobRecord(Struct, frozen=True, kw_only=True, array_like=True):
     left_out: Many[LeftOut] = ()
     began_at_s: Finite = 0.0
     absent: Few[MaybeNode] = ()
+    deaths: Few[PeerDeath] = ()
+    on_leader: PeerDeath | None = None
 
     def winner_places(self, stage: int, task: int) -> tuple[NodeId, ...]:
         """Return the holders of a part at the time of its commit."""

@@ -63,6 +63,7 @@ class GrantedAttempt:
         grant: number of the grant that carried it; 0 for one that was taken over from another leader.
         begun_at: when it was first seen running, infinity before.
         mentioned_at: when its worker last spoke of it; the grant counts.
+        is_isolated: as in its `mapreduce.protocol.messages.Grant`.
     """
 
     number: int
@@ -73,6 +74,7 @@ class GrantedAttempt:
     mentioned_at: float
     begun_at: float = inf
     phase: Phase = Phase.QUEUED
+    is_isolated: bool = False
 
 
 class TaskPool:

@@ -98,6 +98,7 @@ class WorkerJob:
         self.job = job
         self.plan: JobPlan | None = None
         self.is_small = True  # until its plan says otherwise
+        self.is_isolated = False  # see `Grant`
         self.spec_digest = ""
         self.ballot = 0
         self.leader = NodeId("")
@@ -273,6 +274,7 @@ class WorkerJob:
         """The leader gives us attempts."""
         if self._stage is None or grant.stage != self._stage.index:
             return
+        self.is_isolated = grant.is_isolated
         self.claiming.granted(grant.number, is_empty=not grant.items)
         for item in grant.items:
             if item.attempt in self.hands.attempts or item.attempt in self._reports:
@@ -322,6 +324,8 @@ class WorkerJob:
         if held is None:
             return False
         assert self._stage is not None
+        if self.is_isolated:
+            self._reports.tell_all(self.heard_at)  # due at once, since the attempt may kill this peer
         order = self._stage.order(held)
         self.out.append(replace(order, is_extra=True) if is_extra else order)
         return True

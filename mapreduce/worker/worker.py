@@ -419,7 +419,7 @@ class Worker:
         load = sum(job.hands.running / job.claiming.depth for job in self._jobs.values())
         kept: dict[str, int] = {}
         self._fill_at = inf
-        ready = [job for job in self._jobs.values() if job.hands.queue]
+        ready = self._ready_jobs()
         asking = (
             [job for job in self._jobs.values() if not job.hands.queue and job.asks(now)] if ready else []
         )
@@ -447,6 +447,14 @@ class Worker:
         for job in self._jobs.values():
             job.claiming.may_use(idle, now)
         return out
+
+    def _ready_jobs(self) -> list[WorkerJob]:
+        """Return the jobs that can start an attempt. Of the isolated jobs, only one runs at a time."""
+        isolated = [job for job in self._jobs.values() if job.is_isolated]
+        chosen = max(isolated, key=lambda job: (job.hands.running, bool(job.hands.queue)), default=None)
+        return [
+            job for job in self._jobs.values() if job.hands.queue and (job is chosen or not job.is_isolated)
+        ]
 
     def _run_beside(self, ready: Sequence[WorkerJob], out: list[WorkerEffect]) -> None:
         """Begin an attempt of a small job though all slots are taken, if all are by large ones."""

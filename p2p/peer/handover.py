@@ -26,6 +26,8 @@ class Handover:
         parts.queue.guard(None, lambda now: parts.queue.perform(parts.worker.drain(now)), now)
         parts.ring_files.drain(now)
         parts.results.drain(now)
+        # A peer that is alone leaves within this turn; its leaders must first record that this is no crash.
+        parts.leading.on_view(parts.swim.view, now)
 
     def is_complete(self, now: float) -> bool:
         """Whether nothing would be missed if the peer left now."""
