@@ -5,6 +5,11 @@ Theory
 Leaders, the worker and registers return effects, and any work that an effect causes is appended to the
 queue. Each item's *subject*, an effect or a message, identifies its job. An exception aborts only that item,
 and `p2p.jobs.faults` decides whether the job fails or the peer stops.
+
+*The bound.* Queued work is never dropped, since later items rely on earlier ones. Instead, while
+`MAX_WAITING` items wait, the engine takes on no new work: it discards incoming messages, which their senders
+repeat as after a loss, and postpones its timers. Membership is not affected. The queue then grows only by
+what its own items and the running tasks and transfers cause.
 """
 
 from __future__ import annotations
@@ -22,6 +27,7 @@ __all__ = ["EffectQueue"]
 # The rest waits for the next turn, so that other services can run.
 MAX_PER_TURN = 100_000
 MAX_TURN_S = 0.04
+MAX_WAITING = 50_000
 
 Work = Callable[[float], None]
 
@@ -52,6 +58,11 @@ class EffectQueue:
     def is_waiting(self) -> bool:
         """Whether `run` has left something for the next turn."""
         return bool(self._waiting)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the peer must take on no new work."""
+        return len(self._waiting) >= MAX_WAITING
 
     def add(self, subject: object, work: Work) -> None:
         """Append work to the queue; `subject` is as in `JobFaults.caught`."""

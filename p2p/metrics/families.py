@@ -48,6 +48,7 @@ HELP: Mapping[str, str] = {
     "peer_damaged_segments_total": "Stored segments that were found damaged.",
     "peer_block_copies_total": "Copies of file blocks made for repair or handover.",
     "peer_result_copies_total": "Copies of results made for repair or handover.",
+    "peer_messages_shed_total": "Messages discarded because the work queue was full; senders repeat them.",
     "peer_unexpected_errors_total": "Internal errors; the peer's log has the tracebacks.",
     "jobs": "Jobs that run or whose results are still kept, by state.",
     "jobs_waiting": "Running jobs that make no progress, by condition.",
@@ -77,6 +78,7 @@ _PEER_COUNTERS = {
     "damaged_segments": "peer_damaged_segments_total",
     "block_copies_made": "peer_block_copies_total",
     "result_copies_made": "peer_result_copies_total",
+    "messages_shed": "peer_messages_shed_total",
     "unexpected_errors": "peer_unexpected_errors_total",
 }
 

@@ -115,6 +115,7 @@ class PeerEngine:
         parts.context.router = self
         self._handover = Handover(parts)
         self._sweep_at = inf
+        self._messages_shed = 0
         self._view_version = -1
         self._refusing: frozenset[NodeId] = frozenset()
         self._next_housekeeping = parts.ticked_at
@@ -132,7 +133,10 @@ class PeerEngine:
 
     def receive(self, message: Any, origin: Origin, now: float) -> Sequence[Effect]:
         """See `Service.receive`."""
-        self.parts.queue.guard(message, partial(self._route, message, origin), now)
+        if self.parts.queue.is_full:
+            self._messages_shed += 1
+        else:
+            self.parts.queue.guard(message, partial(self._route, message, origin), now)
         return self._performed(now)
 
     def _performed(self, now: float) -> Sequence[Effect]:
@@ -373,6 +377,8 @@ class PeerEngine:
         """See `Service.tick`."""
         parts = self.parts
         parts.ticked_at = now
+        if parts.queue.is_full:
+            return self._performed(now)
         if self._view_version != parts.swim.version:
             self._look_around(now)
         for tick in (parts.registers.tick, self._tick_worker, self._tick_bulk):
@@ -494,6 +500,7 @@ class PeerEngine:
             "damaged_segments": parts.store.damaged,
             "block_copies_made": parts.ring_files.blocks.copies_made,
             "result_copies_made": parts.results.copies_made,
+            "messages_shed": self._messages_shed,
             "unexpected_errors": parts.faults.count,
         }
 
