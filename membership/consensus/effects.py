@@ -6,7 +6,9 @@
   same list or a later list of the same machine, may depend on it, because a proposer counts its own
   acceptor's vote immediately. Several lists may share one sync, provided that no effect after a `Save`, in
   its list or a later one, is performed before that sync returns.
-* A failed `Save` (disk full, I/O error) stops the whole state machine. The shell performs none of the later
+* A `Save` that has changed nothing on disk, for lack of room, may be repeated. Until it succeeds the shell
+  performs no later effect of that key.
+* Any other failed `Save` stops the whole state machine. The shell performs none of the later
   effects and drops the machine, and the acceptor sends no more replies. The shell must not retry the sync:
   the kernel may have forgotten which pages were dirty and report a false success (Rebello et al., "Can
   Applications Recover from fsync Failures?", 2020). On restart the shell reads the disk, rewrites whatever

@@ -7,7 +7,8 @@ before the reply that depends on it is sent. Messages queued earlier are sent be
 disk, so that other peers can work meanwhile. Events are routed by key: "job/ID" is a job's record, and
 "locks/ID" its named locks.
 
-*Disk failures.* If a vote cannot be made durable, the peer reports the error and stops
+*Disk failures.* If a vote does not fit on the disk, its register is suspended until there is room
+(`p2p.engine.unsaved_votes`). After any other error the peer reports it and stops
 (`membership.consensus.effects`). If votes are found damaged when loaded, the peer becomes a new acceptor
 without promises.
 
@@ -38,9 +39,10 @@ from membership.view import NodeId
 from p2p.engine.context import Context
 from p2p.engine.queue import EffectQueue
 from p2p.engine.table import JobTable
+from p2p.engine.unsaved_votes import UnsavedVotes
 from p2p.errors import DataDirectoryUnusable, MalformedFrame, NewerFormat
 from p2p.messages.keys import DISK_META, JOB_KEY
-from p2p.storage.votes import VoteStore, unknown_vote
+from p2p.storage.votes import NoRoomForVote, VoteStore, unknown_vote
 
 __all__ = ["JobRegisters"]
 
@@ -78,6 +80,7 @@ class JobRegisters:
         self._votes = votes
         self._forgotten = votes.forgotten()
         self._roll_calls: dict[str, RollCall] = {}
+        self._unsaved = UnsavedVotes()
         self.machine = self._open(config, now)
 
     def start(self, now: float) -> None:
@@ -135,6 +138,8 @@ class JobRegisters:
         Raises:
             UnknownRegister, TooManyProposals: see `Registers.propose`.
         """
+        if key in self._unsaved:
+            raise TooManyProposals(f"a vote on {key} waits for room on the disk")
         number, effects = self.machine.propose(key, change, now)
         self._do(effects)
         return number
@@ -195,6 +200,8 @@ class JobRegisters:
 
     def receive(self, message: RegisterMessage, sender: NodeId, now: float) -> None:
         """Handle a peer's register message."""
+        if message.key in self._unsaved:
+            return
         self._do(self.machine.receive(message, sender, now))
         if isinstance(message, Hearing) and (call := self._roll_calls.get(message.key)) is not None:
             call.receive(message, sender)
@@ -208,11 +215,12 @@ class JobRegisters:
 
     def tick(self, now: float) -> None:
         """Do what is due."""
+        self._retry_saves(now)
         self._do(self.machine.tick(now))
 
     def next_deadline(self) -> float:
         """When to be ticked again."""
-        return self.machine.next_deadline()
+        return min(self.machine.next_deadline(), self._unsaved.retry_at)
 
     # ---- inside --------------------------------------------------------------------------------------------
 
@@ -227,26 +235,57 @@ class JobRegisters:
         Raises:
             DataDirectoryUnusable: a vote cannot be made durable.
         """
+        if self._unsaved.intercepts(effect):
+            return
         match effect:
             case reg.SendTo(to=to, message=message):
                 self._context.say(to, message)
-            case reg.Save(key=key, state=state):
-                try:
-                    self._context.flush(now)
-                    failpoint("vote.save")
-                    self._votes.save(key, state)
-                    failpoint("vote.saved")
-                except Exception as error:  # after any error, the reply that follows must not be sent
-                    reason = (isinstance(error, OSError) and error.strerror) or error
-                    raise DataDirectoryUnusable(
-                        f"cannot write a vote to disk: {reason}; this peer stops, because "
-                        "it must not forget its votes"
-                    ) from error
-                self._context.router.on_vote_saved(key, now)
+            case reg.Save(key=key):
+                if self._save(effect, now):
+                    self._context.router.on_vote_saved(key, now)
+                else:
+                    self._suspend(effect, now)
             case reg.Report(event=event):
                 self._context.router.on_register(event, now)
             case _:
                 assert_never(effect)
+
+    def _save(self, save: reg.Save, now: float) -> bool:
+        """Make a vote durable; return False if the disk is full."""
+        try:
+            self._context.flush(now)
+            failpoint("vote.save")
+            self._votes.save(save.key, save.state)
+            failpoint("vote.saved")
+        except NoRoomForVote:
+            return False
+        except Exception as error:  # after any error, the reply that follows must not be sent
+            reason = (isinstance(error, OSError) and error.strerror) or error
+            raise DataDirectoryUnusable(
+                f"cannot write a vote to disk: {reason}; this peer stops, because "
+                "it must not forget its votes"
+            ) from error
+        return True
+
+    def _suspend(self, save: reg.Save, now: float) -> None:
+        if not self._unsaved:
+            self._context.warn("the disk is full: this peer does not vote until there is room for its votes")
+        self._unsaved.suspend(save, now)
+        if save.key.startswith(JOB_KEY):
+            # The register's own `Outbid` is held. Until then a leader here would tell clients an old state.
+            self.resign(save.key, now)
+            self._context.router.on_register(reg.Outbid(key=save.key, by=None), now)
+
+    def _retry_saves(self, now: float) -> None:
+        for save in self._unsaved.due(now):
+            if not self._save(save, now):
+                return
+            reports = self._unsaved.resume(save.key)
+            self._queue.guard(save, partial(self._context.router.on_vote_saved, save.key), now)
+            for report in reports:  # at once: later effects of the register may be queued already
+                self._queue.guard(report, partial(self.perform, report), now)
+            if not self._unsaved:
+                self._context.log("the disk has room: this peer votes again")
 
     def _open(self, config: RegisterConfig, now: float) -> Registers:
         me = self._context.swim.me

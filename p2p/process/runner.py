@@ -55,6 +55,7 @@ from p2p.process.system import (
 )
 from p2p.storage.directory import DataDirectory, Identity
 from p2p.storage.job_files import JobFiles
+from p2p.storage.reserve import RESERVE_BYTES
 from p2p.storage.store import Store
 from p2p.storage.syncing import SyncThread
 from p2p.storage.votes import VoteStore
@@ -114,7 +115,8 @@ def run_peer(
         identity = directory.begin_life(time.time_ns() // 1_000_000)
         logger = peer_logger(identity.id[:8], config.log_format)
         try:
-            votes = VoteStore(str(directory.votes))
+            votes = VoteStore(str(directory.votes), RESERVE_BYTES)
+            stack.callback(votes.close)
             if config.is_restored:  # the votes in a backup may lack promises that were given after it
                 votes.begin_anew()
                 logger.warning("--restored: discarded the votes on jobs; leave it out of the next start")

@@ -18,6 +18,10 @@ the key's digest, the number of the start (none for the first) and `.vote`.
 *Votes of a later release* are not lost and remain binding. Answering without understanding them would break
 promises, so the peer refuses to start and changes nothing.
 
+*A full disk.* If the temporary file does not fit, the saved vote is unchanged, and a retry writes a new file.
+The store first uses its reserve (`p2p.storage.reserve`), then raises `NoRoomForVote`. Any other error, and
+any error after the rename, leaves the disk's state unknown and must not be retried.
+
 *Expired registers.* A vote is deleted when its register expires, and its key is recorded in one file. This
 prevents a peer that returns with an old vote from resurrecting the register.
 
@@ -27,9 +31,12 @@ This module reads, writes and syncs files.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import re
 import secrets
+from collections.abc import Callable
+from functools import partial
 from hashlib import blake2b
 
 from mapreduce.durable import sync, sync_directory
@@ -38,8 +45,10 @@ from membership.consensus.vote_format import UnknownVote, decode_vote
 from membership.errors import DamagedVote
 from p2p.errors import DataDirectoryUnusable
 from p2p.storage.directory import newer_format
+from p2p.storage.disk import write_all
+from p2p.storage.reserve import Reserve
 
-__all__ = ["VoteStore", "unknown_vote"]
+__all__ = ["NoRoomForVote", "VoteStore", "unknown_vote"]
 
 DISK_FILE = "disk"
 FORGOTTEN_FILE = "forgotten"
@@ -49,24 +58,35 @@ _DISK = re.compile(r"[0-9a-f]{16}")
 _NEWER_DISK = re.compile(r"format (\d+)\b")
 
 
+class NoRoomForVote(Exception):
+    """The disk is full. Nothing was changed, and the save may be repeated."""
+
+
 class VoteStore:
     """The votes in one directory.
 
     Args:
         directory: made if need be.
+        reserve_bytes: the space to set aside for a full disk; `close` frees it.
 
     Raises:
         DataDirectoryUnusable: a later release wrote it.
         OSError: it cannot be made, read or written.
     """
 
-    def __init__(self, directory: str) -> None:
+    def __init__(self, directory: str, reserve_bytes: int = 0) -> None:
         self._directory = directory
+        self._reserve = Reserve(directory, reserve_bytes)
         self._disk_path = os.path.join(directory, DISK_FILE)
         self._noted = 0  # keys appended since the file of forgotten keys was last compacted
         os.makedirs(directory, mode=0o700, exist_ok=True)
         self._life = max((_life_of(name) for name in os.listdir(directory)), default=0)
         self.disk = self._read_disk() or self._begin()
+        self._reserve.fill()
+
+    def close(self) -> None:
+        """Free the reserve."""
+        self._reserve.close()
 
     def load(self) -> dict[str, bytes]:
         """Return the saved states by key. Each carries a digest that shows whether it is intact.
@@ -108,17 +128,32 @@ class VoteStore:
         """Make a state durable, or delete it and record the key as forgotten.
 
         Raises:
+            NoRoomForVote: the earlier state is still on disk.
             OSError: it is not durable. Do not retry; stop the acceptor.
         """
         path = self.path(key)
         if state is None:
             if not os.path.exists(path):
                 return
-            self._note_forgotten(key)
+            self._with_room(partial(self._note_forgotten, key))
             os.unlink(path)
         else:
-            _write_synced(path, _line(key) + state)
+            self._with_room(partial(_write_synced, path, _line(key) + state))
         self._sync()
+        self._reserve.fill()
+
+    def _with_room(self, write: Callable[[], None]) -> None:
+        """Repeat a write that finds the disk full, as long as the reserve can make room."""
+        while True:
+            try:
+                write()
+            except OSError as error:
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                    raise
+                if not self._reserve.release():
+                    raise NoRoomForVote(error.strerror) from error
+            else:
+                return
 
     def forgotten(self) -> list[str]:
         """Return the deleted keys, latest last. Only the latest `MAX_FORGOTTEN` are kept.
@@ -140,10 +175,14 @@ class VoteStore:
         return keys
 
     def _note_forgotten(self, key: str) -> None:
-        with open(os.path.join(self._directory, FORGOTTEN_FILE), "ab") as file:
-            file.write(_line(key))
-            file.flush()
-            sync(file.fileno())
+        with open(os.path.join(self._directory, FORGOTTEN_FILE), "ab", buffering=0) as file:
+            size = file.tell()
+            try:
+                write_all(file, _line(key))
+                sync(file.fileno())
+            except OSError:
+                file.truncate(size)  # a torn line would spoil the next one
+                raise
         self._noted += 1
         if self._noted >= MAX_FORGOTTEN:
             self._noted = 0

@@ -53,6 +53,7 @@ class House:
             ),
             flush=lambda _now: self.told.append("sends"),
         )
+        self.context = context
         store: Any = SimpleNamespace(find=lambda *_: None)
         self.table = JobTable(store)
         self.queue = EffectQueue(
@@ -188,7 +189,8 @@ def test_whatever_the_machine_wants_is_done_in_its_turn(tmp_path: Path, call: st
     name = "propose" if call == "propose_to" else call
     house.registers.machine = SimpleNamespace(**{name: lambda *_: answer})  # type: ignore[assignment]
     count = {"resign": 2, "begin": 2, "learn": 2, "forget": 1, "tick": 1, "observe": 4}.get(call, 3)
-    getattr(house.registers, call)(*["x"] * count)
+    first: Any = {"tick": 0.0, "receive": SimpleNamespace(key="x")}.get(call, "x")
+    getattr(house.registers, call)(first, *["x"] * (count - 1))
     assert house.told == []
     assert house.run() == ["QuorumRegained"]
 
