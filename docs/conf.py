@@ -1,6 +1,13 @@
 """Sphinx configuration of the manual: `sphinx-build -W docs build/site`."""
 
+import inspect
+import re
+from typing import Any
+
 import ringreduce
+from sphinx.application import Sphinx
+
+from mapreduce.inputs.planning import Reader
 from p2p.cli import COMMANDS, cli
 
 project = "ringreduce"
@@ -14,12 +21,57 @@ default_role = "literal"  # docstrings mark code with single backticks
 highlight_language = "none"
 smartquotes = False  # it would turn the two hyphens of an option into a dash
 myst_heading_anchors = 3
+add_module_names = False
 autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
-napoleon_use_ivar = True
+napoleon_custom_sections = [("Attributes", "params_style")]  # one entry may name several
 python_use_unqualified_type_names = True
 
 # sphinx-click hides a hidden option, but would still refer to it from its environment variable.
-for name in COMMANDS:
-    command = cli.get_command(None, name)
+for command in (cli.get_command(None, name) for name in COMMANDS):
     command.params = [param for param in command.params if not getattr(param, "hidden", False)]
+
+_READER_PROTOCOL = {*vars(Reader), "batches_with", "has_typed_columns"}
+_PUBLIC = re.compile(r"^\.\. public:: (.*)$", flags=re.MULTILINE)
+
+
+def _is_error(name: str) -> bool:
+    value = getattr(ringreduce, name)
+    return inspect.isclass(value) and issubclass(value, BaseException)
+
+
+def _directive(name: str) -> str:
+    if _is_error(name):
+        return f".. autoexception:: {name}\n   :show-inheritance:\n"
+    if inspect.isclass(getattr(ringreduce, name)):
+        return f".. autoclass:: {name}\n   :members:\n"
+    return f".. autofunction:: {name}\n"
+
+
+def _expand_public_names(_app: Sphinx, _page: str, source: list[str]) -> None:
+    """Replace `.. public:: NAME…` by autodoc's directives. OTHERS takes the names that no line lists."""
+    listed = {"steps", "task", *" ".join(_PUBLIC.findall(source[0])).split()}
+    errors = [name for name in ringreduce.__all__ if _is_error(name)]
+    groups = {"ERRORS": errors, "OTHERS": sorted(set(ringreduce.__all__) - listed - set(errors))}
+    source[0] = _PUBLIC.sub(
+        lambda line: "\n".join(map(_directive, groups.get(line[1], line[1].split()))), source[0]
+    )
+
+
+def _as_rst(_app: Sphinx, *arguments: Any) -> None:
+    """Docstrings are plain text: an indented paragraph is code, and a backslash escapes nothing."""
+    lines: list[str] = arguments[-1]
+    text = re.sub(r"(`[^`]*`)|\\", lambda found: found[1] or "\\\\", "\n".join(lines))
+    lines[:] = re.sub(r"(?m)^(\S.*[^:\n]):?\n\n(?=    )", r"\1 ::\n\n", text).split("\n")
+
+
+def _is_internal(_app: Sphinx, _kind: str, name: str, *_: Any) -> bool | None:
+    """Leave out what only the engine asks of a reader."""
+    return name in _READER_PROTOCOL or None
+
+
+def setup(app: Sphinx) -> None:
+    """Connect the hooks; `_as_rst` runs before napoleon's."""
+    app.connect("source-read", _expand_public_names)
+    app.connect("autodoc-process-docstring", _as_rst, priority=400)
+    app.connect("autodoc-skip-member", _is_internal)

@@ -203,7 +203,7 @@ class Job:
 
     Args:
         mapper, reducer, combiner, partitioner, partitions, sort_values: the one step's, see `Step`.
-        setup, teardown, reader, on_bad_record, key: the same.
+        setup, teardown, reader, on_bad_record, key: the one step's, see `Step`.
         steps: instead of the above: {name: Step}; exactly one step is read by no other and is the end.
         name: names the job in messages; also its step, if it has only letters, digits, '_', '-' and '.'.
         params: defaults of the parameters that user code finds in `task.params`.
