@@ -2,6 +2,9 @@
 
 Everything here touches the process itself: descriptors, limits, signals, standard streams.
 
+A child serves one job, so nothing that a job does to its process reaches another. It also stops after a task
+that ran out of memory, because the task's globals may keep that memory.
+
 A child lives in its own session; the parent ends the whole process group, so nothing that user code started
 stays behind.
 
@@ -39,6 +42,7 @@ from mapreduce.tasks.descendants import Descendants
 from mapreduce.tasks.fresh_globals import CopyEnded, can_be_copied, end_as, flush_streams, run_in_copy
 from mapreduce.tasks.order_stream import OrderStream
 from mapreduce.tasks.orders import (
+    OUT_OF_MEMORY,
     STACK_SIGNAL,
     AnyOrder,
     CheckOrder,
@@ -50,12 +54,15 @@ from mapreduce.tasks.orders import (
     TaskError,
     TaskProgress,
     crash_path,
+    is_out_of_memory,
     pack_report,
+    unpack_report,
 )
 from mapreduce.tasks.output_drain import OutputDrain
 from mapreduce.tasks.ranges.reducing import Cores
 from mapreduce.tasks.starting import LIMIT_BYTES
 from mapreduce.tasks.starting.imports import Imports
+from mapreduce.tasks.starting.process import child_command, limit_memory
 from mapreduce.tasks.task_files import SharedRuns
 from mapreduce.traces.meter import keep_status_open
 from mapreduce.values import classes
@@ -83,7 +90,7 @@ def main(orders_fd: int) -> None:
     os.set_inheritable(orders_fd, False)  # what user code starts must not keep it open
     with socket.socket(fileno=orders_fd) as channel:
         if not sys.argv[1:]:  # else it has begun anew, and the limit is still in force
-            _limit_memory(int.from_bytes(channel.recv(LIMIT_BYTES, socket.MSG_WAITALL)))
+            limit_memory(int.from_bytes(channel.recv(LIMIT_BYTES, socket.MSG_WAITALL)))
         _serve(channel, Imports(), OutputDrain().wait)
 
 
@@ -96,7 +103,7 @@ def send(channel: socket.socket, payload: bytes) -> None:
 def _serve(
     channel: socket.socket, imports: Imports | None = None, drain_output: Callable[[], None] = lambda: None
 ) -> None:
-    """Without `imports` the process is shared with others, as in a simulation: no preloading, no copies."""
+    """Without `imports` the process is shared with others, as in a simulation: no copies."""
     job: Job | JobError | None = None
     with channel.makefile("rb", buffering=1 << 16) as stream, ExitStack() as crash:
         place = _Place(crash, imports)
@@ -106,11 +113,8 @@ def _serve(
                 place.setup = message
             elif isinstance(message, bytes):
                 place.code = pickle.loads(message)
-                job = place.load()
-            elif isinstance(message, CheckOrder) and message.preload:
-                assert imports is not None, "only such children report imports"
-                imports.preload(message.preload)
-                send(channel, pack_report(TaskDone(task=message.task, attempt=message.attempt)))
+                classes.looked_up.clear()
+                job = _load(place.code)
             elif isinstance(message, CheckOrder):
                 flush_streams()
                 drain_output()
@@ -120,7 +124,10 @@ def _serve(
                 assert job is not None
                 run = partial(_run, channel, job, place, message, orders, drain_output)
                 if isinstance(job, JobError) or not job.fresh:
-                    send(channel, run())
+                    report = run()
+                    send(channel, report)
+                    if OUT_OF_MEMORY.encode() in report and is_out_of_memory(unpack_report(report)):
+                        return
                 else:
                     _run_fresh(channel, place, message, run)
 
@@ -162,8 +169,7 @@ def _begin_anew(channel: socket.socket, place: _Place) -> None:
         sent.seek(0)
         for descriptor in (sent.fileno(), channel.fileno()):
             os.set_inheritable(descriptor, True)
-        command = sys.orig_argv[: sys.orig_argv.index("-c") + 2]
-        os.execv(sys.executable, [*command, str(sent.fileno())])
+        os.execv(sys.executable, [*child_command(channel.fileno()), str(sent.fileno())])
 
 
 def _inherited() -> Iterator[Any]:
@@ -179,8 +185,6 @@ class _Place:
 
     def __init__(self, crash: ExitStack, imports: Imports | None = None) -> None:
         self.imports = imports
-        self.has_foreign_threads = False
-        self._has_loaded = False
         self.setup: StepSetup | None = None
         self.code: Code | None = None
         self._descendants = Descendants()
@@ -188,15 +192,6 @@ class _Place:
         self._shared: SharedRuns | None = None
         self._crash = crash
         self._count = 0
-
-    def load(self) -> Job | JobError:
-        """Load the job of `code` in place of the last one."""
-        assert self.code is not None, "there is a job"
-        if self.imports is not None and (self._has_loaded or self.imports.has_preloaded):
-            self.has_foreign_threads = sys.platform == "linux" and not can_be_copied()
-        self._has_loaded = True
-        classes.looked_up.clear()
-        return _load(self.code)
 
     def shared(self) -> SharedRuns:
         """Return the file for small outputs of this step."""
@@ -230,7 +225,7 @@ def _tell_crashes(work_dir: str) -> Iterator[None]:
 
 
 def _report_imports(channel: socket.socket, place: _Place, order: AnyOrder) -> None:
-    if place.imports is not None and place.code is not None and (names := place.imports.take_new(place.code)):
+    if place.imports is not None and (names := place.imports.take_new()):
         send(channel, pack_report(TaskProgress(task=order.task, attempt=order.attempt, imports=names)))
 
 
@@ -288,7 +283,7 @@ def _run(
 
     cores = None
     if place.imports is not None:
-        cores = Cores(partial(orders.ask_for_cores, order), has_foreign_threads=place.has_foreign_threads)
+        cores = Cores(partial(orders.ask_for_cores, order))
     try:
         report = run_order(
             job,
@@ -305,14 +300,3 @@ def _run(
         drain_output()
         if setup.reports_imports:
             _report_imports(channel, place, order)
-
-
-def _limit_memory(limit_bytes: int) -> None:
-    if limit_bytes:
-        import resource
-
-        # RLIMIT_DATA counts what is allocated, RLIMIT_AS would count mapped files and reserved space too.
-        try:
-            resource.setrlimit(resource.RLIMIT_DATA, (limit_bytes, limit_bytes))
-        except (ValueError, OSError):
-            pass  # a stricter limit is already in force

@@ -25,6 +25,7 @@ import subprocess
 import sys
 from collections import deque
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from mapreduce.tasks.child_output import ChildOutput
 from mapreduce.tasks.loads import Load
@@ -49,6 +50,11 @@ if not os.path.exists(_GUARD[0]):
     _GUARD = [sys.executable, "-ISc", "import os, sys; sys.stdin.read(); os.killpg(int(sys.argv[1]), 9)"]
 
 
+class _Process(Protocol):
+    pid: int
+    returncode: int | None
+
+
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Child:
     """One process and what it has been asked to do.
@@ -66,10 +72,12 @@ class Child:
         took_s: how long the last one took.
         wants_cores: its running task has asked for more cores.
         copy_pid: the forked copy that this task waits for, 0 for none.
-        preloaded: the version of its peer's list of modules that it was told to import.
+        is_spent: it ran out of memory, and begins no further order.
+        job: on a peer, the one job that it serves; "" until its first order.
+        modules: on a peer, the installed modules that it is known to have imported.
     """
 
-    process: subprocess.Popen[bytes]
+    process: _Process
     channel: socket.socket
     output: ChildOutput
     guard: subprocess.Popen[bytes] | None = None
@@ -89,7 +97,9 @@ class Child:
     took_s: float = 0.0
     wants_cores: bool = False
     copy_pid: int = 0
-    preloaded: int = 0
+    is_spent: bool = False
+    job: str = ""
+    modules: tuple[str, ...] = ()
 
     @classmethod
     def start(cls, memory_limit_bytes: int) -> Child:
@@ -119,6 +129,9 @@ class Child:
             start_new_session=True,
             env=without_secrets(os.environ),
         )
+
+    def stop_blocking(self) -> None:
+        """Make reads and writes return at once."""
         self.channel.setblocking(False)
         os.set_blocking(self.output.fd, False)
 

@@ -22,18 +22,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NoReturn
 
-from mapreduce.errors import EnvironmentFailed
 from mapreduce.tasks import task_files
 
-__all__ = ["CopyEnded", "NeedsNewProcess", "can_be_copied", "end_as", "flush_streams", "run_in_copy"]
+__all__ = ["CopyEnded", "can_be_copied", "end_as", "flush_streams", "run_in_copy"]
 
 _LENGTH = struct.Struct("<I")
 _WITH_UNNAMED_THREADS = ("duckdb", "grpc", "jax", "numexpr", "polars", "pyarrow", "tensorflow", "torch")
 _THREAD_POOLS = (b"/libgomp", b"/libomp", b"/libiomp", b"/libtbb")
-
-
-class NeedsNewProcess(EnvironmentFailed):
-    """An attempt without side effects asks to begin again in a process that can be copied."""
 
 
 class CopyEnded(Exception):

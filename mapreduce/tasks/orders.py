@@ -36,7 +36,7 @@ class StepSetup:
         asks_for_locks: named locks are given by whoever gives the orders; otherwise they are files in
             `work_dir`, which exclude all tasks on this machine.
         head_bytes: left free at the beginning of each file that holds the output of one attempt alone.
-        reports_imports: tasks report the installed modules that they import, for other children to preload.
+        reports_imports: tasks report the installed modules that they import, for a template to preload.
         omits_empty_parts: nobody opens a part without pairs, so its file need not be made.
         map_tasks: how many the step has; 0: unknown.
     """
@@ -117,14 +117,12 @@ class CheckOrder(NamedTuple):
     Attributes:
         inputs: files that must be here, and their sizes in bytes.
         proofs: as of `mapreduce.inputs.identities.compare`.
-        preload: installed modules to import instead; such an order belongs to no job.
     """
 
     task: int = 0
     attempt: int = 0
     inputs: tuple[tuple[str, int], ...] = ()
     proofs: str = ""
-    preload: tuple[str, ...] = ()
 
 
 class LockAnswer(NamedTuple):
@@ -149,6 +147,9 @@ def task_kind(order: Order) -> str:
         case SampleOrder():
             return "sample"
 
+
+OUT_OF_MEMORY: Final = "MemoryError"
+"""How the message of such a failure begins."""
 
 STACK_SIGNAL: Final = "SIGUSR2"
 """Ends a child that runs a task, and has it leave its stack behind before."""
@@ -252,6 +253,11 @@ Report = TaskDone | TaskError | TaskProgress | TaskLock
 _TAGS: tuple[type[Report], ...] = (TaskDone, TaskError, TaskProgress, TaskLock)
 _FIELDS_OF = {kind: attrgetter(*kind.__slots__) for kind in _TAGS}
 _RANGES, _SAMPLE = map(list(TaskDone.__slots__).index, ("ranges", "sample"))
+
+
+def is_out_of_memory(report: Report) -> bool:
+    """Whether an attempt failed for lack of memory; its process then runs no further order."""
+    return isinstance(report, TaskError) and str(report.message).startswith(OUT_OF_MEMORY)
 
 
 def pack_report(report: Report) -> bytes:

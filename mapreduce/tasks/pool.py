@@ -9,8 +9,8 @@ A child works its orders off in turn, so of the orders it has not answered the o
 it dies, that attempt failed, and the others were never begun.
 
 An order belongs to a `Load` (`mapreduce.tasks.loads`), the job and the step that a child must hold to run
-it.  A child is sent a load when its next order has another one than its last, so one pool can serve many
-jobs.
+it.  A child is sent a load when its next order has another one than its last.  One pool can serve many jobs,
+but its user must give each job children of its own.  A child whose task ran out of memory is ended.
 
 A reduce task may ask how many cores it can use (`mapreduce.tasks.ranges`).  The tasks that ask share the
 workers that have no order.  Nothing is reserved: they ask again ten times a second.
@@ -46,6 +46,7 @@ from mapreduce.tasks.orders import (
     TaskError,
     TaskLock,
     TaskProgress,
+    is_out_of_memory,
     unpack_report,
 )
 
@@ -147,14 +148,23 @@ class Executor:
         room = min(child.window, max(1, waiting // len(among)) + 1)
         return child if len(child.orders) < room else None
 
-    def idle_child(self, code: bytes = b"") -> Child | None:
-        """Return a child with nothing to do, by preference one that holds this code; None: all are busy."""
-        idle = [child for child in self.children if not child.orders and child.closed_at is None]
-        return next((child for child in idle if child.code is code), idle[0] if idle else None)
+    def idle_child(self) -> Child | None:
+        """Return a child with nothing to do; None if all are busy."""
+        return next((child for child in self.children if not child.orders and child.closed_at is None), None)
 
-    def start(self) -> Child:
-        """Start a child that waits for work, whatever `workers` is."""
-        return self._start()
+    def start(self, child: Child | None = None) -> Child:
+        """Start a child that waits for work, or adopt a forked one, whatever `workers` is."""
+        child = child or Child.start(self._memory_limit_bytes)
+        self.children.append(child)
+        try:
+            child.begin_guard()
+            child.stop_blocking()
+            self._selector.register(child.channel, selectors.EVENT_READ, child)
+            self._selector.register(child.output.fd, selectors.EVENT_READ, child)
+        except BaseException:
+            self._end(child)
+            raise
+        return child
 
     def dismiss(self, child: Child) -> None:
         """End a child that has nothing to do, at once."""
@@ -234,18 +244,6 @@ class Executor:
 
     # -- one child -------------------------------------------------------------------------------------
 
-    def _start(self) -> Child:
-        child = Child.start(self._memory_limit_bytes)
-        self.children.append(child)
-        try:
-            child.begin_guard()
-            self._selector.register(child.channel, selectors.EVENT_READ, child)
-            self._selector.register(child.output.fd, selectors.EVENT_READ, child)
-        except BaseException:
-            self._end(child)
-            raise
-        return child
-
     def _send(self, child: Child, payload: bytes) -> None:
         child.outbox += _LENGTH.pack(len(payload))
         child.outbox += payload
@@ -307,6 +305,9 @@ class Executor:
                 for printed in child.output.last_line():
                     yield child, printed
                 child.answer_first(time.monotonic())
+                if is_out_of_memory(report):
+                    child.is_spent, child.closed_at = True, time.monotonic()
+                    self.kill(child, "it ran out of memory")
             yield child, report
         del inbox[:start]
 
@@ -349,9 +350,10 @@ class Executor:
         child.orders.clear()
         child.loads.clear()
         self._end(child)
+        running = orders.pop(0) if orders and not child.is_spent else None
         died = ChildDied(
-            order=orders[0] if orders else None,
-            unbegun=tuple(orders[1:]),
+            order=running,
+            unbegun=tuple(orders),
             reason=child.killed_for or how_it_ended(child.process.returncode),
             output="\n".join([*child.output.last_lines(), *child.last_frames()]),
         )

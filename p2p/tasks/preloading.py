@@ -1,67 +1,214 @@
-"""Has a peer's idle children import the installed modules that its recent jobs have used.
+"""Chooses the template that a job's children are forked from, and what each template imports.
 
-Children report what they import (`mapreduce.tasks.starting.imports`).  The peer keeps the names and imports
-nothing itself.  Each other child gets the list as an order when it is idle, also a child that replaces a dead
-one.  No child is forked from another, so a module that starts threads is safe to preload.
+Theory
+------
+Children report the installed modules that they import (`mapreduce.tasks.starting.imports`), and later jobs
+find these preloaded. But an import takes memory and can change the process, so a job must not get a library
+that only other jobs use. Templates are therefore kept by the *libraries* that they serve: the top-level
+packages that a job has imported and that its code names.
 
-If a preload crashes or hangs, the list is forgotten.  No task fails because of it.
+* The base template serves none. It imports only the standard library and this project with its dependencies.
+* A job uses the largest template whose libraries it all names, unless one of its own modules has the name of
+  a preloaded package.
+* A job that sets environment variables or the module path uses the base template, as a library may read them
+  when it is imported.
+
+A template never changes. When its list grows, a successor starts beside it and replaces it once ready. If the
+successor fails, that list stops growing until it expires. No task fails or waits because of a template:
+without one, a child is a new interpreter.
+
+This module starts processes and reads the source files of jobs.
 """
 
 from __future__ import annotations
 
+import os
+import re
+import sys
 from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
 
+from mapreduce.loading.code import OUR_PACKAGES
 from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.loads import Load
-from mapreduce.tasks.orders import AnyOrder, CheckOrder
-from mapreduce.tasks.pool import Executor
+from mapreduce.tasks.starting.forking import Template
 from mapreduce.tasks.starting.imports import MAX_MODULES
+from p2p.storage.job_files import OpenedJob
 
-__all__ = ["Preloading", "is_preload"]
+__all__ = ["Preloading"]
 
-# New children do not import what was reported longer ago, so that a rare job does not cost memory for ever.
+# Elsewhere, system libraries may not work after a fork.
+CAN_FORK = sys.platform == "linux"
+# A template that no job has used for so long ends, so that a rare job does not cost memory for ever.
 KEEP_S = 3600.0
+MAX_LIBRARY_SETS = 3
 MAX_NAME_CHARS = 256
-_NO_JOB = Load(b"", task_timeout_s=30.0)
+# Larger code is not searched, as that would hold up the peer's loop.
+MAX_CODE_BYTES = 4 << 20
+
+_BASE: frozenset[str] = frozenset()
+_DEPENDENCIES = ("cloudpickle", "msgpack", "msgspec", "typing_extensions", "xxhash", "zstandard")
+_IN_BASE = sys.stdlib_module_names.union(OUR_PACKAGES, _DEPENDENCIES) - {"antigravity", "test", "this"}
+_CONFIGURES = re.compile(
+    rb"environ(\[.*\]\s*\+?=[^=]|\s*\|=|\.(update|setdefault|pop|clear))|del os\.environ|putenv|load_dotenv"
+    rb"|sys\.path\.insert"
+)
+_CONFIGURES_IN_BYTECODE = re.compile(rb"environ\b|putenv|load_dotenv")
+_NEEDS_ARROW = re.compile(rb"mapreduce\.steps|\barrow\b|[Pp]arquet")
 
 
-def is_preload(order: AnyOrder | None) -> bool:
-    """Whether an order only imports modules."""
-    return isinstance(order, CheckOrder) and bool(order.preload)
+@dataclass(slots=True)
+class _Line:
+    """The templates for one set of libraries: the one in use, and its successor."""
+
+    used_at: float
+    modules: dict[str, None] = field(default_factory=dict)
+    current: Template | None = None
+    successor: Template | None = None
+    is_due: bool = False
+    has_failed: bool = False
+
+
+class _JobCode:
+    """What a job's code says about its libraries; nothing if it must import them itself."""
+
+    def __init__(self, opened: OpenedJob) -> None:
+        self._text = b""
+        self.own: set[str] = set()
+        with suppress(OSError):
+            root = opened.private[0]
+            self.own = {name.removesuffix(".py") for name in os.listdir(root)}
+            paths = [os.path.join(folder, name) for folder, _, names in os.walk(root) for name in names]
+            paths = [path for path in paths if path.endswith(".py")]
+            if len(opened.code) + sum(map(os.path.getsize, paths)) <= MAX_CODE_BYTES:
+                self._take(b"\n".join(map(_read, paths)), opened)
+
+    def _take(self, sources: bytes, opened: OpenedJob) -> None:
+        if not (_CONFIGURES.search(sources) or _CONFIGURES_IN_BYTECODE.search(opened.code)):
+            self._text = b"\n".join([sources, opened.code, opened.plan.out_format.encode()])
+            self._text += b" pyarrow" if _NEEDS_ARROW.search(self._text) else b""
+
+    def names(self, package: str) -> bool:
+        """Whether the code contains the name of a package as a word."""
+        word = package.encode(errors="replace")
+        return word in self._text and re.search(rb"\b%b\b" % re.escape(word), self._text) is not None
 
 
 class Preloading:
-    """The list of modules, oldest first; the oldest are dropped beyond `MAX_MODULES`."""
+    """The templates of one peer.
 
-    def __init__(self) -> None:
-        self._reported_at: dict[str, float] = {}
-        self._version = 0
+    Args:
+        memory_bytes: what each child may use.
+    """
 
-    def learn(self, names: Sequence[str], child: Child, now: float) -> None:
-        """Take the modules that a child has imported."""
-        names = [name for name in names[:MAX_MODULES] if len(name) <= MAX_NAME_CHARS]
-        if any(name not in self._reported_at for name in names):
-            # The tasks of a fresh job import in a copy, so their child lacks the modules.
-            if child.preloaded == self._version and not child.loads[0].is_fresh:
-                child.preloaded += 1
-            self._version += 1
-        self._reported_at.update(dict.fromkeys(names, now))
-        self._reported_at = dict(list(self._reported_at.items())[-MAX_MODULES:])
+    def __init__(self, memory_bytes: int) -> None:
+        self._memory_bytes = memory_bytes
+        self._lines: dict[frozenset[str], _Line] = {}
+        self._retired: list[Template] = []
 
-    def forget(self) -> None:
-        """Preload nothing until children report imports again."""
-        self._reported_at.clear()
+    def warm(self, now: float) -> bool:
+        """Start the base template if there is none; return False if children cannot be forked."""
+        if CAN_FORK and _BASE not in self._lines:
+            self._lines[_BASE] = _Line(now, is_due=True)
+            self.tick(now)
+        base = self._lines.get(_BASE)
+        return base is not None and (base.current is not None or not base.has_failed)
 
-    def hand_out(self, executor: Executor, now: float) -> None:
-        """Give the list to each idle child that lacks some of it."""
-        for child in executor.children:
-            if (
-                self._reported_at
-                and child.preloaded != self._version
-                and not child.orders
-                and child.takes_more
-            ):
-                child.preloaded = self._version
-                self._reported_at = {name: at for name, at in self._reported_at.items() if now - at < KEEP_S}
-                if self._reported_at:
-                    executor.submit(child, CheckOrder(preload=tuple(self._reported_at)), _NO_JOB)
+    def fork(self, opened: OpenedJob, now: float) -> Child | None:
+        """Return a new child for a job, or None if no template is ready."""
+        self.warm(now)
+        self.tick(now)
+        ready = {libraries: line.current for libraries, line in self._lines.items() if line.current}
+        if ready.keys() - {_BASE}:
+            code = _JobCode(opened)
+            ready = {
+                libraries: template
+                for libraries, template in ready.items()
+                if not libraries
+                or (all(map(code.names, libraries)) and code.own.isdisjoint(_packages(template.modules)))
+            }
+        if not ready:
+            return None
+        libraries = max(ready, key=lambda one: (len(one), len(ready[one].modules)))
+        self._lines[libraries].used_at = now
+        child = ready[libraries].take()
+        if child is not None:
+            child.modules = ready[libraries].modules
+        return child
+
+    def learn(self, names: Sequence[str], child: Child, opened: OpenedJob, now: float) -> None:
+        """Take the modules that a job's child has imported."""
+        new = [name for name in names if len(name) <= MAX_NAME_CHARS]
+        child.modules = (*child.modules, *new)[:MAX_MODULES]
+        libraries = _BASE
+        if foreign := {name for name in _packages(child.modules) if not _is_in_base(name)}:
+            libraries = frozenset(filter(_JobCode(opened).names, foreign))
+        if not CAN_FORK or (foreign and not libraries):
+            return
+        line = self._lines.setdefault(libraries, _Line(now))
+        known = len(line.modules)
+        line.modules = dict.fromkeys([*line.modules, *child.modules][: 2 * MAX_MODULES])
+        line.is_due |= bool(libraries) and len(line.modules) > known
+        by_age = sorted(self._lines.keys() - {_BASE, libraries}, key=lambda one: self._lines[one].used_at)
+        while len(by_age) + bool(libraries) > MAX_LIBRARY_SETS:
+            self._drop(by_age.pop(0))
+
+    def job_ended(self) -> None:
+        """Update the base template, once for all reports of a job."""
+        if (base := self._lines.get(_BASE)) is not None:
+            base.is_due = True
+
+    def tick(self, now: float) -> None:
+        """Start, replace and end templates."""
+        for libraries, line in list(self._lines.items()):
+            is_spent = bool(libraries) or (line.has_failed and line.current is None)
+            if is_spent and now - line.used_at >= KEEP_S:
+                self._drop(libraries)
+            else:
+                self._update(line)
+        for template in [one for one in self._retired if not one.is_in_use]:
+            self._retired.remove(template)
+            template.close()
+
+    def close(self) -> None:
+        """End all templates."""
+        for libraries in list(self._lines):
+            self._drop(libraries)
+        while self._retired:
+            self._retired.pop().close()
+
+    def _update(self, line: _Line) -> None:
+        if line.current is not None and line.current.is_dead:
+            self._retired.append(line.current)
+            line.modules = dict.fromkeys(line.current.modules)
+            line.current, line.is_due, line.has_failed = None, True, False
+        if (successor := line.successor) is not None:
+            successor.poll()
+            if successor.is_ready:
+                self._retired += [line.current] if line.current else []
+                line.current, line.successor = successor, None
+            elif successor.is_dead:
+                self._retired.append(successor)
+                line.successor, line.has_failed = None, True
+        if line.is_due and line.successor is None and not line.has_failed:
+            line.is_due = False
+            if line.current is None or len(line.modules) > len(line.current.modules):
+                with suppress(OSError):  # the next job tries again
+                    line.successor = Template(list(line.modules), self._memory_bytes)
+
+    def _drop(self, libraries: frozenset[str]) -> None:
+        line = self._lines.pop(libraries)
+        self._retired += [template for template in (line.current, line.successor) if template is not None]
+
+
+def _packages(modules: Sequence[str]) -> set[str]:
+    return {name.partition(".")[0] for name in modules}
+
+
+def _is_in_base(package: str) -> bool:
+    return package in _IN_BASE or package.startswith("_sysconfigdata")
+
+
+def _read(path: str) -> bytes:
+    with open(path, "rb") as file:
+        return file.read()

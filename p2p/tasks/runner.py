@@ -3,18 +3,19 @@
 Theory
 ------
 The worker (`mapreduce.worker.worker`) says which attempts to run, and for no more of them than there are
-slots, or a few more where tasks are short.  They wait here until a child has room; children stay when a job
-is over, so the next one finds them warm.  `pump` asks the children what is new, without waiting, and is
-called whenever `fileno` is readable.
+slots, or a few more where tasks are short.  They wait here until a child has room.  `pump` asks the
+children what is new, without waiting, and is called whenever `fileno` is readable.
+
+A child serves one job, from its check or its first task on, and ends with that job.  So nothing that a job
+does to its process reaches another job.  New children are forks of a template (`p2p.tasks.preloading`).
+Where there is none, a new interpreter is started ahead for each child that ends with its job.
+
+No more than `slots` children have tasks, since each task may use its share of the machine; but for one more
+where the worker says so (`RunTask.is_extra`).  Idle children make room for other jobs, longest idle first.
+One child beyond the slots may stay idle for `KEEP_IDLE_S`, so that two jobs can take turns on a slot.
 
 *Checks* of jobs that are submitted do not wait for tasks, which may take long: where all children are busy
-one more is started, and others, up to `MAX_CHECKERS`, where that one takes long.  The first stays until no
-job was checked for `KEEP_CHECKER_S`, as a start costs more than many checks.  It is no slot: no more than
-`slots` children have tasks, since each task may use its share of the machine; but for one more where the
-worker says so (`RunTask.is_extra`).
-
-Idle children import the installed modules that recent jobs have used (`p2p.tasks.preloading`).  Threads of
-such a module keep a child from forking.  A reduce task that could use more cores then moves to a new child.
+one more is started, and others, up to `MAX_CHECKERS`, where that one takes long.
 
 What a child is told is `p2p.tasks.orders`' to say; what it wrote, `p2p.tasks.outputs`' to keep; and if it
 could not read its input, `p2p.tasks.damage_checks` finds out why before the failure is told.
@@ -30,6 +31,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from math import inf
 from typing import Any
@@ -49,7 +51,6 @@ from mapreduce.protocol.record import Failure
 from mapreduce.specs.bounds import MAX_MEASURES_BYTES
 from mapreduce.tasks.child_output import Printed
 from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.fresh_globals import NeedsNewProcess
 from mapreduce.tasks.loads import Load
 from mapreduce.tasks.orders import (
     AnyOrder,
@@ -70,7 +71,7 @@ from p2p.tasks.damage_checks import CHECK_PAUSE_S, DamageChecks
 from p2p.tasks.job_logs import JobLogs
 from p2p.tasks.orders import CannotBegin, TaskOrders, position
 from p2p.tasks.outputs import TaskOutputs
-from p2p.tasks.preloading import Preloading, is_preload
+from p2p.tasks.preloading import Preloading
 
 __all__ = [
     "Checked",
@@ -87,7 +88,7 @@ CHECK_TIMEOUT_S = 60.0
 # Checks that wait for a child; who asked for the oldest has given up by the time that there are more.
 MAX_CHECKERS = 4
 ANOTHER_CHECKER_S = 0.5
-KEEP_CHECKER_S = 5.0
+KEEP_IDLE_S = 5.0
 MAX_CHECKS = 256
 # Letting a short attempt finish is cheaper than replacing its child. Checked at each `pump`.
 CANCELLED_GRACE_S = 0.2
@@ -153,12 +154,6 @@ class _Run:
     load: Load
     task: RunTask | None
     is_cancelled: bool = False
-    has_moved: bool = False
-
-
-def _only_preloads(child: Child) -> bool:
-    is_new = len(child.orders) == 1 and is_preload(child.orders[0]) and child.takes_more
-    return is_new and time.monotonic() - child.busy_since < ANOTHER_CHECKER_S
 
 
 class TaskRunner:
@@ -179,14 +174,14 @@ class TaskRunner:
         self._executor = Executor(None, workers=slots, memory_limit_bytes=memory_bytes)
         self._waiting: deque[_Run] = deque()
         self._unchecked: deque[_Run] = deque(maxlen=MAX_CHECKS)
-        self._checker_began_at = self._checked_at = -inf
+        self._checker_began_at = -inf
         self._under_way: dict[int, _Run] = {}  # by id of the order, which stays alive here
         self._orders = TaskOrders(memory_bytes=memory_bytes, files=files, store=store)
         self._outputs = TaskOutputs(store)
         self._checks = DamageChecks(store)
         self._events: list[RunnerEvent] = []
         self.logs = JobLogs()
-        self._preloading = Preloading()
+        self._preloading = Preloading(memory_bytes)
         self._usable_cores = usable_cores()
 
     def fileno(self) -> int:
@@ -194,11 +189,10 @@ class TaskRunner:
         return self._executor.fileno()
 
     def warm(self) -> bool:
-        """Start one child that waits for work; False if there are as many as slots."""
-        if len(self._executor.children) >= self._slots:
+        """Start a template, or else one child that waits for work; return whether to call this again."""
+        if self._preloading.warm(time.monotonic()) or len(self._executor.children) >= self._slots:
             return False
         self._executor.start()
-        self._preloading.hand_out(self._executor, time.monotonic())
         return True
 
     def share_machine(self, peers: Iterable[Member]) -> None:
@@ -243,7 +237,7 @@ class TaskRunner:
         else:
             run = _Run(effect.setup.job, order, load, effect)
             if effect.is_extra:
-                self._submit(self._executor.idle_child(load.code) or self._executor.start(), run)
+                self._begin(run)
             else:
                 self._waiting.append(run)
                 if len(self._waiting) > 1:
@@ -329,8 +323,13 @@ class TaskRunner:
             for run in [one for one in waiting if one.job == job]:
                 waiting.remove(run)
         for child in self._executor.children:
-            if child.orders and (held := self._under_way.get(id(child.orders[0]))) and held.job == job:
+            if child.job == job and child.orders:
                 self._executor.kill(child, "its job is over")
+        for child in [one for one in self._idle() if one.job == job]:
+            self._executor.dismiss(child)
+            with suppress(OSError):  # the next job will try again, and report it
+                self.warm()
+        self._preloading.job_ended()
         for held in self._under_way.values():
             held.is_cancelled = held.is_cancelled or held.job == job
         self._checks.drop(job)
@@ -345,29 +344,52 @@ class TaskRunner:
     def close(self) -> None:
         """End all children."""
         self._checks.close()
-        self._executor.close()
+        try:
+            self._executor.close()
+        finally:
+            self._preloading.close()
 
     # -- orders, inside --------------------------------------------------------------------------------
 
     def _hand_out(self) -> None:
-        executor = self._executor
-        while self._unchecked:
-            child = executor.idle_child(self._unchecked[0].load.code)
-            # A new child would take longer than the rest of a preload.
-            child = child or next((one for one in executor.children if _only_preloads(one)), None)
-            if child is None and self._may_start_checker():
-                child = executor.start()
-                self._checker_began_at = time.monotonic()
+        now = time.monotonic()
+        while self._unchecked and self._may_begin_check(now):
+            self._begin(self._unchecked.popleft())
+        while self._waiting:
+            at_work = [child for child in self._executor.children if self._has_task(child)]
+            if len(at_work) < self._slots:
+                self._begin(self._waiting.popleft())
+                continue
+            own = [child for child in at_work if child.job == self._waiting[0].job and not child.killed_for]
+            child = self._executor.child_with_room(len(self._waiting), own)
             if child is None:
                 break
-            self._submit(child, self._unchecked.popleft())
-            self._checked_at = time.monotonic()
-        while self._waiting and (child := self._child_for_task(self._waiting[0].load.code)) is not None:
             self._submit(child, self._waiting.popleft())
-        kept = self._slots + (time.monotonic() - self._checked_at < KEEP_CHECKER_S)
-        while len(executor.children) > kept and (idle := executor.idle_child()) is not None:
-            executor.dismiss(idle)
-        self._preloading.hand_out(executor, time.monotonic())
+        for child in self._idle() if len(self._executor.children) > self._slots else ():
+            if len(self._executor.children) > self._slots + (now - child.busy_since < KEEP_IDLE_S):
+                self._executor.dismiss(child)
+        self._preloading.tick(now)
+
+    def _idle(self) -> list[Child]:
+        """Return the children that can begin an order at once, the longest idle first."""
+        idle = [
+            one for one in self._executor.children if not one.orders and one.takes_more and not one.killed_for
+        ]
+        return sorted(idle, key=lambda child: child.busy_since)
+
+    def _begin(self, run: _Run) -> None:
+        """Give an order to an idle child of its job, or else to a clean one."""
+        idle = {child.job: child for child in self._idle()}
+        child = idle.get(run.job) or idle.get("")
+        if child is None:
+            opened = self._files.get(run.job)
+            try:
+                child = self._executor.start(opened and self._preloading.fork(opened, time.monotonic()))
+            except OSError as error:
+                kind, order = EnvironmentFailed.__name__, run.order
+                self._failed(run, TaskError(order.task, order.attempt, kind, told(error)))
+                return
+        self._submit(child, run)
 
     def _end_cancelled(self) -> None:
         """End attempts that were cancelled while queued in a child; they may wait for a lock for ever."""
@@ -377,18 +399,12 @@ class TaskRunner:
             if is_unwanted and time.monotonic() - child.busy_since >= CANCELLED_GRACE_S:
                 self._executor.kill(child, "its attempt is not wanted any more")
 
-    def _may_start_checker(self) -> bool:
-        extra = len(self._executor.children) - self._slots
-        takes_long = time.monotonic() - self._checker_began_at >= ANOTHER_CHECKER_S
-        return extra <= 0 or (extra < MAX_CHECKERS and takes_long)
-
-    def _child_for_task(self, code: bytes) -> Child | None:
-        executor, waiting = self._executor, len(self._waiting)
-        if len(executor.children) > self._slots:
-            at_work = [child for child in executor.children if self._has_task(child)]
-            if len(at_work) >= self._slots:
-                return executor.child_with_room(waiting, at_work)
-        return executor.idle_child(code) or executor.child_with_room(waiting)
+    def _may_begin_check(self, now: float) -> bool:
+        extra = sum(bool(child.orders) for child in self._executor.children) - self._slots
+        if extra > 0 and (extra >= MAX_CHECKERS or now - self._checker_began_at < ANOTHER_CHECKER_S):
+            return False
+        self._checker_began_at = now
+        return True
 
     def _has_task(self, child: Child) -> bool:
         runs = (self._under_way.get(id(order)) for order in child.orders)
@@ -396,6 +412,7 @@ class TaskRunner:
 
     def _submit(self, child: Child, run: _Run) -> None:
         failpoint("task.begin")
+        child.job = run.job
         self._under_way[id(run.order)] = run
         self._executor.submit(child, run.order, run.load)
 
@@ -417,12 +434,11 @@ class TaskRunner:
                     self._done(run, event, child.took_s)
             case TaskError():
                 run = self._answered(child)
-                if run is not None and event.kind == NeedsNewProcess.__name__ and not run.has_moved:
-                    self._move(run, event)
-                elif run is not None:
+                if run is not None:
                     self._failed(run, event)
             case TaskProgress(imports=[_, *_]):
-                self._preloading.learn(event.imports, child, time.monotonic())
+                if (opened := self._files.get(child.job)) is not None:
+                    self._preloading.learn(event.imports, child, opened, time.monotonic())
             case TaskProgress():
                 run = self._under_way.get(id(child.orders[0])) if child.orders else None
                 if run is not None and event.status is not None:
@@ -436,16 +452,6 @@ class TaskRunner:
                 self._died(event)
             case Printed():
                 self._print(child, event.text)
-
-    def _move(self, run: _Run, report: TaskError) -> None:
-        """Begin an attempt again in a new child."""
-        run.has_moved = True
-        try:
-            child = self._executor.start()
-        except OSError as error:
-            self._failed(run, replace(report, kind=EnvironmentFailed.__name__, message=told(error)))
-        else:
-            self._submit(child, run)
 
     def _answered(self, child: Child) -> _Run | None:
         """The run whose report this is, unless nobody wants it any more."""
@@ -505,8 +511,6 @@ class TaskRunner:
             self._events.append(TaskFailed(effect.setup.job, effect.attempt, failure, verdict.missing))
 
     def _died(self, event: ChildDied) -> None:
-        if is_preload(event.order):
-            self._preloading.forget()
         if event.order is not None:
             run = self._under_way.pop(id(event.order), None)
             if run is not None and not run.is_cancelled:

@@ -26,7 +26,7 @@ from time import monotonic, process_time
 from mapreduce.context import task
 from mapreduce.job import Pair, Step
 from mapreduce.machine import available_memory_bytes
-from mapreduce.tasks.fresh_globals import NeedsNewProcess, can_be_copied
+from mapreduce.tasks.fresh_globals import can_be_copied
 from mapreduce.tasks.ranges.forks import RangeFork
 from mapreduce.tasks.ranges.reducing import Cores, Ranges
 from mapreduce.tasks.ranges.state import State, Unverifiable
@@ -50,15 +50,13 @@ class Parallel:
 
     Args:
         step, cores, prefix: as of `RangeReducer`.
-        may_move: the attempt has done little, so it could begin again in a new process.
 
     Attributes:
         pairs: how many came from copies.
         cpu_s: the copies' processor time, including discarded work.
     """
 
-    def __init__(self, step: Step, cores: Cores, prefix: str, *, may_move: bool) -> None:
-        self._may_move = may_move
+    def __init__(self, step: Step, cores: Cores, prefix: str) -> None:
         self._step, self._cores, self._prefix = step, cores, prefix
         self._copies: deque[RangeFork] = deque()  # in key order
         self._has_given_up = False
@@ -77,9 +75,6 @@ class Parallel:
             ranges: at least two are not done.
             range_s: how long a range has taken lately.
             on_progress: takes the share of the ranges that are done.
-
-        Raises:
-            NeedsNewProcess: only the threads of an earlier job prevent copies.
         """
         if self._has_given_up or self._ask() < 2:
             return
@@ -134,9 +129,6 @@ class Parallel:
         self._digest_s = process_time() - began_s
         if can_be_copied():
             return state
-        can_repeat = self._step.setup is None and not state.may_write_files
-        if self._cores.has_foreign_threads and can_repeat and self._may_move:
-            raise NeedsNewProcess("an earlier job has left threads in the task's process")
         self._give_up("the task's process cannot be forked safely")
         return None
 

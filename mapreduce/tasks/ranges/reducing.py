@@ -55,12 +55,10 @@ class Cores:
 
     Attributes:
         ask: returns how many cores the task may use now; takes the pid of a copy that it waits for, if any.
-        has_foreign_threads: this process had threads before it loaded the job.
     """
 
-    def __init__(self, ask: Callable[..., int], *, has_foreign_threads: bool = False) -> None:
+    def __init__(self, ask: Callable[..., int]) -> None:
         self.ask = ask
-        self.has_foreign_threads = has_foreign_threads
 
 
 class Ranges:
@@ -186,8 +184,7 @@ class RangeReducer:
                 if self._parallel is None:
                     from mapreduce.tasks.ranges.parallel import Parallel
 
-                    is_early = left > 2 * ranges.done and not self._wants_windows
-                    self._parallel = Parallel(self._step, self._cores, self._prefix, may_move=is_early)
+                    self._parallel = Parallel(self._step, self._cores, self._prefix)
                 yield from self._parallel.reduce(ranges, range_s, on_progress)
 
 

@@ -29,13 +29,24 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Iterator, Mapping
 
-__all__ = ["PACKAGE_ROOT", "Started", "early_child", "start_for_command", "start_for_script", "take_early"]
+__all__ = [
+    "PACKAGE_ROOT",
+    "Started",
+    "child_command",
+    "early_child",
+    "limit_memory",
+    "start_for_command",
+    "start_for_script",
+    "take_early",
+]
 
 PACKAGE_ROOT = os.path.abspath(os.path.join(__file__, *[os.pardir] * 4))
 _BOOT = (
     "import gc, sys; gc.disable(); sys.path.append({root!r}) if {root!r} not in sys.path else None; "
-    "from mapreduce.tasks.child import main; main({orders})"
+    "from mapreduce.tasks.child import main; {start}"
 )
+_AS_CHILD = "main({})"
+_AS_TEMPLATE = "from mapreduce.tasks.starting.template import serve; main(serve({}))"
 # Arrow's default allocator reserves 1 GB, which counts against a task's memory limit.
 _DEFAULTS = {"ARROW_DEFAULT_MEMORY_POOL": "system"}
 _OPTIONS_WITHOUT_CHILDREN = frozenset({"-h", "--help", "--inline", "--on"})
@@ -43,7 +54,7 @@ _early: list[Started] = []
 
 
 class Started:
-    """Starts a child's process.
+    """Starts a child's process, or a template (`mapreduce.tasks.starting.template`).
 
     Attributes:
         process: the process, which leads a session of its own.
@@ -54,7 +65,7 @@ class Started:
         OSError: there is no room for another process or descriptor; nothing is left behind.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, as_template: bool = False) -> None:
         self.inherited = _inheritance()
         with ExitStack() as passed_on, ExitStack() as undo:
             self._channel, theirs = _socket.socketpair()
@@ -64,8 +75,7 @@ class Started:
             undo.callback(os.close, self.output_fd)
             passed_on.callback(os.close, output)
             self.process = subprocess.Popen(
-                # -P: a file of the user's called socket.py must not become the standard library's.
-                [sys.executable, "-P", "-c", _BOOT.format(root=PACKAGE_ROOT, orders=theirs.fileno())],
+                child_command(theirs.fileno(), as_template=as_template),
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
@@ -90,6 +100,23 @@ class Started:
         self.process.wait()
         self._channel.close()
         os.close(self.output_fd)
+
+
+def child_command(socket_fd: int, *, as_template: bool = False) -> list[str]:
+    """Return the command line of a child, or a template, that inherits its socket under this number."""
+    start = (_AS_TEMPLATE if as_template else _AS_CHILD).format(socket_fd)
+    # -P: a file of the user's called socket.py must not become the standard library's.
+    return [sys.executable, "-P", "-c", _BOOT.format(root=PACKAGE_ROOT, start=start)]
+
+
+def limit_memory(limit_bytes: int) -> None:
+    """Limit what this process may allocate; 0 for no limit."""
+    if limit_bytes:
+        import resource
+
+        # RLIMIT_DATA counts what is allocated, RLIMIT_AS would count mapped files and reserved space too.
+        with suppress(ValueError, OSError):  # a stricter limit is already in force
+            resource.setrlimit(resource.RLIMIT_DATA, (limit_bytes, limit_bytes))
 
 
 def start_for_command() -> None:

@@ -91,6 +91,13 @@ class RealRunner:
         self.until(lambda: len(events) >= wanted, events)
         return events
 
+    def settle(self) -> None:
+        """Wait until no template is starting."""
+        self.runner.warm()
+        self.runner.pump()
+        lines = self.runner._preloading._lines.values()
+        self.until(lambda: all(line.successor is None for line in lines))
+
     def until(self, is_reached: Callable[[], bool], events: list[RunnerEvent] | None = None) -> None:
         """Drive the runner as a peer does."""
         deadline = time.monotonic() + 60

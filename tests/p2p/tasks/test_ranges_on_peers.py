@@ -13,7 +13,6 @@ from mapreduce.machine import usable_cores
 from p2p import LocalSwarm
 from tests.mapreduce.tasks.ranges.test_parallel import HEAD, KEYS, MANY_TYPES, NEVER_CUT, TAIL, Run
 
-# A task that has printed does not begin again in a new process.
 SILENT = MANY_TYPES.replace('print("key", key)', "")
 
 

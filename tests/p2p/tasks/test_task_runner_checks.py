@@ -33,11 +33,11 @@ CODE = OpenedJob(plan=None, code=b"code", params={}, side_files={})  # type: ign
 class HeldAttempts(Executor):
     """An executor whose children do nothing by themselves."""
 
-    def start(self) -> Any:
+    def start(self, _forked: Any = None) -> Any:
         child: Any = SimpleNamespace(
             orders=[],
             closed_at=None,
-            code=b"",
+            job="",
             window=4,
             took_s=0.1,
             answered=None,
@@ -71,7 +71,7 @@ class HeldAttempts(Executor):
 @pytest.fixture
 def runner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[TaskRunner]:
     monkeypatch.setattr(task_runner, "Executor", HeldAttempts)
-    monkeypatch.setattr(task_runner, "KEEP_CHECKER_S", 0.0)
+    monkeypatch.setattr(task_runner, "KEEP_IDLE_S", 0.0)
     monkeypatch.setattr(task_runner, "ANOTHER_CHECKER_S", 0.0)
     files = JobFiles(str(tmp_path / "jobs"))
     with closing(files):
@@ -84,10 +84,10 @@ def runner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[TaskRunn
 ATTEMPTS = itertools.count(1)
 
 
-def give_task(runner: TaskRunner) -> None:
+def give_task(runner: TaskRunner, job: str = JOBS[0]) -> None:
     """Have an attempt run whose order is made already."""
     setup = StageSetup(
-        job=JOBS[0],
+        job=job,
         stage=0,
         step=0,
         step_name="main",
@@ -101,7 +101,7 @@ def give_task(runner: TaskRunner) -> None:
     task = RunTask(setup=setup, task=attempt, attempt=attempt, number=1)
     split = Split(path="/0", name="0", size_bytes=1)
     order = MapOrder(task=attempt, attempt=attempt, split=split)
-    runner._waiting.append(_Run(JOBS[0], order, Load(b"code"), task))
+    runner._waiting.append(_Run(job, order, Load(b"code"), task))
     runner._hand_out()
 
 
@@ -131,18 +131,30 @@ def test_a_check_does_not_wait_for_tasks_and_its_child_ends_with_it(runner: Task
     assert not checker.is_alive
 
 
-def test_the_child_of_a_check_stays_for_the_next_one(
+def test_each_job_is_checked_in_a_child_of_its_own_and_the_last_one_stays(
     runner: TaskRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(task_runner, "KEEP_CHECKER_S", 1e9)
+    monkeypatch.setattr(task_runner, "KEEP_IDLE_S", 1e9)
     for _ in range(SLOTS):
         give_task(runner)
+    checkers: list[Any] = []
     for job in JOBS[1:20]:
         runner.check(CODE, job, ())
         (checker,) = [child for child in children(runner) if isinstance(child.orders[0], CheckOrder)]
+        assert not any(checker is earlier for earlier in checkers)
+        checkers.append(checker)
         assert answer(runner, checker) == [Checked(job, None)]
         assert children(runner)[-1] is checker
         assert len(children(runner)) == SLOTS + 1
+
+
+def test_a_task_is_not_queued_behind_one_of_another_job(runner: TaskRunner) -> None:
+    for _ in range(SLOTS):
+        give_task(runner)
+    give_task(runner, JOBS[1])
+    assert [len(child.orders) for child in children(runner)] == [1] * SLOTS
+    answer(runner, children(runner)[0])
+    assert [child.job for child in children(runner)] == [*[JOBS[0]] * (SLOTS - 1), JOBS[1]]
 
 
 def test_of_many_checks_all_are_made_by_few_children(runner: TaskRunner) -> None:

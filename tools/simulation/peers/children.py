@@ -19,6 +19,7 @@ from mapreduce.context import TaskContext, task
 from mapreduce.tasks import child
 from mapreduce.tasks import pool as executor
 from mapreduce.tasks.child_process import Child
+from p2p.tasks import preloading
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.kernel import Kernel, Process
 
@@ -110,9 +111,6 @@ class _ParentEnd:
     def is_readable(self) -> bool:
         """Whether `recv` has something to say."""
         return bool(self._reports.data) or self._reports.is_closed
-
-    def setblocking(self, _blocks: bool) -> None:
-        """Do nothing: it never blocks."""
 
     def send(self, data: bytearray) -> int:
         """Send orders."""
@@ -257,6 +255,9 @@ class Children:
             def begin_guard(self) -> None:
                 """Do nothing: `machines` ends children with their parent."""
 
+            def stop_blocking(self) -> None:
+                """Do nothing: nothing here blocks."""
+
             def kill_group(self) -> None:
                 """See `Child.kill_group`."""
                 process: Any = self.process
@@ -284,6 +285,7 @@ class Children:
             DefaultSelector=selector, EVENT_READ=selectors.EVENT_READ, EVENT_WRITE=selectors.EVENT_WRITE
         )
         interception.replace(executor, "Child", Simulated)
+        interception.replace(preloading, "CAN_FORK", False)
         interception.replace(executor, "selectors", waits)
         interception.replace(child, "_tell_crashes", lambda _directory: nullcontext())
         interception.replace(child, "_sending", nullcontext())  # all children here have this one lock

@@ -1,0 +1,183 @@
+"""A peer's end of a template (`mapreduce.tasks.starting.template`), and the children that it forks.
+
+One child is always forked ahead, so a job does not wait for it.
+
+Shell: starts and ends processes.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from mapreduce.tasks.child_output import ChildOutput
+from mapreduce.tasks.child_process import Child
+from mapreduce.tasks.starting import LIMIT_BYTES, NOTICE_FORMAT, STARTED
+from mapreduce.tasks.starting.process import Started
+
+__all__ = ["Template"]
+
+FORK_LIMIT_S = 0.25
+CLOSE_LIMIT_S = 2.0
+# The list must fit into the socket's buffer, or the peer would wait for the template to start.
+MAX_NAMES_BYTES = 128 << 10
+
+
+@dataclass(slots=True)
+class _Fork:
+    pid: int
+    returncode: int | None = None
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class _ForkedChild(Child):
+    """A child that its template guards and reaps."""
+
+    template: Template
+
+    def begin_guard(self) -> None:
+        """Do nothing: the template guards it."""
+
+    def reap(self, options: int) -> None:
+        """See `Child.reap`; a child that was killed is not waited for."""
+        if self.process.returncode is None and options == os.WNOHANG:
+            self.template.poll()
+        elif self.process.returncode is None:
+            self.process.returncode = -signal.SIGKILL
+
+
+class Template:
+    """Starts a template.
+
+    Args:
+        modules: to import, in this order.
+        memory_limit_bytes: of the template and of each child, 0 for no limit.
+
+    Attributes:
+        is_ready: it has imported the modules and forked a child.
+        is_dead: it has ended, and forks no more.
+
+    Raises:
+        OSError: there is no room for another process or descriptor.
+    """
+
+    def __init__(self, modules: Sequence[str], memory_limit_bytes: int) -> None:
+        self.modules = tuple(modules)
+        self.is_ready = self.is_dead = False
+        self._memory_limit_bytes = memory_limit_bytes
+        self._forks: dict[int, _Fork] = {}
+        self._spare: Child | None = None
+        self._is_forking = True
+        started = Started(as_template=True)
+        os.close(started.output_fd)
+        self._process = started.process
+        self._control = started.connect(memory_limit_bytes)
+        names = " ".join([*modules, ""]).encode(errors="replace")[:MAX_NAMES_BYTES].rpartition(b" ")[0]
+        self._send(len(names).to_bytes(LIMIT_BYTES) + names + b"\0")
+        self._control.setblocking(False)
+
+    @property
+    def is_in_use(self) -> bool:
+        """Whether a child that was taken from it still lives."""
+        spare = self._spare and self._spare.process
+        return any(fork.returncode is None and fork is not spare for fork in self._forks.values())
+
+    def take(self) -> Child | None:
+        """Return a new child, or None if there is none within `FORK_LIMIT_S`."""
+        self.poll()
+        self._ask_for_spare()
+        waiting = select.poll()
+        waiting.register(self._control, select.POLLIN)
+        while self._is_forking and not self.is_dead and waiting.poll(FORK_LIMIT_S * 1000):
+            self.poll()
+        child, self._spare = self._spare, None
+        if child is not None:
+            self._ask_for_spare()
+            with suppress(ConnectionError):  # it has died, which its pool will report
+                child.channel.sendall(min(self._memory_limit_bytes, sys.maxsize).to_bytes(LIMIT_BYTES))
+        return child
+
+    def poll(self) -> None:
+        """Take the notices of children that have started or ended, without waiting."""
+        while not self.is_dead:
+            try:
+                data, descriptors, _, _ = socket.recv_fds(self._control, NOTICE_FORMAT.size, 2)
+            except BlockingIOError:
+                return
+            except OSError:
+                data = b""
+            if len(data) < NOTICE_FORMAT.size:
+                self._died()
+                return
+            pid, code = NOTICE_FORMAT.unpack(data)
+            if code == STARTED:
+                self._started(pid, descriptors)
+            elif (fork := self._forks.pop(pid, None)) is None:
+                self._fork_failed()
+            else:
+                fork.returncode = code
+                if self._spare is not None and self._spare.pid == pid:
+                    self._drop_spare()
+
+    def close(self) -> None:
+        """End the template and all its children."""
+        self._control.close()
+        if self.is_ready:
+            with suppress(subprocess.TimeoutExpired):
+                self._process.wait(CLOSE_LIMIT_S)
+        if self._process.returncode is None:
+            with suppress(ProcessLookupError):
+                os.killpg(self._process.pid, signal.SIGKILL)
+            self._process.wait()
+        self._died()
+
+    def _started(self, pid: int, descriptors: Sequence[int]) -> None:
+        if len(descriptors) < 2:  # this process may open no more
+            for descriptor in descriptors:
+                os.close(descriptor)
+            self._forks[pid] = _Fork(pid, returncode=1)
+            self._fork_failed()
+            return
+        for descriptor in descriptors:
+            os.set_inheritable(descriptor, False)
+        fork = self._forks[pid] = _Fork(pid)
+        channel, output = socket.socket(fileno=descriptors[0]), ChildOutput(descriptors[1])
+        self._spare = _ForkedChild(process=fork, channel=channel, output=output, template=self)
+        self.is_ready, self._is_forking = True, False
+
+    def _ask_for_spare(self) -> None:
+        if self._spare is None and not self._is_forking:
+            self._is_forking = True
+            self._send(b"\0")
+
+    def _fork_failed(self) -> None:
+        self._is_forking = False  # the next `take` asks again
+        if not self.is_ready:
+            self._died()
+
+    def _died(self) -> None:
+        """Nothing guards the children any more, so they end too."""
+        self.is_dead = True
+        self._drop_spare()
+        for fork in self._forks.values():
+            if fork.returncode is None:
+                with suppress(OSError):
+                    os.killpg(fork.pid, signal.SIGKILL)
+                fork.returncode = -signal.SIGKILL
+        self._forks.clear()
+
+    def _drop_spare(self) -> None:
+        if self._spare is not None:
+            self._spare.close()
+            self._spare = None
+
+    def _send(self, data: bytes) -> None:
+        with suppress(OSError):  # it has died, which `poll` will find
+            self._control.sendall(data)

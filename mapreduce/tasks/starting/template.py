@@ -1,0 +1,190 @@
+"""A template: a process that imports modules once, runs no job, and forks a clean child for each job.
+
+Theory
+------
+A new interpreter costs more than a small job, and a fork about a millisecond. The peer
+(`mapreduce.tasks.starting.forking`) and the template share a socket:
+
+========  ======================================  ========================================================
+sender    message                                 meaning
+========  ======================================  ========================================================
+peer      the memory limit, then a list of names  import these modules
+peer      one byte                                fork a child
+a child   its pid, `STARTED`, two descriptors     it leads a session; its orders and its output go there
+template  a pid and an exit code                  that child has ended; pid 0: the fork failed
+========  ======================================  ========================================================
+
+The template also guards its children: when the socket closes, it kills their process groups.
+
+Forks share whatever the imports have made. A template therefore exits if an import leaves a thread or an open
+descriptor behind, and each child seeds the random generators that the imports had seeded from the system.
+
+Shell: imports modules, forks and ends processes.
+"""
+
+from __future__ import annotations
+
+import gc
+import importlib
+import os
+import select
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NoReturn
+
+from mapreduce.loading.code import executing_user_code
+from mapreduce.tasks import task_files
+from mapreduce.tasks.starting import LIMIT_BYTES, NOTICE_FORMAT, STARTED
+from mapreduce.tasks.starting.process import limit_memory
+
+__all__ = ["serve"]
+
+IMPORT_LIMIT_S = 120
+# Arrow and Polars start it on import. jemalloc has fork handlers, and works without it.
+_HARMLESS_THREAD = "jemalloc_bg_thd"
+
+
+def serve(control_fd: int) -> int:
+    """Fork children until the peer closes the socket. Returns only in a child, with its socket for orders."""
+    os.set_inheritable(control_fd, False)
+    with open(os.devnull, "wb") as nowhere:
+        _print_to(nowhere.fileno())
+    with socket.socket(fileno=control_fd) as control:
+        limit_memory(_number(control))
+        names = control.recv(_number(control), socket.MSG_WAITALL).decode().split()
+        descriptors = os.listdir("/proc/self/fd")
+        signal.alarm(IMPORT_LIMIT_S)
+        seeders = _import(names)
+        if not _can_fork() or os.listdir("/proc/self/fd") != descriptors:
+            os._exit(1)
+        signal.alarm(0)
+        gc.freeze()  # a collection in a child would write to, and so copy, all shared memory
+        _fork_on_request(control)
+        os.setsid()
+        task_files.be_the_one()
+        for seed in seeders:
+            seed()
+        return _connect(control)
+
+
+def _number(control: socket.socket) -> int:
+    return int.from_bytes(control.recv(LIMIT_BYTES, socket.MSG_WAITALL))
+
+
+def _print_to(descriptor: int) -> None:
+    sys.stdout.flush()
+    os.dup2(descriptor, 1)
+    os.dup2(descriptor, 2)
+
+
+def _import(names: Iterable[str]) -> list[Callable[[], object]]:
+    """Import modules, and return the functions that seed their generators anew."""
+    import random
+
+    unseeded: dict[int, random.Random] = {}
+    seed = random.Random.seed
+
+    def noting(self: random.Random, a: Any = None, version: int = 2) -> None:
+        seed(self, a, version)
+        unseeded.pop(id(self), None)
+        if a is None:
+            unseeded[id(self)] = self
+
+    random.Random.seed = noting  # type: ignore[method-assign]
+    for name in names:
+        # A job that needs a module which fails imports it again, and then gets the error.
+        with suppress(Exception), executing_user_code(name):
+            importlib.import_module(name)
+    random.Random.seed = seed  # type: ignore[method-assign]
+    sys.stdout.flush()
+    seeders: list[Callable[[], object]] = [generator.seed for generator in unseeded.values()]
+    if "numpy.random" in sys.modules:
+        seeders.append(sys.modules["numpy.random"].seed)
+    return seeders
+
+
+def _can_fork() -> bool:
+    """Whether no thread is left that a child would miss."""
+    if len(os.listdir("/proc/self/task")) == 1:
+        return True
+    if (probe := os.fork()) == 0:  # OpenBLAS ends its threads before a fork, and restarts them on demand
+        os._exit(0)
+    os.waitpid(probe, 0)
+    for _ in range(50):
+        with suppress(OSError):  # a thread has just ended
+            names = [path.read_text().strip() for path in Path("/proc/self/task").glob("*/comm")]
+            if len(names) - names.count(_HARMLESS_THREAD) == 1:
+                return True
+        time.sleep(0.01)
+    return False
+
+
+def _fork_on_request(control: socket.socket) -> None:
+    """Run the template's loop; returns only in a child."""
+    woken, wake = os.pipe()
+    os.set_blocking(wake, False)
+    signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
+    handler = signal.signal(signal.SIGCHLD, lambda *_: None)
+    children: set[int] = set()
+    try:
+        while True:
+            ready = select.select([control, woken], [], [])[0]
+            if woken in ready:
+                os.read(woken, 1 << 12)
+                _report_exits(control, children)
+            if control in ready:
+                if not control.recv(1):
+                    _end(children)
+                try:
+                    pid = os.fork()
+                except OSError:
+                    control.sendall(NOTICE_FORMAT.pack(0, 1))
+                    continue
+                if pid == 0:
+                    break
+                children.add(pid)
+    except OSError:  # the peer is gone
+        _end(children)
+    signal.signal(signal.SIGCHLD, handler)
+    signal.set_wakeup_fd(-1)
+    os.close(woken)
+    os.close(wake)
+
+
+def _report_exits(control: socket.socket, children: set[int]) -> None:
+    while children:
+        pid, status = os.waitpid(-1, os.WNOHANG)
+        if not pid:
+            return
+        children.discard(pid)
+        with suppress(OSError):
+            os.killpg(pid, signal.SIGKILL)
+        control.sendall(NOTICE_FORMAT.pack(pid, os.waitstatus_to_exitcode(status)))
+
+
+def _end(children: set[int]) -> NoReturn:
+    for pid in children:
+        for kill in (os.kill, os.killpg):  # it may not lead a group yet
+            with suppress(OSError):
+                kill(pid, signal.SIGKILL)
+    for pid in children:
+        with suppress(OSError):
+            os.waitpid(pid, 0)
+    os._exit(0)
+
+
+def _connect(control: socket.socket) -> int:
+    """Make a child's socket and pipe, and send the other ends to the peer."""
+    ours, theirs = socket.socketpair()
+    reading, writing = os.pipe()
+    with theirs:
+        socket.send_fds(control, [NOTICE_FORMAT.pack(os.getpid(), STARTED)], [theirs.fileno(), reading])
+    _print_to(writing)
+    os.close(reading)
+    os.close(writing)
+    return ours.detach()
