@@ -4,7 +4,8 @@
     python -m tools.benchmarks.small_jobs --against ../other/.venv/bin/python
 
 Each installation runs this file as a driver with its own two peers.  Bytecode is cached, and an uncounted
-round warms the peers.  CPU time is that of the command and its children, without the peers.
+round warms the peers.  CPU time is that of the command and its children, without the peers.  "In a row"
+is the mean of ten jobs through handles without a pause, so it includes what peers do between jobs.
 """
 
 from __future__ import annotations
@@ -22,7 +23,8 @@ from contextlib import ExitStack
 from itertools import product
 from pathlib import Path
 
-TARGETS_MS = {"run": 160, "script": 160, "submit": 180, "handle": 50}
+TARGETS_MS = {"run": 160, "script": 160, "submit": 180, "handle": 50, "in a row": 50}
+IN_A_ROW = 10
 JOB = """\
 from mapreduce import Job
 
@@ -51,12 +53,14 @@ def drive() -> None:
         commands = {"run": [command, "run"], "script": [sys.executable], "submit": [command, "submit", *ring]}
         for way in map(str.strip, sys.stdin):
             began_at, cpu_s = time.monotonic(), _cpu_s()
-            if way == "handle":
-                with swarm.submit(job, "input.txt") as handle:
-                    assert dict(handle.result(60))["few"] == 20
+            jobs = IN_A_ROW if way == "in a row" else 1
+            if way not in commands:
+                for _ in range(jobs):
+                    with swarm.submit(job, "input.txt") as handle:
+                        assert dict(handle.result(60))["few"] == 20
             else:
                 assert b"few\t20" in subprocess.check_output([*commands[way], "count.py", "input.txt", "-q"])
-            print((time.monotonic() - began_at) * 1000, (_cpu_s() - cpu_s) * 1000, flush=True)
+            print((time.monotonic() - began_at) * 1000 / jobs, (_cpu_s() - cpu_s) * 1000 / jobs, flush=True)
 
 
 def _cpu_s() -> float:
