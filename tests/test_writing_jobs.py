@@ -6,9 +6,13 @@ import os
 import re
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from ringreduce import LocalSwarm
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[1]
 PAGES = "".join((ROOT / "docs" / name).read_text("utf-8") for name in ("writing-jobs.md", "columns.md"))
@@ -16,34 +20,72 @@ PAGES = "".join((ROOT / "docs" / name).read_text("utf-8") for name in ("writing-
 BLOCKS = re.findall(r"^```(python|console)\n(.*?)^```$", PAGES, flags=re.MULTILINE | re.DOTALL)
 
 
-@pytest.fixture(scope="module")
-def home(tmp_path_factory: pytest.TempPathFactory) -> Path:
+# Sends each `job.run` of a script to the swarm.
+ON_SWARM = """
+import os, ringreduce
+run = ringreduce.Job.run
+def on_swarm(job, *inputs, inline=False, **options):
+    options["partitions"] = 1 if inline else 7  # the page's own test expects the order of one part
+    return run(job, *inputs, on=ringreduce.Swarm(os.environ["RINGREDUCE_PEER"]), **options)
+ringreduce.Job.run = on_swarm
+"""
+
+
+@pytest.fixture
+def home(tmp_path: Path) -> Path:
     """A directory in which `ringreduce` and `python` are those of this environment."""
-    home = tmp_path_factory.mktemp("page")
-    (home / "bin").mkdir()
+    (tmp_path / "bin").mkdir()
     for name, command in (("ringreduce", "-m p2p"), ("python", "")):
-        program = home / "bin" / name
+        program = tmp_path / "bin" / name
         program.write_text(f'#!/bin/sh\nexec {sys.executable} {command} "$@"\n')
         program.chmod(0o755)
-    return home
+    return tmp_path
 
 
-@pytest.mark.slow
-def test_the_examples_give_what_the_page_shows(home: Path) -> None:
+def commands(home: Path) -> Iterator[tuple[str, str]]:
+    """Write the files and yield each command with its output; later ones use the files of earlier ones."""
     assert BLOCKS
-    for kind, text in BLOCKS:  # later ones use the files of earlier ones
-        check_block(home, kind, text)
+    for kind, text in BLOCKS:
+        if kind == "python":
+            name = re.match(r"# (\w+\.py)\n", text)
+            assert name is not None, "an example begins with the name of its file"
+            (home / name[1]).write_text(text)
+        else:
+            yield from re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", text, flags=re.MULTILINE)
 
 
-def check_block(home: Path, kind: str, text: str) -> None:
-    if kind == "python":
-        name = re.match(r"# (\w+\.py)\n", text)
-        assert name is not None, "an example begins with the name of its file"
-        (home / name[1]).write_text(text)
-        return
+def shell(command: str, home: Path, **variables: str) -> tuple[str, str, int]:
     environment = {**os.environ, "PATH": f"{home / 'bin'}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT)}
-    for command, shown in re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", text, flags=re.MULTILINE):
-        done = subprocess.run(
-            command, shell=True, cwd=home, env=environment, capture_output=True, text=True, check=False
-        )
-        assert (done.stdout, done.stderr, done.returncode) == (shown, "", 0), command
+    done = subprocess.run(
+        command,
+        shell=True,
+        cwd=home,
+        env=environment | variables,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=120,
+    )
+    return done.stdout, done.stderr, done.returncode
+
+
+def test_the_examples_give_what_the_page_shows(home: Path) -> None:
+    for command, shown in commands(home):
+        assert shell(command, home) == (shown, "", 0), command
+
+
+def test_the_examples_give_the_same_on_a_swarm_with_more_partitions_than_keys(home: Path) -> None:
+    (home / "site").mkdir()
+    (home / "site" / "sitecustomize.py").write_text(ON_SWARM)
+    with LocalSwarm(peers=3) as swarm:
+        ring = {"RINGREDUCE_PEER": swarm.peers[0], "RINGREDUCE_KEYS": str(swarm.keys_directory)}
+        for command, shown in commands(home):
+            if command.startswith("ringreduce run"):
+                command = command.partition(" | ")[0].replace(" -j 1", "") + " -r 7"
+                command += " --overwrite" if " -o " in command else ""
+                here = shell(command, home)
+                assert here[2] == 0, (command, here)
+                assert shell(command.replace(" run ", " submit ", 1), home, **ring) == here, command
+            else:
+                output, _, code = shell(command, home, PYTHONPATH=f"{home / 'site'}:{ROOT}", **ring)
+                assert (sorted(output.split()), code) == (sorted(shown.split()), 0), command
