@@ -79,7 +79,7 @@ class BlockKeeper:
         keeps_unnamed: never drop a file for lacking a name, because some stored entries cannot be read.
 
     Attributes:
-        is_behind: this peer may lack names, so it drops no file for lacking one.
+        is_behind: this peer may not know which files are named or read, so it drops none.
     """
 
     def __init__(
@@ -333,9 +333,12 @@ class BlockKeeper:
                 self._unnamed[file] = now
                 self._was_named.add(file)
                 continue
+            if self._inputs.get(file) is not None:
+                self._was_named.add(file)
+                continue
             limit_s = NO_NAME_ANY_MORE_S if file in self._was_named else UNNAMED_S
             is_due = now - max(since, self._used_at.get(file, -inf)) >= limit_s
-            if is_due and not (self._keeps_unnamed or self.is_behind or self._inputs.get(file)):
+            if is_due and not (self._keeps_unnamed or self.is_behind):
                 self._store.drop_job(file)
         self._used_at = {file: at for file, at in self._used_at.items() if now - at < IN_USE_S}
 

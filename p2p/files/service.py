@@ -56,7 +56,10 @@ COMPARE_EVERY_S = 5.0
 MARKS_EVERY_S = 1.0
 PROBE_DISK_EVERY_S = 30.0
 MAX_WAITING = 4_096
-FORGETS_AFTER_S = 30.0  # of being in touch, in which a voter that missed a removal learns of it
+FORGETS_AFTER_S = 30.0
+"""A peer drops no removal and no file until it has been in touch with the voters for this long. In that time
+those that missed a removal learn of it, and it learns which files jobs read."""
+
 MAX_LEAST_VERSION = 1 << 60
 
 _FROM_CLIENTS = (
@@ -408,6 +411,9 @@ class RingFiles(JobPart):
     def tick(self, now: float) -> None:
         """Do what is due."""
         self._ticked_at = now
+        if not self.confirming.is_in_touch(now):  # before a check can pass: we may have been paused
+            self._out_of_touch_at = now
+        self.blocks.is_behind = self._votes() and now - self._out_of_touch_at < FORGETS_AFTER_S
         self._writing.write(now)
         here = [member.id for member in self._context.view.ring_members]
         if self._namings.next_deadline() <= now:
@@ -428,9 +434,6 @@ class RingFiles(JobPart):
             self._say_marks(now)
         if self._inputs.tick(now):
             self.blocks.names_changed()
-        self.blocks.is_behind = self._votes() and not self.confirming.is_in_touch(now)
-        if self.blocks.is_behind:
-            self._out_of_touch_at = now
         self.blocks.tick(now)
 
     def _votes(self) -> bool:
@@ -474,7 +477,7 @@ class RingFiles(JobPart):
     def _forget_old(self, now: float) -> None:
         self.catalogue.drop_claims(now)
         self._writing.tidy_claims(now)
-        forgets = not self._votes() or now - self._out_of_touch_at >= FORGETS_AFTER_S
+        forgets = not self.blocks.is_behind
         for entry in self.catalogue.expire(self._context.clock.expires(now), forgets=forgets):
             self._remove(entry.name)
         self._inputs.look_soon()  # a name may have expired
