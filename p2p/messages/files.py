@@ -90,7 +90,8 @@ __all__ = [
     "VoterReport",
 ]
 
-NAMES_AT_A_TIME = 1_000
+MAX_NAME_ROWS = 1_000  # that a message may hold
+NAMES_AT_A_TIME = MAX_NAME_ROWS
 PLACES_AT_A_TIME = 1_000
 FILES_AT_A_TIME = 1_000
 MAX_HEADER_BYTES = 4_096
@@ -409,7 +410,7 @@ class CompareNames(Struct, frozen=True, kw_only=True, array_like=True):
 class NamesHere(Struct, frozen=True, kw_only=True, array_like=True):
     """The catalogues differ: the sender's rows for the names in (`after`, `last`]; "" is unbounded."""
 
-    rows: Annotated[tuple[NameRow, ...], Meta(max_length=NAMES_AT_A_TIME)]
+    rows: Annotated[tuple[NameRow, ...], Meta(max_length=MAX_NAME_ROWS)]
     after: FileName
     last: FileName
     number: UInt = 0
@@ -418,7 +419,7 @@ class NamesHere(Struct, frozen=True, kw_only=True, array_like=True):
 class AskNames(Struct, frozen=True, kw_only=True, array_like=True):
     """Send me these entries; and compare your names behind `more_after` with me too, unless it is ""."""
 
-    names: Annotated[tuple[FileName, ...], Meta(max_length=NAMES_AT_A_TIME)]
+    names: Annotated[tuple[FileName, ...], Meta(max_length=MAX_NAME_ROWS)]
     more_after: FileName = ""
     number: UInt = 0
 

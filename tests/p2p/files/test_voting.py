@@ -247,15 +247,12 @@ def test_a_put_and_a_removal_that_are_repeated_later_change_nothing(ring: Memory
 
 def test_both_sides_of_a_cut_pair_take_puts_and_the_loser_keeps_a_name(ring: MemorySwarm) -> None:
     start(ring, "ab")
-    assert put(ring, "x", b"before", file="1" * 40).reason == name(ring, "a", "2", "y") == ""
-    assert put(ring, "later", b"content", file="3" * 40).reason == ""
+    assert name(ring, "a", "1") == name(ring, "a", "2", "y") == name(ring, "a", "3", "later") == ""
     cut_off(ring, "b")
     assert read(ring, "a") == read(ring, "b") == "1"
     assert ring.run(
         20, lambda: all(len(node.peer.swim.view.ring_members) == 1 for node in ring.nodes.values())
     )
-    put(ring, "x", b"of a", file="4" * 40, replaces=True)  # as a client does, repeat it if blocks are lacking
-    ring.run(0.5)
     assert put(ring, "x", b"of a", file="4" * 40, replaces=True).reason == ""
     assert name(ring, "b", "5") == name(ring, "b", "6", "later") == ""
     ring.network.mend()
