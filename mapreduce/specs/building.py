@@ -38,6 +38,8 @@ from mapreduce.values.columns import pack_column
 __all__ = ["DEFAULTS", "SubmitOptions", "spec_of"]
 
 
+MAX_NAME_CHARS = 1_024  # the limit of the plan's field
+
 DEFAULTS: SubmitOptions = with_defaults({})
 
 
@@ -69,7 +71,7 @@ def spec_of(
     stored = {field: value for field, value in options.items() if field in JobPlan.__struct_fields__}
     try:
         computed: dict[str, Any] = {
-            "name": name if name and job.name == UNNAMED else job.name,
+            "name": (name if name and job.name == UNNAMED else job.name)[:MAX_NAME_CHARS],
             "steps": tuple(
                 [_step(one, job.steps[one], order, sources, partitions, split_bytes) for one in order]
             ),

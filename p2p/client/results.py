@@ -129,11 +129,13 @@ class SwarmResult(Result):
             raise
 
     def fetch_parts(self, directory: str) -> list[str]:
-        """Copy the parts, as the swarm stores them, into an existing directory; return their paths."""
+        """Copy the parts that are not empty, as they are stored, into a directory; return their paths."""
         from mapreduce.outputs.part_writing import writing
 
         paths = []
         for row in self._rows():
+            if not (row.attempt and row.size_bytes):
+                continue
             paths.append(os.path.join(directory, f"part-{row.part:05d}"))
             with writing(paths[-1]), open(paths[-1], "wb") as file:
                 self._fetch(row, file)

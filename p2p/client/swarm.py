@@ -119,10 +119,7 @@ class Swarm:
             raise TypeError(f"job: expected a Job, got {job!r}; 'ringreduce submit' takes the name of a file")
         paths = check_call(job, inputs, options.get("params")) + check_call(job, more_inputs, None)
         complete = checked(options, SubmitOptions)
-        handle = self._submit(job, paths, complete, complete["on_message"] or (lambda _: None))
-        for warning in handle.warnings:
-            (complete["on_message"] or print_message)(f"warning: {warning}")
-        return handle
+        return self._submit(job, paths, complete, complete["on_message"] or _only_warnings(print_message))
 
     def run_job(self, job: Job, inputs: Sequence[str], **given: Unpack[RunOptions]) -> Result:
         """Run a job and fetch its result. Call it as `job.run(inputs, on=swarm)`."""
@@ -139,16 +136,10 @@ class Swarm:
             tell(warning)
         from mapreduce.local.notebook import shown_in_notebook
 
-        def tell_warnings(line: str) -> None:
-            if line.startswith("warning: "):
-                tell(line)
-
         with (
             shown_in_notebook(options["on_progress"]) as options["on_progress"],
-            self._submit(job, inputs, options, tell_warnings) as handle,
+            self._submit(job, inputs, options, _only_warnings(tell)) as handle,
         ):
-            for warning in handle.warnings:
-                tell(f"warning: {warning}")
             return run_to_end(handle, options["temp_dir"])
 
     def _submit(
@@ -195,7 +186,10 @@ class Swarm:
                 began_at=began_at,
             )
             undo.pop_all()
-        return self._handle(submitted.handle)
+        handle = self._handle(submitted.handle)
+        for warning in handle.warnings:
+            tell(f"warning: {warning}")
+        return handle
 
     # ---- files ---------------------------------------------------------------------------------------------
 
@@ -336,3 +330,8 @@ class Swarm:
         self._handles.add(handle)
         weakref.finalize(handle, handle.client.close)
         return handle
+
+
+def _only_warnings(tell: Callable[[str], object]) -> Callable[[str], object]:
+    """Leave out the lines of a submission that only say what it is doing."""
+    return lambda line: tell(line) if line.startswith("warning: ") else None

@@ -49,6 +49,10 @@ def test_a_limit_counts_across_files_and_splits(swarm: LocalSwarm, numbers: Path
     assert dict(COUNT.run(records=[7, 14, 1], limit=2, on=swarm)) == {0: 2}
 
 
+def test_empty_parts_give_no_pairs(swarm: LocalSwarm) -> None:
+    assert list(COUNT.run(lines=["1"], partitions=5, on=swarm)) == [(1, 1)]
+
+
 @pytest.mark.parametrize("style", [{"out_format": "csv", "compress": "gzip"}, {"by_key": True}])
 def test_outputs_have_the_same_bytes(swarm: LocalSwarm, numbers: Path, tmp_path: Path, style: Any) -> None:
     COUNT.run(numbers, output=tmp_path / "here", inline=True, **style)
@@ -117,6 +121,12 @@ def test_an_output_that_nobody_waits_for_gives_a_warning(swarm: LocalSwarm, tmp_
     told: list[str] = []
     swarm.submit(COUNT, lines=["1"], output=tmp_path / "out", on_message=told.append).close()
     assert f"{tmp_path / 'out'} not written" in told[-1]
+
+
+def test_submit_prints_warnings_about_inputs(swarm: LocalSwarm, numbers: Path, capsys: Any) -> None:
+    (numbers / "_sent.txt").write_text("1\n")
+    swarm.submit(COUNT, numbers).wait()
+    assert "_sent.txt" in capsys.readouterr().err
 
 
 def test_a_result_as_input_is_pointed_to_records(swarm: LocalSwarm) -> None:
