@@ -41,6 +41,7 @@ from p2p.files.voter_file import VoterFile
 from p2p.files.voters import Voters, covers, latest
 from p2p.messages import files as f
 from p2p.messages.entries import Entry, NameRow, Parting, VoterList
+from p2p.messages.keys import ALONE_META
 
 __all__ = ["Check", "Confirming"]
 
@@ -52,7 +53,7 @@ IN_TOUCH_S: Final = CHECK_EVERY_S + 2.0
 HAND_OVER_S: Final = 3.0
 CLOCK_MARGIN_S: Final = 3600.0
 NO_FILE: Final = "0" * 40
-WAITS_ALONE: Final = ("alone", "wait")  # in a member's meta
+WAITS_ALONE: Final = (ALONE_META, "wait")
 
 
 @dataclass(slots=True)
@@ -260,7 +261,13 @@ class Confirming:
             self._check_soon()
 
     def _latest_known(self) -> VoterList:
-        return latest([self.voters.own, *(report.voters for report in self._reports.values())])
+        former = VoterList(nodes=self.voters.former)
+        return latest(
+            [
+                self.voters.own if self.voters.own.nodes else former,
+                *(report.voters for report in self._reports.values()),
+            ]
+        )
 
     # -- peers that return -----------------------------------------------------------------------------
 

@@ -42,6 +42,9 @@ class NameWriting:
         on_news: called with the files that have been named.
         now: in seconds.
         is_outdated: tells whether the ring has replaced or removed one of our entries and forgotten that.
+
+    Attributes:
+        error: why the last entries could not be saved; "" if they were.
     """
 
     def __init__(
@@ -53,6 +56,7 @@ class NameWriting:
         now: float,
         is_outdated: Callable[[Entry], bool] = lambda _entry: False,
     ) -> None:
+        self.error = ""
         self._is_outdated = is_outdated
         self._context = context
         self._catalogue = catalogue
@@ -186,6 +190,8 @@ class NameWriting:
     def _save(self, entries: Sequence[Entry], now: float) -> dict[str, OSError]:
         """Store and learn entries; return the error for each name that failed."""
         failed = self._names.save_all(entries) if self._names is not None and entries else {}
+        if entries:
+            self.error = next((f"{error.strerror or error}" for error in failed.values()), "")
         wall_s = self._context.clock.expires(now)
         kept = [entry for entry in entries if entry.name not in failed]
         for entry in kept:

@@ -53,6 +53,7 @@ class HeldQuestions:
         context: this peer.
         catching_up, confirming: know whether it is behind.
         answer: answers a question; it gets the voters for a put, none if the ring has none.
+        disk_error: returns why this peer cannot store entries, "" if it can.
     """
 
     def __init__(
@@ -61,7 +62,9 @@ class HeldQuestions:
         catching_up: CatchingUp,
         confirming: Confirming,
         answer: Callable[[Question, Connection, tuple[NodeId, ...], float], None],
+        disk_error: Callable[[], str],
     ) -> None:
+        self._disk_error = disk_error
         self._context = context
         self._catching_up = catching_up
         self._confirming = confirming
@@ -124,6 +127,9 @@ class HeldQuestions:
                 f"too few of the peers that keep the ring's names are here (absent: {absent}): start them, "
                 "or run 'ringreduce forget-absent' if they are lost for good"
             )
+        elif error := self._disk_error():
+            is_final = True
+            text = f"this peer is behind and cannot store names ({error}): ask another one with --peer"
         is_behind = bool(question.patience_s) and not is_final
         reason = FileReason.BUSY if is_behind else FileReason.QUORUM
         fields: dict[str, Any] = {

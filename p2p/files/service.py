@@ -134,7 +134,9 @@ class RingFiles(JobPart):
         self.confirming = Confirming(
             context, self.catalogue, self._comparisons, voter_file, lambda: self._catching_up.is_done, now
         )
-        self._questions = HeldQuestions(context, self._catching_up, self.confirming, self._answer)
+        self._questions = HeldQuestions(
+            context, self._catching_up, self.confirming, self._answer, lambda: self._writing.error
+        )
         self._inputs = JobInputs(context, table, store, self.catalogue, is_over)
         keeps_unnamed = names is not None and bool(names.unknown)
         self.blocks = BlockKeeper(

@@ -55,8 +55,10 @@ class VoterFile:
                 content = json.decode(file.read(), type=_Content)
         except (FileNotFoundError, MsgspecError, UnicodeError, RecursionError):
             return self._stored
-        if (content.format, content.disk) == (FORMAT, self._disk):
-            self._stored = content.remembered
+        if content.format == FORMAT:
+            found = content.remembered
+            is_ours = content.disk == self._disk
+            self._stored = found if is_ours else Remembered(former=found.voters.nodes or found.former)
         return self._stored
 
     def save(self, remembered: Remembered) -> None:

@@ -67,11 +67,12 @@ Lists = Mapping[NodeId, VoterList]
 
 
 class Remembered(Struct, frozen=True, kw_only=True):
-    """What `Voters` keeps across a restart."""
+    """What `Voters` keeps across a restart. A peer from a backup has only `former`, its voters of then."""
 
     voters: VoterList = VoterList()
     partings: tuple[Parting, ...] = ()
     returned_s: float = 0.0
+    former: tuple[NodeId, ...] = ()
 
 
 def latest(lists: Iterable[VoterList]) -> VoterList:
@@ -106,6 +107,7 @@ class Voters:
         own: its list; empty until it has founded or adopted one.
         partings: of the voters that were dropped, the latest `MAX_PARTINGS`.
         returned_s: it has caught up with its own partings until this ring time.
+        former: the voters in the backup that it has started from. It founds no list without most of them.
         is_settled: it has passed a whole check since its start.
     """
 
@@ -114,11 +116,18 @@ class Voters:
         self.own = remembered.voters
         self.partings = {parting.node: parting for parting in remembered.partings}
         self.returned_s = remembered.returned_s
+        self.former = remembered.former
         self.is_settled = False
 
     def deciding(self, lists: Lists) -> VoterList | None:
         """Return the list of which a majority has answered, if there is one; `lists` includes ours."""
         newest = latest(lists.values())
+        if (
+            not newest.nodes
+            and self.former
+            and 2 * sum(node in lists for node in self.former) <= len(self.former)
+        ):
+            return None
         if has_majority(newest.nodes, lists):
             return newest
         # A later list without a majority does not stop voters that agree: it is from another side of a cut.
@@ -142,7 +151,7 @@ class Voters:
 
     def adopt(self, voters: VoterList, partings: Iterable[Parting]) -> None:
         """Take a list after a whole check, with the partings that the answering peers know."""
-        self.own, self.is_settled = voters, True
+        self.own, self.former, self.is_settled = voters, (), True
         for parting in partings:
             known = self.partings.get(parting.node)
             if parting.node != self._me and (known is None or known.dropped_at_s < parting.dropped_at_s):
@@ -162,4 +171,5 @@ class Voters:
         if hands_over and self._me in voters.nodes:
             others = tuple([node for node in voters.nodes if node != self._me])
             voters = VoterList(epoch=voters.epoch + 1, nodes=others)
-        return Remembered(voters=voters, partings=tuple(self.partings.values()), returned_s=self.returned_s)
+        partings = tuple(self.partings.values())
+        return Remembered(voters=voters, partings=partings, returned_s=self.returned_s, former=self.former)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from typing import Any
 
 import pytest
@@ -134,6 +135,17 @@ def test_a_peer_that_is_cut_off_from_the_majority_neither_reads_nor_names(ring: 
     assert read(ring, "c") == "2"
 
 
+def test_a_peer_that_cannot_store_what_it_missed_says_so(
+    ring: MemorySwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start(ring, "abc")
+    full = OSError(errno.ENOSPC, "No space left on device")
+    names = ring.nodes["c"].engine.parts.ring_files._writing._names
+    monkeypatch.setattr(names, "save_all", lambda entries: {entry.name: full for entry in entries})
+    assert name(ring, "a", "1") == ""
+    assert "No space left" in ask(ring, "c", f.AskFile(number=1, name="x", patience_s=2.0)).text
+
+
 # -- outages --------------------------------------------------------------------------------------------
 
 
@@ -190,6 +202,21 @@ def test_a_voter_from_a_backup_makes_no_majority(ring: MemorySwarm, meta: dict[s
     del meta[DISK_META]
     restart(ring, "c")
     assert read(ring, "b") == ""
+
+
+def test_a_peer_from_a_backup_does_not_serve_its_old_names_alone(
+    ring: MemorySwarm, meta: dict[str, str]
+) -> None:
+    start(ring, "abc")
+    assert name(ring, "a", "1") == ""
+    for one in "abc":
+        ring.crash(one)
+    meta[DISK_META] = "0" * 16
+    restart(ring, "a")
+    assert read(ring, "a") == "quorum"
+    restart(ring, "b")  # the whole ring is being restored
+    settle(ring)
+    assert read(ring, "a") == "1"
 
 
 # -- long absences --------------------------------------------------------------------------------------
