@@ -118,6 +118,7 @@ class FileClient(JobClient):
     """A client that knows about files of the ring; see `Client` for its arguments."""
 
     topics = frozenset({"jobs", "files"})
+    behind_limit_s = BEHIND_LIMIT_S
 
     def __init__(
         self, keys: KeySet, addresses: Sequence[str], *, timeout_s: float = DEFAULT_TIMEOUT_S
@@ -137,7 +138,7 @@ class FileClient(JobClient):
             NoPeerReached: none answers, or none has a majority.
         """
         question = replace(question, patience_s=min(HELD_AT_MOST_S, 0.6 * self._timeout_s))
-        deadline = time.monotonic() + BEHIND_LIMIT_S
+        deadline = time.monotonic() + self.behind_limit_s
         # A naming also lacks its majority if a voter has just died, so it gets a second try.
         tries = min(len(self._addresses), 3) + isinstance(question, f.NameFile)
         while True:

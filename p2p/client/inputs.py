@@ -39,11 +39,11 @@ from p2p.client import many_files
 from p2p.client.files import FileClient, FileUnknown
 from p2p.client.jobs import JobClient
 from p2p.client.many_files import ToPut, put_all
+from p2p.files.catalogue import INPUTS
 from p2p.messages.entries import Entry
 
 __all__ = ["INPUTS", "INPUTS_TTL_S", "RingSources", "expand_ring", "remove_all"]
 
-INPUTS = ".inputs/"
 INPUTS_TTL_S = 24 * 3600.0
 HEAD_BYTES = 64 << 10
 _MAGIC = re.compile(r"[*?\[]")

@@ -27,6 +27,8 @@ AnswerT = TypeVar("AnswerT")
 class ObservingClient(FileClient):
     """A client whose list of peers is managed from outside."""
 
+    behind_limit_s = 0.0  # a scrape must not wait for a peer that is catching up
+
     def use(self, addresses: Sequence[str]) -> None:
         """Ask these peers from now on, in this order."""
         for address in set(self._addresses).difference(addresses):
