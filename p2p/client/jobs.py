@@ -214,7 +214,7 @@ class JobHandle:
                     return
             if deadline is not None and time.monotonic() >= deadline:
                 if lacks_quorum:
-                    text = f"{QUORUM_LOST}: job {self.id[:12]}: {waiting}; it continues when they are back"
+                    text = f"{QUORUM_LOST}: job {self.id[:12]} continues when its peers are back: {waiting}"
                     raise QuorumMissing(text)
                 raise JobTimeout(f"job {self.id[:12]} has not ended in {timeout_s:g} s; it continues")
 

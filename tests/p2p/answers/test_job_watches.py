@@ -109,7 +109,11 @@ def test_after_a_silence_a_keeper_does_not_make_a_job_move_that_hangs(desk: Desk
         desk.pass_time(SILENCE_S)
     desk.hear(KEEPER, view(leads=False))
     desk.pass_time(0.5)
-    assert desk.told == [HANGS, "waiting for the peers that keep its record: none of them answers", HANGS]
+    silent = (
+        "waiting for the peers that keep its record: none of them answers;"
+        " if the loss is permanent, run 'ringreduce restart abababababab'"
+    )
+    assert desk.told == [HANGS, silent, HANGS]
 
 
 def test_what_an_earlier_leader_waited_for_is_not_said_of_the_next(desk: Desk) -> None:

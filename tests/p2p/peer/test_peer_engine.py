@@ -331,7 +331,8 @@ def test_a_leader_with_nothing_to_write_says_that_it_lacks_a_quorum_once_the_oth
             peer.answers.clear()
             peer.hear(q.Follow(number=8, job=JOB), "client")
             said.append(peer.answers[0].view.waiting_for)
-        assert said == ["", "waiting for a quorum: {b, c} do not answer"]
+        way_out = "if the loss is permanent, run 'ringreduce restart 0123456789ab'"
+        assert said == ["", f"waiting for a quorum: {{b, c}} do not answer; {way_out}"]
     finally:
         peer.engine.close()
 
