@@ -14,17 +14,17 @@ __all__ = ["Disks"]
 
 
 class Disks:
-    """The disks that failed when the view was last looked at."""
+    """The disks that failed as of the last view."""
 
     def __init__(self) -> None:
         self._failing: dict[NodeId, str] = {}
         self._full: list[NodeId] = []
 
-    def look(self, view: View) -> list[tuple[NodeId, str]]:
+    def check(self, view: View) -> list[tuple[NodeId, str]]:
         """Return (peer, message) for each disk that has failed or recovered since the last call."""
         before, self._failing = self._failing, failing_disks(view)
         self._full = sorted(member.id for member in view.ring_members if (FULL, "1") in member.meta)
-        news = [
+        messages = [
             (node, f"cannot store copies, its disk fails: {answer}")
             for node, answer in sorted(self._failing.items())
             if node not in before
@@ -32,8 +32,8 @@ class Disks:
         for node in sorted(before.keys() - self._failing.keys()):
             member = view.get(node)
             if member is not None and member.status.in_ring:
-                news.append((node, "takes copies again"))
-        return news
+                messages.append((node, "takes copies again"))
+        return messages
 
     def answers(self) -> str:
         """Describe the failing and the full disks; "" if there are none."""

@@ -89,12 +89,12 @@ class Holdings:
 
     def held(self, node: NodeId, partition: int) -> int:
         """The tasks of which a node holds the partition."""
-        return _united(bits for c, bits in self._held.get(node, {}).items() if c.covers(partition))
+        return _union(bits for c, bits in self._held.get(node, {}).items() if c.covers(partition))
 
     def held_all(self, node: NodeId, wanted: Coverage) -> int:
         """The tasks of which a node holds everything in a coverage."""
         held = self._held.get(node, {})
-        whole = _united(bits for c, bits in held.items() if c.covers_all(wanted))
+        whole = _union(bits for c, bits in held.items() if c.covers_all(wanted))
         if len(held) < 2 or not wanted.partitions:
             return whole
         each = -1  # every bit set
@@ -107,8 +107,8 @@ class Holdings:
         return sum(1 for node in self._held if self.held(node, partition) & task_bit)
 
     def somewhere(self, partition: int) -> int:
-        """The tasks of which anybody holds the partition."""
-        return _united(self.held(node, partition) for node in self._held)
+        """The tasks of which any node holds the partition."""
+        return _union(self.held(node, partition) for node in self._held)
 
 
 def bits_of(tasks: Iterable[int]) -> int:
@@ -135,8 +135,8 @@ def tasks_in(bits: int) -> Iterator[int]:
             byte ^= low
 
 
-def _united(sets: Iterable[int]) -> int:
-    united = 0
+def _union(sets: Iterable[int]) -> int:
+    union = 0
     for bits in sets:
-        united |= bits
-    return united
+        union |= bits
+    return union

@@ -3,7 +3,7 @@
 Theory of operation
 -------------------
 For each stage whose outputs are still needed, the keeper has the rows of places
-(`mapreduce.copies.placement`) and the holdings (`mapreduce.copies.holdings`). Rows are *mended* when members
+(`mapreduce.copies.placement`) and the holdings (`mapreduce.copies.holdings`). Rows are repaired when members
 join or leave. The resulting difference between places and holdings determines:
 
 * *Copies.* A holder pushes an output to each place that lacks it. Outputs with the fewest copies go first.
@@ -25,8 +25,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from mapreduce.copies.holdings import WHOLE, Coverage, Holdings, bits_of, tasks_in
-from mapreduce.copies.placement import Row, Rows, holders_ring, mend_rows, output_places
-from mapreduce.copies.restoring import Copies, Kept
+from mapreduce.copies.placement import Row, Rows, holders_ring, output_places, repair_rows
+from mapreduce.copies.restoring import Copies, StageOutputs
 from mapreduce.protocol.changes import Change, Lost, LostTask, Place
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import CopyOrder, HeldGroup
@@ -42,13 +42,13 @@ __all__ = ["Keeper"]
 class _Version:
     """A set of rows sent to workers. `duties` lists what each node holds of an output that satisfies it.
 
-    This does not apply to the nodes in doubt, which have been forgotten since.
+    This does not apply to the `forgotten` nodes, which have left or restarted since.
     """
 
     stage: int
     rows: Rows
     duties: tuple[tuple[NodeId, Coverage], ...]
-    in_doubt: set[NodeId] = field(default_factory=set)
+    forgotten: set[NodeId] = field(default_factory=set)
 
 
 class Keeper:
@@ -68,7 +68,7 @@ class Keeper:
         self._job = job
         self._ring: Ring = holders_ring(view)
         self._present = frozenset(member.id for member in view.ring_members)
-        self._kept: dict[int, Kept] = {}
+        self._kept: dict[int, StageOutputs] = {}
         self._versions: dict[int, _Version] = {}
         self._copies = Copies(job, graph.plan.replicas, config)
         self._moved: dict[int, dict[int, Row]] = {}
@@ -91,8 +91,8 @@ class Keeper:
                 need = bits_of(t for t, w in enumerate(opened.winners) if w is not None and not w.is_empty)
                 items = opened.partitions if stage.has_shuffle else opened.tasks
                 rows = Rows(tuple(record.places(stage.index)))
-                kept = self._kept[stage.index] = Kept(stage, items, rows, Holdings(), need, attempts)
-                self._mend(stage.index)  # members may have come or gone since its places were drawn
+                kept = self._kept[stage.index] = StageOutputs(stage, items, rows, Holdings(), need, attempts)
+                self._repair(stage.index)  # members may have come or gone since its places were drawn
                 self._copies.is_dirty = True
             if needed and kept is not None and stage.has_shuffle and stage.index + 1 < len(record.stages):
                 done = enumerate(record.stages[stage.index + 1].winners)
@@ -127,27 +127,27 @@ class Keeper:
             if not is_empty:
                 kept.need |= 1 << task
 
-    # -- who holds what ------------------------------------------------------------------------------------
+    # -- holdings ------------------------------------------------------------------------------------------
 
     def finished(self, stage: int, task: int, version: int, worker: NodeId) -> tuple[NodeId, ...]:
         """Record that an uncommitted attempt's output is at a version's places; return those present.
 
-        If part of it was only at places that are gone or in doubt, nothing is recorded or returned. The
+        If part of it was only at places that are gone or have restarted, nothing is recorded or returned. The
         worker still has the output and reports it again for the next version.
         """
-        kept, said = self._kept.get(stage), self._versions.get(version)
-        if kept is None or said is None or said.stage != stage:
+        kept, offered = self._kept.get(stage), self._versions.get(version)
+        if kept is None or offered is None or offered.stage != stage:
             return ()
-        duties = said.duties
+        duties = offered.duties
         if not kept.stage.has_shuffle:
-            duties = tuple([(node, WHOLE) for node in self.output_places(said.rows.of(task), worker)])
-        sure = [one for one in duties if one[0] in self._present and one[0] not in said.in_doubt]
+            duties = tuple([(node, WHOLE) for node in self.output_places(offered.rows.of(task), worker)])
+        sure = [one for one in duties if one[0] in self._present and one[0] not in offered.forgotten]
         if len(sure) < len(duties) and not _cover(sure, kept.items if kept.stage.has_shuffle else 1):
             return ()
         kept.holdings.forget_tasks(1 << task)
         for node, coverage in sure:
             kept.holdings.add(node, coverage, 1 << task)
-        if version != self.version or said.in_doubt:
+        if version != self.version or offered.forgotten:
             self._changed()
         return tuple([node for node, _ in sure])
 
@@ -156,7 +156,7 @@ class Keeper:
         return output_places(row, runner, self._graph.plan.replicas, runner_holds=runner in row or not row)
 
     def inventory(self, node: NodeId, groups: Sequence[HeldGroup]) -> None:
-        """A node says what it holds; only outputs of winners count."""
+        """Record a node's inventory; only outputs of winners count."""
         for group in groups:
             kept = self._kept.get(group.stage)
             if kept is None:
@@ -183,15 +183,15 @@ class Keeper:
         """
         for kept in self._kept.values():
             kept.holdings.forget_node(node)
-        for said in self._versions.values():
-            said.in_doubt.add(node)
+        for offered in self._versions.values():
+            offered.forgotten.add(node)
         self._copies.forget(node)
         self._changed()
 
-    def doubts(self, node: NodeId) -> bool:
+    def is_forgotten(self, node: NodeId) -> bool:
         """Whether a node was forgotten since the present version was made."""
-        said = self._versions.get(self.version)
-        return said is not None and node in said.in_doubt
+        offered = self._versions.get(self.version)
+        return offered is not None and node in offered.forgotten
 
     def holders(self, stage: int, task: int) -> tuple[NodeId, ...]:
         """Return the holders of a part, those in its row first."""
@@ -223,7 +223,7 @@ class Keeper:
         if kept is None:
             return ()
         row = kept.rows.of(partition)
-        if not kept.need:  # nothing to read: the row serves as well as anybody
+        if not kept.need:  # nothing to read: any peer will do
             return row
         others = [node for node in kept.holdings.nodes if node not in row]
         return tuple([node for node in (*row, *others) if self.can_reduce(stage, partition, node)])
@@ -231,7 +231,7 @@ class Keeper:
     # -- places ------------------------------------------------------------------------------------------
 
     def rows(self, stage: int) -> Rows:
-        """The rows of a stage, as mended."""
+        """The rows of a stage, as repaired."""
         kept = self._kept.get(stage)
         return kept.rows if kept is not None else Rows(())
 
@@ -248,18 +248,18 @@ class Keeper:
         return self.version
 
     def on_view(self, view: View) -> bool:
-        """Mend all rows; True if any has moved."""
+        """Repair all rows; True if any has moved."""
         self._ring = holders_ring(view)
         self._present = frozenset(member.id for member in view.ring_members)
-        moved = [index for index in self._kept if self._mend(index)]
+        moved = [index for index in self._kept if self._repair(index)]
         if moved:
             self._changed()
         return bool(moved)
 
-    def _mend(self, index: int) -> bool:
+    def _repair(self, index: int) -> bool:
         kept = self._kept[index]
         replicas = self._graph.plan.replicas
-        kept.rows, changes = mend_rows(
+        kept.rows, changes = repair_rows(
             self._job, kept.stage.step, kept.rows, replicas, self._ring, self._present
         )
         if changes:
@@ -270,7 +270,7 @@ class Keeper:
         """The moves that the record does not know yet, in words."""
         rows = [row for of_stage in self._moved.values() for row in of_stage.values()]
         nodes = sorted({node for row in rows for node in row})
-        return f"{len(rows)} rows of places, now at {', '.join(nodes) or 'nobody'}"
+        return f"{len(rows)} groups of outputs, now at {', '.join(nodes) or 'nobody'}"
 
     def take_moves(self) -> list[Change]:
         """The moves that the record does not know yet; forgets them."""
@@ -313,14 +313,14 @@ class Keeper:
         return kept is not None and self._copies.is_short(kept, self._ring)
 
     @property
-    def look_at(self) -> float:
-        """When copies should be looked at again, whether or not anything happens."""
-        return self._copies.look_at
+    def check_at(self) -> float:
+        """When to check the copies again, even without an event."""
+        return self._copies.check_at
 
     # -- losses ------------------------------------------------------------------------------------------
 
     def gone(self) -> frozenset[tuple[int, int]]:
-        """The (stage, task) of winners' outputs that are needed and that nobody is known to hold whole."""
+        """The (stage, task) of winners' outputs that are needed and have no complete known copy."""
         if self._gone_generation != self.generation:
             self._gone_generation = self.generation
             self._gone_outputs = frozenset(
@@ -328,7 +328,7 @@ class Keeper:
             )
         return self._gone_outputs
 
-    def give_up(self, outputs: Sequence[tuple[int, int]]) -> list[Change]:
+    def declare_lost(self, outputs: Sequence[tuple[int, int]]) -> list[Change]:
         """Return the changes that revoke these lost outputs and the outputs they were made from."""
         assert self._record is not None
         changes: list[Change] = []

@@ -22,7 +22,7 @@ class Losses:
     """The missing outputs, and since when each has been missing.
 
     Args:
-        grace_s: how long an output is missed before it is given up.
+        grace_s: how long an output must be missing before it is declared lost.
     """
 
     def __init__(self, grace_s: float) -> None:
@@ -31,7 +31,7 @@ class Losses:
         self._asked_for: frozenset[Output] = frozenset()
         self._asked_last: frozenset[Output] = frozenset()
 
-    def doubt(self) -> None:
+    def reset_missing(self) -> None:
         """Clear the missing outputs, because only we may be cut off from their holders."""
         self._since.clear()
         self._asked_for = self._asked_last = frozenset()
@@ -41,7 +41,7 @@ class Losses:
         self._since = {output: self._since.get(output, now) for output in sorted(gone)}
         last = frozenset(output for output, since in self._since.items() if now >= since + self._grace_s)
         ask = not gone <= self._asked_for or not last <= self._asked_last
-        # What is found again and missed again is asked for again.
+        # An output that is found and goes missing again needs a new request.
         self._asked_for, self._asked_last = gone, last
         return ask
 
@@ -51,10 +51,10 @@ class Losses:
 
     @property
     def missed(self) -> int:
-        """How many outputs are missed."""
+        """How many outputs are missing."""
         return len(self._since)
 
     @property
     def due_at(self) -> float:
-        """When the first of them can be given up."""
+        """When the first of them can be declared lost."""
         return min(self._since.values(), default=inf) + self._grace_s

@@ -36,8 +36,8 @@ __all__ = [
     "draw_rows",
     "failing_disks",
     "holders_ring",
-    "mend_rows",
     "output_places",
+    "repair_rows",
     "why_no_holder",
     "workers_ring",
 ]
@@ -124,7 +124,7 @@ class Rows:
 
 
 def draw_rows(job: str, step: int, items: int, replicas: int, ring: Ring) -> Rows:
-    """Return fresh rows; all of them empty where nobody takes copies.
+    """Return fresh rows; all are empty if no peer accepts copies.
 
     Args:
         items: how many partitions or parts there are.
@@ -138,7 +138,7 @@ def draw_rows(job: str, step: int, items: int, replicas: int, ring: Ring) -> Row
     return Rows(tuple([tuple(owners[key]) for key in keys]))
 
 
-def mend_rows(
+def repair_rows(
     job: str, step: int, rows: Rows, replicas: int, ring: Ring, present: frozenset[NodeId]
 ) -> tuple[Rows, tuple[tuple[int, Row], ...]]:
     """Replace places that are gone, and fill rows that are too short.
@@ -150,7 +150,7 @@ def mend_rows(
     Returns:
         The rows, and (number, row) of those that changed.
     """
-    mended: list[Row] = []
+    repaired: list[Row] = []
     changed: list[tuple[int, Row]] = []
     for number, row in enumerate(rows.rows):
         staying = tuple([node for node in row if node in ring])
@@ -160,8 +160,8 @@ def mend_rows(
         new = staying or tuple([node for node in row if node in present])
         if new != row:
             changed.append((number, new))
-        mended.append(new)
-    return (Rows(tuple(mended)) if changed else rows), tuple(changed)
+        repaired.append(new)
+    return (Rows(tuple(repaired)) if changed else rows), tuple(changed)
 
 
 def output_places(row: Row, runner: NodeId, replicas: int, *, runner_holds: bool) -> Row:

@@ -24,18 +24,18 @@ from mapreduce.protocol.stages import Stage
 from membership.ring import Ring
 from membership.view import NodeId
 
-__all__ = ["Copies", "Kept"]
+__all__ = ["Copies", "StageOutputs"]
 
 
 @dataclass(slots=True)
-class Kept:
+class StageOutputs:
     """One stage whose outputs are needed.
 
     Attributes:
         items: how many partitions, or parts.
         need: the tasks whose winners have an output.
         attempts: of the winners, by task; 0 where there is none.
-        reduced: partitions whose parts are committed: nobody needs their runs any more.
+        reduced: partitions whose parts are committed, so their runs are no longer needed.
     """
 
     stage: Stage
@@ -62,14 +62,14 @@ class Kept:
 
 @dataclass(slots=True)
 class _Copy:
-    """A pending order, last sent at `said_at`."""
+    """A pending order, last sent at `resent_at`."""
 
     source: NodeId
     coverage: Coverage
     tasks: int
     order: CopyOrder
     sent_at: float
-    said_at: float
+    resent_at: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ class _Wanted:
     """A copy to make. `copies` is the count of its least replicated output."""
 
     copies: int
-    kept: Kept
+    kept: StageOutputs
     to: NodeId
     coverage: Coverage
     tasks: int
@@ -93,17 +93,17 @@ class Copies:
     """
 
     def __init__(self, job: str, replicas: int, config: JobsConfig) -> None:
-        self.look_at = inf
+        self.check_at = inf
         self.is_dirty = True
         self._job = job
         self._replicas = replicas
         self._config = config
         self._numbers = 0
         self._under_way: dict[int, _Copy] = {}
-        self._rest_until: dict[tuple[int, NodeId], float] = {}
+        self._backoff_until: dict[tuple[int, NodeId], float] = {}
 
     def orders(
-        self, stages: Iterable[Kept], ring: Ring, present: frozenset[NodeId], now: float
+        self, stages: Iterable[StageOutputs], ring: Ring, present: frozenset[NodeId], now: float
     ) -> list[tuple[NodeId, CopyOrder]]:
         """Choose the next copies, as (source peer, order without its ballot).
 
@@ -112,31 +112,31 @@ class Copies:
             ring: of the staying peers that accept copies.
             present: all current members; any of them can be a source.
         """
-        if not self.is_dirty and now < self.look_at:
+        if not self.is_dirty and now < self.check_at:
             return []
         self.is_dirty = False
         for number, copy in list(self._under_way.items()):
             if now - copy.sent_at > self._config.copy_timeout_s:
                 del self._under_way[number]
         # Retry whatever is left over (no room, no source, a target in backoff).
-        self.look_at = now + self._config.retry_s if self._under_way else inf
-        self._rest_until = {key: until for key, until in self._rest_until.items() if until > now}
+        self.check_at = now + self._config.retry_s if self._under_way else inf
+        self._backoff_until = {key: until for key, until in self._backoff_until.items() if until > now}
         given: list[tuple[NodeId, CopyOrder]] = []
         wanted = [one for kept in stages for one in self._wanted(kept, ring)]
         for one in sorted(wanted, key=lambda w: (w.copies, w.kept.stage.index, w.to)):
-            self.look_at = now + self._config.retry_s
-            if (one.kept.stage.index, one.to) not in self._rest_until:
+            self.check_at = now + self._config.retry_s
+            if (one.kept.stage.index, one.to) not in self._backoff_until:
                 given += self._order(one, present, now)
         return given
 
     def unanswered(self, now: float) -> list[tuple[NodeId, CopyOrder]]:
         """Orders that have not been answered for a while: they, or their answers, may have been lost."""
-        again = [copy for copy in self._under_way.values() if now - copy.said_at >= self._config.retry_s]
+        again = [copy for copy in self._under_way.values() if now - copy.resent_at >= self._config.retry_s]
         for copy in again:
-            copy.said_at = now
+            copy.resent_at = now
         return [(copy.source, copy.order) for copy in again]
 
-    def answered(self, number: int, reason: str, kept: Kept | None, now: float) -> str:
+    def answered(self, number: int, reason: str, kept: StageOutputs | None, now: float) -> str:
         """Handle the reply to an order; return a description of what was done, or "".
 
         Args:
@@ -149,7 +149,7 @@ class Copies:
         self.is_dirty = True
         order = copy.order
         if reason or kept is None:
-            self._rest_until[order.stage, order.to] = now + self._config.retry_s
+            self._backoff_until[order.stage, order.to] = now + self._config.retry_s
             return ""
         # A winner that was lost and replaced meanwhile is another output.
         same = [t for t, a in zip(order.tasks, order.attempts, strict=True) if kept.attempts[t] == a]
@@ -161,7 +161,7 @@ class Copies:
         copy = self._under_way.get(number)
         return copy.order.stage if copy is not None else -1
 
-    def depends_on(self, node: NodeId, stages: Iterable[Kept], ring: Ring) -> bool:
+    def depends_on(self, node: NodeId, stages: Iterable[StageOutputs], ring: Ring) -> bool:
         """Whether copies are still to be made of what a node holds."""
         if any(copy.source == node for copy in self._under_way.values()):
             return True
@@ -171,7 +171,7 @@ class Copies:
             for wanted in self._wanted(kept, ring)
         )
 
-    def is_short(self, kept: Kept, ring: Ring) -> bool:
+    def is_short(self, kept: StageOutputs, ring: Ring) -> bool:
         """Whether there are copies to be made of a stage's outputs, or on their way."""
         ordered = any(copy.order.stage == kept.stage.index for copy in self._under_way.values())
         return ordered or bool(self._wanted(kept, ring))
@@ -191,12 +191,12 @@ class Copies:
 
     # -- what is wanted ------------------------------------------------------------------------------------
 
-    def _wanted(self, kept: Kept, ring: Ring) -> list[_Wanted]:
+    def _wanted(self, kept: StageOutputs, ring: Ring) -> list[_Wanted]:
         if not kept.need:
             return []
         return self._wanted_runs(kept) if kept.stage.has_shuffle else self._wanted_parts(kept, ring)
 
-    def _wanted_runs(self, kept: Kept) -> list[_Wanted]:
+    def _wanted_runs(self, kept: StageOutputs) -> list[_Wanted]:
         """Return the runs that the places of partitions lack, grouped by place and missing set."""
         wanted = []
         held = kept.holdings
@@ -216,7 +216,7 @@ class Copies:
                     wanted.append(_Wanted(rarest, kept, node, coverage, left))
         return wanted
 
-    def _wanted_parts(self, kept: Kept, ring: Ring) -> list[_Wanted]:
+    def _wanted_parts(self, kept: StageOutputs, ring: Ring) -> list[_Wanted]:
         """Parts with fewer copies than there could be, by place."""
         target = min(self._replicas, len(ring))
         levels = [kept.need] + [0] * target  # levels[k]: the tasks with at least k copies at peers that stay
@@ -238,7 +238,7 @@ class Copies:
             if (left := tasks & ~self._ordered(kept, node, WHOLE))
         ]
 
-    def _ordered(self, kept: Kept, to: NodeId, coverage: Coverage) -> int:
+    def _ordered(self, kept: StageOutputs, to: NodeId, coverage: Coverage) -> int:
         """The tasks of which a place is about to get some of what it lacks."""
         bits = 0
         for copy in self._under_way.values():
@@ -246,7 +246,7 @@ class Copies:
                 bits |= copy.tasks
         return bits
 
-    # -- who gives it --------------------------------------------------------------------------------------
+    # -- sources -------------------------------------------------------------------------------------------
 
     def _order(
         self, wanted: _Wanted, present: frozenset[NodeId], now: float

@@ -21,7 +21,7 @@ MAX_OPEN = 256  # peers and kinds at a time; beyond that nothing is counted unti
 
 
 @dataclass(slots=True)
-class _Doing:
+class _Tally:
     since: float
     count: int = 0
     size_bytes: int = 0
@@ -31,7 +31,7 @@ class Activity:
     """The counts that are not yet logged, by kind and peer."""
 
     def __init__(self) -> None:
-        self._open: dict[tuple[str, NodeId], _Doing] = {}
+        self._open: dict[tuple[str, NodeId], _Tally] = {}
 
     def note(self, kind: str, node: NodeId, count: int, now: float, *, size_bytes: int = 0) -> None:
         """Count something, unless there is nothing to count.
@@ -45,13 +45,13 @@ class Activity:
         """
         if not count:
             return
-        doing = self._open.get((kind, node))
-        if doing is None:
+        tally = self._open.get((kind, node))
+        if tally is None:
             if len(self._open) >= MAX_OPEN:
                 return
-            doing = self._open[kind, node] = _Doing(now)
-        doing.count += count
-        doing.size_bytes += size_bytes
+            tally = self._open[kind, node] = _Tally(now)
+        tally.count += count
+        tally.size_bytes += size_bytes
 
     def take(self, now: float, wall_offset_s: float, *, everything: bool) -> list[EventRecord]:
         """Return the events that are due, in order of their start, and reset their counts.
@@ -61,12 +61,12 @@ class Activity:
             wall_offset_s: wall-clock time minus `now`.
             everything: also what began less than a second ago.
         """
-        due = [key for key, doing in self._open.items() if everything or now - doing.since >= WINDOW_S]
+        due = [key for key, tally in self._open.items() if everything or now - tally.since >= WINDOW_S]
         events = []
         for kind, node in due:
-            doing = self._open.pop((kind, node))
-            text = f"{doing.count:,} task{'s' * (doing.count != 1)}"
-            if doing.size_bytes:
-                text += f", {doing.size_bytes:,} bytes"
-            events.append(EventRecord(at_s=doing.since + wall_offset_s, kind=kind, node=node, text=text))
+            tally = self._open.pop((kind, node))
+            text = f"{tally.count:,} task{'s' * (tally.count != 1)}"
+            if tally.size_bytes:
+                text += f", {tally.size_bytes:,} bytes"
+            events.append(EventRecord(at_s=tally.since + wall_offset_s, kind=kind, node=node, text=text))
         return events

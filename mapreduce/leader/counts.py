@@ -2,7 +2,7 @@
 
 Attempts are numbered under the leader's ballot, so no two leaderships ever give out the same number, and none
 needs to know how far an earlier one came.  Counts go into the record with the next proposal
-(`mapreduce.protocol.changes.CommitTasks`); what a leader counted and did not propose any more dies with it.
+(`mapreduce.protocol.changes.CommitTasks`); unsaved counts are lost with their leader.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from mapreduce.protocol.record import JobRecord
 from mapreduce.specs.spec import JobPlan
 from mapreduce.traces.journal import Journal
 
-__all__ = ["Numbers", "note_chosen"]
+__all__ = ["LeaderCounts", "note_chosen"]
 
 
 @dataclass(slots=True)
-class Numbers:
+class LeaderCounts:
     """What a leadership counts: its ballot, its attempts, and what the record does not know yet.
 
     `moves` grows with each task that is granted for the first time, and with each winner that is written.
@@ -38,7 +38,7 @@ class Numbers:
     journal: Journal = field(default_factory=Journal)
 
     @property
-    def has_news(self) -> bool:
+    def has_unsaved(self) -> bool:
         """Whether something was counted that the record does not know."""
         return bool(
             self.unsaved_attempts
@@ -53,12 +53,12 @@ class Numbers:
         self.unsaved_speculated = self.unsaved_peers_lost = 0
 
     def given_back(self, attempt: int) -> None:
-        """An attempt was not begun: it was none, if it is this leadership's, which has counted it."""
+        """Uncount an attempt that never began, if this leadership granted it."""
         if attempt // ATTEMPTS_PER_BALLOT == self.ballot:
             self.unsaved_attempts -= 1
 
     def next_attempt(self) -> int:
-        """A number that no attempt of the job ever had."""
+        """Return an attempt number that is unique within the job."""
         self.attempts += 1
         self.unsaved_attempts += 1
         assert self.attempts < ATTEMPTS_PER_BALLOT

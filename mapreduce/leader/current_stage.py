@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from mapreduce.copies.keeper import Keeper
-from mapreduce.leader.counts import Numbers
+from mapreduce.leader.counts import LeaderCounts
 from mapreduce.leader.offers import able_to_read, local_homes, offer_of, ring_homes, workers_of
 from mapreduce.leader.stage_run import StageRun
-from mapreduce.leader.workers import Seats
+from mapreduce.leader.workers import PeerStates
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import Offer
 from mapreduce.protocol.record import Failure, JobRecord
@@ -30,24 +30,24 @@ class CurrentStage:
 
     Args:
         plan, graph: the job's.
-        seats: the workers.
+        peers: the workers.
         keeper: tracks the holders of outputs.
-        numbers: what the leadership counts.
+        counts: what the leadership counts.
         config: see there.
         run_type: what runs a stage.
 
     Attributes:
         run: the stage while it runs; None before the first is entered and after the job's end.
-        offer: what everybody was told of it last.
+        offer: the latest one sent to the workers.
     """
 
     def __init__(
         self,
         plan: JobPlan,
         graph: StageGraph,
-        seats: Seats,
+        peers: PeerStates,
         keeper: Keeper,
-        numbers: Numbers,
+        counts: LeaderCounts,
         config: JobsConfig,
         run_type: type[StageRun],
     ) -> None:
@@ -55,15 +55,15 @@ class CurrentStage:
         self.offer: Offer | None = None
         self._plan = plan
         self._graph = graph
-        self._seats = seats
+        self._peers = peers
         self._keeper = keeper
-        self._numbers = numbers
+        self._counts = counts
         self._config = config
         self._run_type = run_type
         self._inputs: Sequence[TaskInput] = ()
 
     def enter(self, record: JobRecord, view: View, now: float) -> Failure | None:
-        """Begin the stage that the record says is the current one.
+        """Begin the record's current stage.
 
         Returns:
             Why the job has to fail, if the stage cannot be begun.
@@ -78,17 +78,17 @@ class CurrentStage:
             )
             return Failure(kind="JobDefinitionError", message=message)
         self._inputs = inputs
-        for seat in self._seats:
-            seat.begin_stage()
+        for peer in self._peers:
+            peer.begin_stage()
         self.run = self._run_type(
             plan=self._plan,
             stage=stage,
             opened=opened,
             inputs=inputs,
             homes=self._local_homes(stage, record, view) or ring_homes(inputs, view),
-            seats=self._seats,
+            peers=self._peers,
             keeper=self._keeper,
-            numbers=self._numbers,
+            counts=self._counts,
             config=self._config,
             now=now,
         )
@@ -96,7 +96,7 @@ class CurrentStage:
         return None
 
     def describe(self) -> str:
-        """Return what stage it is, for people."""
+        """Describe the stage for the event log."""
         assert self.run is not None
         stage = self.run.stage
         return f"{stage.kind} of step {self._plan.steps[stage.step].name!r}: {self.run.pool.count} tasks"
@@ -115,7 +115,7 @@ class CurrentStage:
         if anyone_gone and (local := self._local_homes(self.run.stage, record, view)):
             self.run.pool.rehome(local)
 
-    def offer_anew(self, record: JobRecord, view: View, members: tuple[NodeId, ...]) -> Offer:
+    def new_offer(self, record: JobRecord, view: View, members: tuple[NodeId, ...]) -> Offer:
         """Return a new version of the stage's offer, including the places of its outputs.
 
         Args:
@@ -131,8 +131,8 @@ class CurrentStage:
 
     def _session(self, node: NodeId, view: View) -> int:
         """Return a node's latest known session, from its own messages or from membership."""
-        seat, member = self._seats.get(node), view.get(node)
-        return max(seat.session if seat is not None else 0, member.session if member is not None else 0)
+        peer, member = self._peers.get(node), view.get(node)
+        return max(peer.session if peer is not None else 0, member.session if member is not None else 0)
 
     def end(self) -> None:
         """The job is over: nothing runs any more."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from mapreduce.copies.keeper import Keeper
-from mapreduce.leader.counts import Numbers
+from mapreduce.leader.counts import LeaderCounts
 from mapreduce.leader.current_stage import CurrentStage
 from mapreduce.leader.outbox import Outbox
 from mapreduce.leader.peer_deaths import PeerDeaths
-from mapreduce.leader.workers import Seat
+from mapreduce.leader.workers import PeerState
 from membership.view import NodeId, Status, View
 
 __all__ = ["Departures", "session_of"]
@@ -22,39 +22,39 @@ class Departures:
     stage: CurrentStage
     keeper: Keeper
     deaths: PeerDeaths
-    numbers: Numbers
+    counts: LeaderCounts
     out: Outbox
 
-    def restarted(self, seat: Seat, session: int, now: float) -> None:
+    def restarted(self, peer: PeerState, session: int, now: float) -> None:
         """A worker has a new process, which has no attempts and may have lost its outputs."""
-        self.out.event("restarted", seat.node, "is another process than before", now)
-        self._take_back(seat)
+        self.out.event("restarted", peer.node, "has restarted", now)
+        self._take_back(peer)
         if self.stage.run is not None:
             self.stage.run.places_gone()
-        seat.begin_session(session)
+        peer.begin_session(session)
 
-    def gone(self, seat: Seat, view: View, now: float) -> None:
+    def gone(self, peer: PeerState, view: View, now: float) -> None:
         """A worker has died or left, with its attempts and outputs."""
-        member = view.get(seat.node)
+        member = view.get(peer.node)
         if member is not None and member.status is Status.LEFT:
-            self.out.event("left", seat.node, "has left", now)
+            self.out.event("left", peer.node, "has left", now)
         else:
-            self.log_death(seat.node, now)
-        self._take_back(seat)
+            self.log_death(peer.node, now)
+        self._take_back(peer)
 
     def log_death(self, node: NodeId, now: float) -> None:
         """Log and count a peer's death."""
         self.out.event("lost", node, "is dead", now)
-        self.numbers.unsaved_peers_lost += 1
+        self.counts.unsaved_peers_lost += 1
 
-    def _take_back(self, seat: Seat) -> None:
+    def _take_back(self, peer: PeerState) -> None:
         if self.stage.run is not None:
-            self.deaths.worker_gone(seat, self.stage.run)
-            self.stage.run.leave(seat)
-        self.keeper.forget(seat.node)
+            self.deaths.worker_gone(peer, self.stage.run)
+            self.stage.run.leave(peer)
+        self.keeper.forget(peer.node)
 
 
-def session_of(seat: Seat, view: View) -> int:
+def session_of(peer: PeerState, view: View) -> int:
     """Return a worker's latest known session, from its own messages or from membership."""
-    member = view.get(seat.node)
-    return max(seat.session, member.session if member is not None else 0)
+    member = view.get(peer.node)
+    return max(peer.session, member.session if member is not None else 0)

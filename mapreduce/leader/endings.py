@@ -49,7 +49,7 @@ class Ending:
         self.next_deadline = now  # when to be ticked again
 
     def tick(self, view: View, now: float) -> list[LeaderEffect]:
-        """Tell everybody what became of the job, or step down."""
+        """Announce the job's end to all peers, or step down."""
         if now >= self._step_down_at:
             self.next_deadline = self._step_down_at = inf
             return [StepDown(job=self.fate.job)]

@@ -12,7 +12,7 @@ from math import inf
 
 from mapreduce.copies.keeper import Keeper
 from mapreduce.copies.losses import Losses
-from mapreduce.leader.workers import Seats
+from mapreduce.leader.workers import PeerStates
 from mapreduce.protocol.changes import Change
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import AskInventory
@@ -26,7 +26,7 @@ class Inventories:
 
     Args:
         job: its id.
-        seats: the workers.
+        peers: the workers.
         keeper: records the reported holdings.
         config: see there.
 
@@ -34,10 +34,10 @@ class Inventories:
         gather_until: when to stop waiting for silent workers.
     """
 
-    def __init__(self, job: str, seats: Seats, keeper: Keeper, config: JobsConfig) -> None:
+    def __init__(self, job: str, peers: PeerStates, keeper: Keeper, config: JobsConfig) -> None:
         self.gather_until = inf
         self._job = job
-        self._seats = seats
+        self._peers = peers
         self._keeper = keeper
         self._config = config
         self._losses = Losses(config.lost_grace_s)
@@ -45,21 +45,21 @@ class Inventories:
     @property
     def knows_all(self) -> bool:
         """Whether every member has reported its inventory."""
-        return all(seat.knows_inventory for seat in self._seats)
+        return all(peer.knows_inventory for peer in self._peers)
 
     @property
     def silent(self) -> list[NodeId]:
         """The members that have not reported their inventory."""
-        return [seat.node for seat in self._seats if not seat.knows_inventory]
+        return [peer.node for peer in self._peers if not peer.knows_inventory]
 
     @property
     def missed(self) -> int:
-        """How many outputs nobody seems to hold."""
+        """How many outputs have no known holder."""
         return self._losses.missed
 
     @property
-    def gives_up_at(self) -> float:
-        """When the first of them can be given up, if nobody is found to hold it."""
+    def loss_due_at(self) -> float:
+        """When the first of them can be declared lost."""
         return self._losses.due_at if self.knows_all else inf
 
     def begin_gathering(self, now: float) -> None:
@@ -71,7 +71,7 @@ class Inventories:
         if now >= self.gather_until:
             return True
         alive = {member.id for member in view.alive}
-        return all(seat.knows_inventory for seat in self._seats if seat.node in alive)
+        return all(peer.knows_inventory for peer in self._peers if peer.node in alive)
 
     def end_gathering(self) -> None:
         """Stop waiting."""
@@ -79,18 +79,18 @@ class Inventories:
 
     def requests(self, ballot: int, now: float) -> list[tuple[NodeId, AskInventory]]:
         """Return the requests that are due for the silent workers."""
-        letters = []
-        for seat in self._seats:
-            if not seat.knows_inventory and now - seat.asked_at >= self._config.retry_s:
-                seat.asked_at = now
-                letters.append((seat.node, AskInventory(job=self._job, ballot=ballot)))
-        return letters
+        messages = []
+        for peer in self._peers:
+            if not peer.knows_inventory and now - peer.asked_at >= self._config.retry_s:
+                peer.asked_at = now
+                messages.append((peer.node, AskInventory(job=self._job, ballot=ballot)))
+        return messages
 
-    def doubt(self) -> None:
+    def reset_missing(self) -> None:
         """Clear the missing outputs, because only we may be cut off from their holders."""
-        self._losses.doubt()
+        self._losses.reset_missing()
 
-    def give_up(self, now: float) -> list[Change]:
+    def declare_lost(self, now: float) -> list[Change]:
         """Return the changes that revoke outputs without holders.
 
         Returns none if an output is newly missing: all workers must first be asked again.
@@ -98,8 +98,8 @@ class Inventories:
         if not self.knows_all:
             return []
         if self._losses.miss(self._keeper.gone(), now):
-            for seat in self._seats:
-                seat.knows_inventory = False
-                seat.asked_at = -inf
+            for peer in self._peers:
+                peer.knows_inventory = False
+                peer.asked_at = -inf
             return []
-        return self._keeper.give_up(self._losses.due())
+        return self._keeper.declare_lost(self._losses.due())

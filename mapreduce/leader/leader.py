@@ -2,29 +2,29 @@
 
 Theory of operation
 -------------------
-A leader is the distinguished proposer of the job's register, and for as long as that lasts nobody else's
-changes are chosen.  All it knows besides the record is what workers tell it, and they tell it again to
-whoever leads next.  So a leader has no state that must survive, and its death costs a takeover:
+A leader is the distinguished proposer of the job's register, so no other peer's changes are chosen while it
+leads. Its state consists of the record and of workers' reports, which they repeat to the next leader. So no
+state of a leader has to survive, and its death costs only a takeover:
 
 phase        event                                        next phase
 TAKING_OVER  the takeover is chosen; nothing was done     RUNNING
 TAKING_OVER  the takeover is chosen                       GATHERING
-GATHERING    all who are alive have said what they hold,  RUNNING
+GATHERING    all live workers have sent their inventory,  RUNNING
              or `gather_s` is over
 RUNNING      a stage is complete in the record            RUNNING, in the next stage
 RUNNING      winners are lost with all their copies       RUNNING, in the stage that must run again
 any          the record is final                          ENDED
 ENDED        `linger_s` is over                           the shell drops the leader
 
-While GATHERING nothing is granted and nothing is given up: what seems undone may be in somebody's hands.
+While GATHERING no task is granted and no output is declared lost: a task that seems undone may be running.
 
 *Proposals* are one at a time (`mapreduce.leader.proposals`).  Each carries all that follows from it as well:
 the next stage is opened by the same write of the register that completes the last one.
 
-*Stages* begin for workers only when the record says so.  A reduce task is granted when the winners of all map
-tasks are chosen, to a peer that holds them all.
+*Stages* begin for workers only once they are in the record.  A reduce task is granted when the winners of all
+map tasks are chosen, to a peer that holds them all.
 
-Who calls what, and when
+The interface to a shell
 ------------------------
 The shell makes a `Leader` when the job's election makes this peer the proposer, with the record it has read
 from the register; it calls `start` once, and then
@@ -33,7 +33,7 @@ from the register; it calls `start` once, and then
 * `on_view` when membership's view changes,
 * `on_committed` when a `Propose` was chosen, with the record right after it, or `on_refused`,
 * `on_quorum` when the register begins or ceases to lack a majority,
-* `cancel` when somebody who may asks for it,
+* `cancel` when an authorised client requests it,
 * `tick` at `next_deadline`.
 
 When another proposer has outbid this one, the shell drops the object.
@@ -52,7 +52,7 @@ from mapreduce.copies.disks import Disks
 from mapreduce.copies.keeper import Keeper
 from mapreduce.copies.placement import can_work
 from mapreduce.errors import RanTooLong
-from mapreduce.leader.counts import Numbers, note_chosen
+from mapreduce.leader.counts import LeaderCounts, note_chosen
 from mapreduce.leader.current_stage import CurrentStage
 from mapreduce.leader.departures import Departures, session_of
 from mapreduce.leader.endings import Ending
@@ -64,7 +64,7 @@ from mapreduce.leader.proposals import Proposals
 from mapreduce.leader.runtime_limit import RuntimeLimit
 from mapreduce.leader.stage_run import StageRun
 from mapreduce.leader.stalls import StallWatch
-from mapreduce.leader.workers import Seat, Seats, fallen
+from mapreduce.leader.workers import PeerState, PeerStates, unlogged_deaths
 from mapreduce.plan import task_name
 from mapreduce.protocol.changes import (
     Change,
@@ -97,7 +97,7 @@ __all__ = ["Leader", "LeaderPhase"]
 
 
 class LeaderPhase(Enum):
-    """Where a leadership stands; see the module's table."""
+    """The phase of a leadership; see the module's table."""
 
     TAKING_OVER = "taking over"
     GATHERING = "gathering"
@@ -120,7 +120,7 @@ class Leader:
         is_clock_sure: whether that is known.
     """
 
-    # What it is made of; the simulator replaces parts to see that their mistakes are found.
+    # The simulator substitutes faulty classes here to check that it detects their bugs.
     graph_type = StageGraph
     inventories_type = Inventories
     keeper_type = Keeper
@@ -149,21 +149,21 @@ class Leader:
         self._members = members
         self._view = view
         self._config = config
-        self._numbers = Numbers(record.job, record.ballot)
-        self.journal = self._numbers.journal
+        self._counts = LeaderCounts(record.job, record.ballot)
+        self.journal = self._counts.journal
         self._keeper = self.keeper_type(self._graph, record.job, view, config)
-        self._seats = Seats()
-        self._inventories = self.inventories_type(record.job, self._seats, self._keeper, config)
+        self._peers = PeerStates()
+        self._inventories = self.inventories_type(record.job, self._peers, self._keeper, config)
         self._stage = CurrentStage(
-            plan, self._graph, self._seats, self._keeper, self._numbers, config, self.run_type
+            plan, self._graph, self._peers, self._keeper, self._counts, config, self.run_type
         )
-        self._fed = -1
+        self._granted_generation = -1
         self._proposals = Proposals(
             leader=me,
             token=token,
             graph=self._graph,
             keeper=self._keeper,
-            numbers=self._numbers,
+            counts=self._counts,
             config=config,
             wall_offset_s=wall_offset_s,
         )
@@ -177,22 +177,22 @@ class Leader:
         self._ending: Ending | None = None
         self._out = Outbox(record.job, wall_offset_s, self._proposals.note)
         self._deaths = PeerDeaths(plan, record, view)
-        self._departures = Departures(self._stage, self._keeper, self._deaths, self._numbers, self._out)
+        self._departures = Departures(self._stage, self._keeper, self._deaths, self._counts, self._out)
 
     # -- what the shell calls ------------------------------------------------------------------------------
 
     def start(self, now: float, *, cancelled_by: str | None = None) -> list[LeaderEffect]:
-        """Take over: have the record name us, then announce, ask what there is, go on."""
+        """Take over: propose ourselves as the leader. Offers and inventories follow when that is chosen."""
         self._stalls = StallWatch(self._config.stall_s, now)
         if self.record.status.is_final:
             self._end(now)
             return self._out.take()
-        came, _ = self._seats.follow(self._view)
-        if not self.record.stages:  # nobody holds anything of a job that has not begun
-            for seat in came:
-                seat.knows_inventory = True
+        joined, _ = self._peers.follow(self._view)
+        if not self.record.stages:  # a job that has not begun has no outputs
+            for peer in joined:
+                peer.knows_inventory = True
         self._out.event("leader", self._me, f"takes over from {self.record.leader or 'nobody'}", now)
-        for node in fallen(self.record, self._view):
+        for node in unlogged_deaths(self.record, self._view):
             self._departures.log_death(node, now)
         for text in warnings_of(self._plan, len(self._view.ring_members)):
             self._out.event("warning", self._me, text, now)
@@ -203,7 +203,7 @@ class Leader:
         return self._out.take()
 
     def receive(self, message: ToLeader, sender: NodeId, now: float) -> list[LeaderEffect]:
-        """Take a worker's message; those for another leadership are answered with who leads."""
+        """Handle a worker's message. One for an earlier leadership is answered with a beat."""
         self.journal.at_s = now + self._out.wall_offset_s
         if self.phase is LeaderPhase.TAKING_OVER:
             return []
@@ -211,49 +211,49 @@ class Leader:
             self._out.send(sender, self._ending.fate)
         elif isinstance(message, AskFate) or message.ballot < self.record.ballot:
             self._out.send(sender, self._beat(sender))
-        elif message.ballot == self.record.ballot and (seat := self._seats.get(sender)) is not None:
-            self._hear(message, seat, now)
+        elif message.ballot == self.record.ballot and (peer := self._peers.get(sender)) is not None:
+            self._handle(message, peer, now)
         return self._out.take()
 
     def set_clock(self, wall_offset_s: float, *, is_sure: bool = True) -> None:
-        """The ring's time is another one than was believed, or is known now."""
+        """Ring time has been corrected or confirmed."""
         self._proposals.wall_offset_s = self._out.wall_offset_s = wall_offset_s
         if is_sure:
             self._limit.go_on(self.record.began_at_s, wall_offset_s)
 
     def on_view(self, view: View, now: float) -> list[LeaderEffect]:
-        """Members came, went or began anew: move places, take back what the dead had in hand."""
+        """Members joined, left or restarted: move places, and take back the lost attempts."""
         self.journal.at_s = now + self._out.wall_offset_s
         before, self._view = self._view, view
         if self.phase is LeaderPhase.ENDED:
             return []
         self._deaths.follow_view(view)
-        came, gone = self._seats.follow(view)
-        for seat in gone:
-            self._departures.gone(seat, view, now)
-        anew = [seat for seat in self._seats if 0 < session_of(seat, before) < session_of(seat, view)]
-        for seat in anew:  # before its first word: until then others' reports could count for what is lost
-            self._departures.restarted(seat, session_of(seat, view), now)
+        joined, gone = self._peers.follow(view)
+        for peer in gone:
+            self._departures.gone(peer, view, now)
+        restarted = [peer for peer in self._peers if 0 < session_of(peer, before) < session_of(peer, view)]
+        for peer in restarted:  # at once: until it reports, other workers could vouch for copies that it lost
+            self._departures.restarted(peer, session_of(peer, view), now)
         self._note_disks(now)
         moved = self._keeper.on_view(view)
         if self.phase is LeaderPhase.TAKING_OVER:
             return []
-        for seat in came:
-            self._out.event("came", seat.node, "is here", now)
+        for peer in joined:
+            self._out.event("came", peer.node, "has joined", now)
         self._stage.follow_view(self.record, self._view, anyone_gone=bool(gone))
         if moved:
             self._out.event("replanned", self._me, "places move: " + self._keeper.moves_text(), now)
             self._proposals.soon(self._stage.run, now)
-        if moved or any(self._keeper.doubts(seat.node) for seat in (*came, *anew)):
+        if moved or any(self._keeper.is_forgotten(peer.node) for peer in (*joined, *restarted)):
             if self._stage.run is not None:
                 self._make_offer()
         elif (offer := self._stage.offer) is not None:
-            self._out.send_all((seat.node, offer) for seat in came)
-        self._go_on(now)
+            self._out.send_all((peer.node, offer) for peer in joined)
+        self._advance(now)
         return self._out.take()
 
     def on_members(self, members: tuple[NodeId, ...], now: float) -> list[LeaderEffect]:
-        """The job's group was healed: a new epoch has other members."""
+        """The job's group was repaired: a new epoch has other members."""
         self._members = members
         self._out.event("healed", self._me, f"the group is now {', '.join(members)}", now)
         if self._stage.offer is not None and self.phase is not LeaderPhase.ENDED:
@@ -279,7 +279,7 @@ class Leader:
             self._follow(proposal.changes, before, now)
         if self._stage.run is not None and self._stage.run.ready:
             self._proposals.soon(self._stage.run, now)
-        self._go_on(now)
+        self._advance(now)
         return self._out.take()
 
     def on_refused(self, reason: str, now: float) -> list[LeaderEffect]:
@@ -287,24 +287,24 @@ class Leader:
         self._proposals.refused()
         message = f"the job's record is too large ({reason}): use fewer, larger splits"
         self._fail(Failure(kind="JobDefinitionError", message=message), now)
-        self._go_on(now)
+        self._advance(now)
         return self._out.take()
 
     def on_quorum(self, missing: tuple[NodeId, ...], now: float) -> list[LeaderEffect]:
-        """The register waits for these members, who are too many; empty: it waits no more."""
+        """The register lacks a quorum because these members are silent; empty: it has one again."""
         if bool(missing) != bool(self._quorum_missing):
             text = f"a quorum of {_named(missing)} is missing" if missing else "the quorum is back"
             self._out.event("quorum", self._me, text, now)
         self.journal.at_s = now + self._out.wall_offset_s
         self._quorum_missing = missing
-        self._inventories.doubt()
-        self._go_on(now)
+        self._inventories.reset_missing()
+        self._advance(now)
         return self._out.take()
 
     def cancel(self, by: str, now: float) -> list[LeaderEffect]:
-        """End the job as cancelled; nothing happens where it has ended."""
+        """Cancel the job, unless it has ended."""
         if self.phase is not LeaderPhase.ENDED and self._proposals.cancel(by, now):
-            self._go_on(now)
+            self._advance(now)
         return self._out.take()
 
     def tick(self, now: float) -> list[LeaderEffect]:
@@ -314,14 +314,14 @@ class Leader:
             return self._ending.tick(self._view, now)
         if now >= self._beat_at:
             self._beat_at = now + self._config.beat_s
-            self._out.send_all((seat.node, self._beat(seat.node)) for seat in self._seats)
+            self._out.send_all((peer.node, self._beat(peer.node)) for peer in self._peers)
             self._ask_inventories(now)
             for source, order in self._keeper.unanswered(now):
                 self._out.send(source, replace(order, ballot=self.record.ballot))
             if self._stage.run is not None and self._may_grant:
-                self._deaths.note_silent(self._seats, self._stage.run, now - self._config.lease_s)
+                self._deaths.note_silent(self._peers, self._stage.run, now - self._config.lease_s)
                 self._out.send_all(self._stage.run.tick(now))
-        self._go_on(now)
+        self._advance(now)
         return self._out.take()
 
     def next_deadline(self) -> float:
@@ -330,10 +330,10 @@ class Leader:
             return self._ending.next_deadline
         if self.phase is LeaderPhase.TAKING_OVER:
             return self._stalls.due_at
-        due = [self._beat_at, self._stalls.due_at, self._inventories.gather_until, self._keeper.look_at]
+        due = [self._beat_at, self._stalls.due_at, self._inventories.gather_until, self._keeper.check_at]
         due.append(self._limit.due_at)
         if self._proposals.under_way is None:
-            due += [self._proposals.due_at, self._inventories.gives_up_at]
+            due += [self._proposals.due_at, self._inventories.loss_due_at]
         if self._stage.run is not None and self._may_grant:
             due.append(self._stage.run.next_deadline)
         return min(due)
@@ -365,106 +365,106 @@ class Leader:
             return f"waiting for {_named(self._inventories.silent)} to report their outputs"
         if self._inventories.missed:
             return f"waiting for copies of {self._inventories.missed} outputs that no peer holds"
-        return run.waiting_for(self._nobody_holds)
+        return run.waiting_for(self._storage_problem)
 
     @property
-    def _nobody_holds(self) -> str:
-        """That nobody takes copies, and what failing disks answer; "" where somebody does."""
+    def _storage_problem(self) -> str:
+        """A note that no peer accepts copies, with the disks' errors; "" if any peer does."""
         if self._keeper.copies_possible:
             return ""
         answers = self._disks.answers()
         return "; no peer takes copies" + (f" ({answers})" if answers else "")
 
-    # -- hearing -------------------------------------------------------------------------------------------
+    # -- messages ------------------------------------------------------------------------------------------
 
-    def _hear(self, message: ToLeader, seat: Seat, now: float) -> None:
-        if isinstance(message, Claim | Working | Inventory) and not self._same_process(
-            seat, message.session, now
+    def _handle(self, message: ToLeader, peer: PeerState, now: float) -> None:
+        if isinstance(message, Claim | Working | Inventory) and not self._accept_session(
+            peer, message.session, now
         ):
             return
         run = self._stage.run
         if run is None:
-            return  # no stage could be begun, and that the job has failed is being written
+            return  # no stage could be opened, and the job's failure is being written
         match message:
             case Claim():
-                self._numbers.activity.note("claimed", seat.node, len(message.tasks) or message.room, now)
+                self._counts.activity.note("claimed", peer.node, len(message.tasks) or message.room, now)
                 if message.stage != run.stage.index:
-                    self._out.send(seat.node, self._beat(seat.node))
+                    self._out.send(peer.node, self._beat(peer.node))
                 elif self._may_grant:
-                    self._out.send_all(run.claim(seat, message, now))
+                    self._out.send_all(run.claim(peer, message, now))
                 else:
-                    seat.waiting_claim = message
+                    peer.waiting_claim = message
             case Working():
-                self._deaths.worker_reported(seat)
+                self._deaths.worker_reported(peer)
                 if message.stage == run.stage.index:
-                    self._out.send_all(run.working(seat, message, now))
+                    self._out.send_all(run.working(peer, message, now))
             case Finished():
                 size_bytes = sum(item.replica_bytes for item in message.items)
-                self._numbers.activity.note(
-                    "pushed", seat.node, len(message.items), now, size_bytes=size_bytes
+                self._counts.activity.note(
+                    "pushed", peer.node, len(message.items), now, size_bytes=size_bytes
                 )
                 if message.stage == run.stage.index:
-                    self._out.send_all(run.finished(seat.node, message, now))
+                    self._out.send_all(run.finished(peer.node, message, now))
                     self._proposals.soon(self._stage.run, now)
                 else:
-                    self._out.send(seat.node, run.settled(seat.node, [i.attempt for i in message.items])[1])
+                    self._out.send(peer.node, run.settled(peer.node, [i.attempt for i in message.items])[1])
             case Failed():
-                self._hear_failed(message, seat, run, now)
+                self._handle_failed(message, peer, run, now)
             case Returned():
                 if message.stage == run.stage.index:
-                    self._out.send_all(run.returned(seat, message.attempts, now))
+                    self._out.send_all(run.returned(peer, message.attempts, now))
             case AskOffer():
                 if self._stage.offer is not None:
-                    self._out.send(seat.node, self._stage.offer)
+                    self._out.send(peer.node, self._stage.offer)
             case Inventory():
-                self._keeper.inventory(seat.node, message.groups)
-                seat.knows_inventory = seat.knows_inventory or message.is_last
+                self._keeper.inventory(peer.node, message.groups)
+                peer.knows_inventory = peer.knows_inventory or message.is_last
             case Copied():
                 text = self._keeper.copied(message.number, message.reason, now)
                 if text:
-                    self._out.event("copied", seat.node, text, now, weighty=False)
-                    self._numbers.activity.note("copied", seat.node, 1, now)
+                    self._out.event("copied", peer.node, text, now, is_recorded=False)
+                    self._counts.activity.note("copied", peer.node, 1, now)
             case Missing():
-                self._keeper.missing(seat.node, message.stage, message.tasks)
+                self._keeper.missing(peer.node, message.stage, message.tasks)
                 self._out.event(
-                    "missing", seat.node, f"{len(message.tasks)} outputs are damaged or gone", now
+                    "missing", peer.node, f"{len(message.tasks)} outputs are damaged or gone", now
                 )
             case AskFate():
-                pass  # answered to whoever asks
+                pass  # answered in `receive`
             case _:
                 assert_never(message)
-        self._go_on(now)
+        self._advance(now)
 
-    def _hear_failed(self, message: Failed, seat: Seat, run: StageRun, now: float) -> None:
+    def _handle_failed(self, message: Failed, peer: PeerState, run: StageRun, now: float) -> None:
         if message.stage == run.stage.index:
             name = task_name(run.stage.kind, message.task)
-            self._out.event("failed", seat.node, f"{name}: {message.failure.message}", now)
-            failure = run.failed(seat, message, now)
+            self._out.event("failed", peer.node, f"{name}: {message.failure.message}", now)
+            failure = run.failed(peer, message, now)
             if failure is not None:
                 self._fail(failure, now)
-        self._out.send(seat.node, run.settled(seat.node, [message.attempt])[1])
+        self._out.send(peer.node, run.settled(peer.node, [message.attempt])[1])
 
-    def _same_process(self, seat: Seat, session: int, now: float) -> bool:
-        """Notice when another process stands behind a name; False for what an earlier one said."""
-        known = session_of(seat, self._view)
+    def _accept_session(self, peer: PeerState, session: int, now: float) -> bool:
+        """Detect a worker's restart; return False for a message of its previous process."""
+        known = session_of(peer, self._view)
         if session < known:
             return False
         if session > known > 0:
-            self._departures.restarted(seat, session, now)
+            self._departures.restarted(peer, session, now)
             if self._stage.run is not None:
-                self._make_offer()  # only of a new version does it count what others say that lies there
-        seat.session = session
+                self._make_offer()  # reports of copies on that peer count only for a new version
+        peer.session = session
         return True
 
     def _note_disks(self, now: float) -> None:
-        """Tell of disks that take nothing any more, or do again; their places move with the view."""
-        for node, text in self._disks.look(self._view):
+        """Log disks that fail or recover. Their places move with the view."""
+        for node, text in self._disks.check(self._view):
             self._out.event("refuses", node, text, now)
 
     # -- following the record --------------------------------------------------------------------------------
 
     def _take_over(self, now: float) -> None:
-        self._numbers.ballot = self.record.ballot
+        self._counts.ballot = self.record.ballot
         self._beat_at = now + self._config.beat_s
         self._keeper.follow(self.record)
         self.phase = LeaderPhase.GATHERING
@@ -473,14 +473,14 @@ class Leader:
         self._ask_inventories(now)
 
     def _follow(self, changes: Sequence[Change], before: JobRecord, now: float) -> None:
-        """Do what the changes mean that were just chosen."""
+        """Act on the changes that were just chosen."""
         run = self._stage.run
         assert run is not None
         commits = next((change for change in changes if isinstance(change, CommitTasks)), None)
         if commits is not None and commits.commits:
             text = f"{len(commits.commits)} {run.stage.kind} tasks"
-            self._out.event("committed", self._me, text, now, weighty=False)
-            self._numbers.moves += len(commits.commits)
+            self._out.event("committed", self._me, text, now, is_recorded=False)
+            self._counts.moves += len(commits.commits)
             self._out.send_all(run.committed(self.record.stages[run.stage.index]))
         lost = [change for change in changes if isinstance(change, Lost)]
         for change in lost:
@@ -492,12 +492,12 @@ class Leader:
             if stage.is_dropped and not before.stages[index].is_dropped
         ]
         if dropped:
-            self._out.send_all((seat.node, self._drop(dropped)) for seat in self._seats)
+            self._out.send_all((peer.node, self._drop(dropped)) for peer in self._peers)
         if lost or self.record.stage != run.stage.index:
             self._enter(now)
 
     def _enter(self, now: float) -> None:
-        """Begin the stage that the record says is the current one."""
+        """Begin the record's current stage."""
         failure = self._stage.enter(self.record, self._view, now)
         if failure is not None:
             self._fail(failure, now)
@@ -506,19 +506,19 @@ class Leader:
         self._make_offer()
 
     def _make_offer(self) -> None:
-        """Tell everybody what the stage is, and where its outputs shall lie."""
-        offer = self._stage.offer_anew(self.record, self._view, self._members)
-        self._out.send_all((seat.node, offer) for seat in self._seats)
+        """Send all workers the stage and the places of its outputs."""
+        offer = self._stage.new_offer(self.record, self._view, self._members)
+        self._out.send_all((peer.node, offer) for peer in self._peers)
 
-    # -- going on --------------------------------------------------------------------------------------------
+    # -- progress --------------------------------------------------------------------------------------------
 
     @property
     def _may_grant(self) -> bool:
-        decided = self._proposals.last_word is not None
+        decided = self._proposals.final_change is not None
         return self.phase is LeaderPhase.RUNNING and not self._quorum_missing and not decided
 
-    def _go_on(self, now: float) -> None:
-        """Do whatever can be done now; called after everything that may have changed something."""
+    def _advance(self, now: float) -> None:
+        """Do whatever has become possible. Called after every input."""
         if self.phase is LeaderPhase.GATHERING and self._inventories.has_gathered(self._view, now):
             self.phase = LeaderPhase.RUNNING
             self._inventories.end_gathering()
@@ -535,50 +535,50 @@ class Leader:
             if self._may_grant and self._stage.run is not None:
                 self._grant_more(self._stage.run, now)
         self._propose(now)
-        text = self._stalls.look(self._numbers.moves, now, lambda: self.waiting_for)
+        text = self._stalls.check(self._counts.moves, now, lambda: self.waiting_for)
         if text is not None:
             self._out.add(Announce(event=Stalled(job=self._job, text=text)))
 
     def _grant_more(self, run: StageRun, now: float) -> None:
-        for seat in self._seats:
-            if seat.waiting_claim is not None:
-                claim, seat.waiting_claim = seat.waiting_claim, None
-                self._out.send_all(run.claim(seat, claim, now))
-        more_held = self._fed != self._keeper.generation
-        self._fed = self._keeper.generation
+        for peer in self._peers:
+            if peer.waiting_claim is not None:
+                claim, peer.waiting_claim = peer.waiting_claim, None
+                self._out.send_all(run.claim(peer, claim, now))
+        more_held = self._granted_generation != self._keeper.generation
+        self._granted_generation = self._keeper.generation
         self._out.send_all(run.go_on(now, more_held=more_held))
 
     def _ask_inventories(self, now: float) -> None:
-        if self._proposals.last_word is not None:
-            return  # it ends, whoever holds what
+        if self._proposals.final_change is not None:
+            return  # the job is ending, so inventories do not matter
         self._out.send_all(self._inventories.requests(self.record.ballot, now))
 
     def _propose(self, now: float) -> None:
         proposals = self._proposals
         if proposals.under_way is not None:
             return
-        losses = self._given_up(now) if proposals.last_word is None else []
+        losses = self._lost_outputs(now) if proposals.final_change is None else []
         for loss in losses:
             if isinstance(loss, Lost):
                 text = f"{len(loss.tasks)} outputs of stage {loss.stage} have no copy left"
-                self._out.event("again", self._me, text + ": they are made again", now)
+                self._out.event("again", self._me, text + ": they are recomputed", now)
         takes_over = self.phase is LeaderPhase.TAKING_OVER
         run, deaths, is_urgent = self._stage.run, None, False
         if run is not None:
-            deaths, is_urgent = self._deaths.change(self.record, self._seats.get(self._me), run)
+            deaths, is_urgent = self._deaths.change(self.record, self._peers.get(self._me), run)
         proposal = proposals.next(
             self.record, run, self._view, losses, now, is_urgent=takes_over or is_urgent, deaths=deaths
         )
         if proposal is not None:
             self._out.add(Propose(job=self._job, proposal=proposal))
 
-    def _given_up(self, now: float) -> list[Change]:
-        """What is taken back because nobody holds it; see `mapreduce.leader.inventories`."""
+    def _lost_outputs(self, now: float) -> list[Change]:
+        """Return the changes that revoke outputs without holders; see `mapreduce.leader.inventories`."""
         if self.phase is not LeaderPhase.RUNNING or self._quorum_missing or not self._inventories.knows_all:
             return []
-        given_up = self._inventories.give_up(now)
+        lost = self._inventories.declare_lost(now)
         self._ask_inventories(now)
-        return given_up
+        return lost
 
     def _fail(self, failure: Failure, now: float) -> None:
         if self._proposals.fail(failure, now):
@@ -594,7 +594,7 @@ class Leader:
             self._out.add(effect)
         self._out.add(Announce(event=JobEnded(job=self._job, status=self.record.status)))
 
-    # -- telling ---------------------------------------------------------------------------------------------
+    # -- orders ----------------------------------------------------------------------------------------------
 
     def _beat(self, to: NodeId) -> Beat:
         member = self._view.get(to)

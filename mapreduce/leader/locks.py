@@ -66,7 +66,7 @@ class LockKeeper:
         self._proposed: tuple[tuple[str, str], ...] = ()
         self._retry_at = inf
         self._full_until = -inf  # the table took no more claimants
-        self._looked_until = -inf  # a read did not confirm a token that a claimant reports
+        self._read_until = -inf  # a read did not confirm a token that a claimant reports
 
     def start(self) -> list[KeeperEffect]:
         """Read the table."""
@@ -91,7 +91,7 @@ class LockKeeper:
         return [*self._tell([sender]), *self._amend(now)]
 
     def peer_is_gone(self, node: NodeId, now: float) -> list[KeeperEffect]:
-        """Membership says that a peer is dead or has left."""
+        """Evict the claimants of a peer that has died or left."""
         for claimant in self._leases:
             if _node_of(claimant) == node:
                 self._leases[claimant] = now
@@ -107,13 +107,13 @@ class LockKeeper:
         for claimant in claimants:
             self._leases.setdefault(claimant, now + self._config.lock_lease_s)
         if self._has_missed(table):
-            self._looked_until = now + self._config.retry_s
+            self._read_until = now + self._config.retry_s
         listed = {claimant for peer in self._peers.values() for claimant in peer.claims}
         for claimant in [one for one in self._leases if one not in claimants and one not in listed]:
             del self._leases[claimant]
         new = [claimant for claimant, token in table.tokens().items() if (claimant, token) not in before]
-        told = [node for node in self._peers if any(_node_of(claimant) == node for claimant in new)]
-        return [*self._tell(told), *self._amend(now)]
+        notified = [node for node in self._peers if any(_node_of(claimant) == node for claimant in new)]
+        return [*self._tell(notified), *self._amend(now)]
 
     def on_failed(self, now: float) -> list[KeeperEffect]:
         """The outcome of the change is unknown: read the table again after a delay."""
@@ -134,7 +134,7 @@ class LockKeeper:
             return inf
         if self._table is None:
             return self._retry_at  # until the table is read, nothing else can be done, however long it is due
-        again = [until for until in (self._full_until, self._looked_until) if until > -inf]
+        again = [until for until in (self._full_until, self._read_until) if until > -inf]
         return min(self._retry_at, *again, min(self._leases.values(), default=inf))
 
     # -- inside ----------------------------------------------------------------------------------------------
@@ -157,8 +157,8 @@ class LockKeeper:
             self._full_until = -inf
             claims = [(claim.lock, one) for one, claim in listed if one not in there and not claim.token]
         has_missed = False
-        if self._looked_until <= now:
-            self._looked_until = -inf
+        if self._read_until <= now:
+            self._read_until = -inf
             has_missed = self._has_missed(self._table)
         if not releases and not claims and not has_missed:
             return []
@@ -166,7 +166,7 @@ class LockKeeper:
         return [AmendLocks(claims=tuple(claims), releases=tuple(releases))]
 
     def _has_missed(self, table: LockTable) -> bool:
-        """Whether somebody holds a token that the table has never given out."""
+        """Whether a claimant reports a token above the table's last."""
         claims = (claim for peer in self._peers.values() for claim in peer.claims.values())
         return any(claim.token > table.last_token for claim in claims)
 

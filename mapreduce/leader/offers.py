@@ -56,18 +56,18 @@ def local_homes(
         Nothing for a stage that reads the job's inputs.
     """
     opened = record.stages[stage.index]
-    lying: Sequence[Sequence[NodeId]]
+    holders: Sequence[Sequence[NodeId]]
     if stage.kind is StageKind.REDUCE:
-        lying = [keeper.reducers(stage.index - 1, partition) for partition in range(opened.tasks)]
+        holders = [keeper.reducers(stage.index - 1, partition) for partition in range(opened.tasks)]
     elif plan.steps[stage.step].after:
         pieces = [piece for piece in inputs if isinstance(piece, Piece)]
-        lying = [keeper.holders(piece.stage, piece.part) for piece in pieces]
+        holders = [keeper.holders(piece.stage, piece.part) for piece in pieces]
     elif stage.is_parts:
         rows = keeper.rows(stage.index)
-        lying = [rows.of(task) for task in range(opened.tasks)]
+        holders = [rows.of(task) for task in range(opened.tasks)]
     else:
         return []
-    return [next((node for node in nodes if node in workers), NOBODY) for nodes in lying]
+    return [next((node for node in nodes if node in workers), NOBODY) for nodes in holders]
 
 
 def ring_homes(inputs: Sequence[TaskInput], view: View) -> list[NodeId]:

@@ -43,12 +43,12 @@ def changes_after(
         graph: the job's stages.
         record: with everything that is to be proposed now.
         view: membership's, to draw places for new stages.
-        rows: the rows of an opened stage, as mended.
+        rows: the rows of an opened stage, as repaired.
         samples: by task, of the sampling stage that is complete now, if it is.
         at_s: wall clock.
     """
     changes: list[Change] = []
-    failure = _broken_promise(graph, record)
+    failure = _exceeded_limit(graph, record)
     while failure is None and not record.status.is_final:
         following = graph.first_incomplete(record)
         if following == record.stage:
@@ -139,7 +139,7 @@ def _borders(samples: Mapping[int, PackedColumn], partitions: int) -> PackedColu
     return PackedColumn(form=form, data=data)
 
 
-def _broken_promise(graph: StageGraph, record: JobRecord) -> Failure | None:
+def _exceeded_limit(graph: StageGraph, record: JobRecord) -> Failure | None:
     """Check the limits that no single task can: bad records per step and counters per job."""
     if len(record.counters) > MAX_COUNTERS:
         message = f"the job has {len(record.counters):,} counters, more than {MAX_COUNTERS:,}"

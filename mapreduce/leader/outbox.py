@@ -41,12 +41,12 @@ class Outbox:
         """Send a worker a message."""
         self._effects.append(Send(to=to, message=message))
 
-    def send_all(self, letters: Iterable[tuple[NodeId, ToWorker]]) -> None:
+    def send_all(self, messages: Iterable[tuple[NodeId, ToWorker]]) -> None:
         """Send each worker its message."""
-        self._effects += [Send(to=to, message=message) for to, message in letters]
+        self._effects += [Send(to=to, message=message) for to, message in messages]
 
-    def event(self, kind: str, node: NodeId, text: str, now: float, *, weighty: bool = True) -> None:
-        """Announce an event. With `weighty`, also write it to the record.
+    def event(self, kind: str, node: NodeId, text: str, now: float, *, is_recorded: bool = True) -> None:
+        """Announce an event. With `is_recorded`, also write it to the record.
 
         Args:
             kind: one word.
@@ -57,7 +57,7 @@ class Outbox:
         shown = plain(text, MAX_EVENT_CHARS)
         event = EventRecord(at_s=now + self.wall_offset_s, kind=kind, node=node, text=shown)
         self._effects.append(Announce(event=Happened(job=self._job, event=event)))
-        if weighty:
+        if is_recorded:
             self._note(event)
 
     def take(self) -> list[LeaderEffect]:

@@ -36,7 +36,7 @@ from itertools import islice
 
 from mapreduce.copies.placement import DRAINING
 from mapreduce.leader.stage_run import StageRun
-from mapreduce.leader.workers import Seat, Seats
+from mapreduce.leader.workers import PeerState, PeerStates
 from mapreduce.plan import task_name
 from mapreduce.protocol.changes import NoteDeaths
 from mapreduce.protocol.outcome import Failure, FailureKind
@@ -83,25 +83,25 @@ class PeerDeaths:
         for node in [node for node, noted in self._pending.items() if not _is_alive(noted, view)]:
             self._count(self._pending.pop(node))
 
-    def note_silent(self, seats: Seats, run: StageRun, since: float) -> None:
+    def note_silent(self, peers: PeerStates, run: StageRun, since: float) -> None:
         """Remember the attempts whose leases are about to expire: their peer may be declared dead later."""
-        for seat in seats:
-            attempts = (run.pool.attempts.get(number) for number in seat.attempts)
+        for peer in peers:
+            attempts = (run.pool.attempts.get(number) for number in peer.attempts)
             is_silent = any(one is not None and one.mentioned_at < since for one in attempts)
-            if is_silent and (held := _held_by(seat, run)) is not None:
-                self._pending.setdefault(seat.node, held)
+            if is_silent and (held := _held_by(peer, run)) is not None:
+                self._pending.setdefault(peer.node, held)
 
-    def worker_reported(self, seat: Seat) -> None:
+    def worker_reported(self, peer: PeerState) -> None:
         """A worker has listed its attempts, so its process is alive."""
-        process = seat.node, seat.session
+        process = peer.node, peer.session
         self._deaths = tuple(death for death in self._deaths if (death.node, death.session) != process)
-        noted = self._pending.pop(seat.node, None)
-        if noted is not None and noted.session < seat.session:
+        noted = self._pending.pop(peer.node, None)
+        if noted is not None and noted.session < peer.session:
             self._count(noted)
 
-    def worker_gone(self, seat: Seat, run: StageRun) -> None:
+    def worker_gone(self, peer: PeerState, run: StageRun) -> None:
         """A worker's process has ended; call this before its attempts are taken back."""
-        if (death := _held_by(seat, run)) is not None:
+        if (death := _held_by(peer, run)) is not None:
             self._count(death)
 
     def _count(self, death: PeerDeath) -> None:
@@ -135,7 +135,9 @@ class PeerDeaths:
         )
         return Failure(kind=FailureKind.TASK_FAILED, message=message, node=nodes[-1])
 
-    def change(self, record: JobRecord, own: Seat | None, run: StageRun) -> tuple[NoteDeaths | None, bool]:
+    def change(
+        self, record: JobRecord, own: PeerState | None, run: StageRun
+    ) -> tuple[NoteDeaths | None, bool]:
         """Return what the record lacks, and whether that justifies a proposal by itself.
 
         Args:
@@ -153,16 +155,16 @@ class PeerDeaths:
         return NoteDeaths(deaths=self._deaths, on_leader=held), is_urgent
 
 
-def _held_by(seat: Seat, run: StageRun) -> PeerDeath | None:
+def _held_by(peer: PeerState, run: StageRun) -> PeerDeath | None:
     """Return what would be noted if a worker crashed now; None if it holds no unfinished attempt."""
-    attempts = (run.pool.attempts.get(number) for number in seat.attempts)
+    attempts = (run.pool.attempts.get(number) for number in peer.attempts)
     unfinished = (one for one in attempts if one is not None and one.phase in (Phase.QUEUED, Phase.RUNNING))
     held = list(islice(unfinished, MAX_TASKS))
     if not held:
         return None
     return PeerDeath(
-        node=seat.node,
-        session=seat.session,
+        node=peer.node,
+        session=peer.session,
         stage=run.stage.index,
         tasks=tuple(dict.fromkeys(one.task for one in held)),
         running=tuple(

@@ -3,11 +3,11 @@
 Only one proposal is pending at a time, and tasks that finish meanwhile wait for the next. A proposal is made
 when the stage's last task finishes, or `JobsConfig.commit_window_s` after the first waiting winner. It
 carries winners, moved places, losses, their consequences (`mapreduce.leader.openings`) and pending event log
-lines. A *last word* (a failure or a cancellation) takes priority over all of these.
+lines. A *final change* (a failure or a cancellation) takes priority over all of these.
 
 A proposal that would make the record too large is *refused*, and the job must then fail. The record is nearly
-full at that point, so the last word may be refused too. It is then retried in a shorter form, and finally in
-a bare form that clears space in the record (`mapreduce.protocol.changes.Fail`).
+full at that point, so the final change may be refused too. It is then retried in a shorter form, and finally
+in a bare form that clears space in the record (`mapreduce.protocol.changes.Fail`).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from math import inf
 from msgspec.structs import replace
 
 from mapreduce.copies.keeper import Keeper
-from mapreduce.leader.counts import Numbers
+from mapreduce.leader.counts import LeaderCounts
 from mapreduce.leader.openings import changes_after
 from mapreduce.leader.stage_run import StageRun
 from mapreduce.protocol.changes import (
@@ -45,7 +45,7 @@ MAX_WAITING_EVENTS = 256
 # The length of a shortened failure. A record with this much room is not nearly full.
 SHORT_CHARS = 2 << 10
 # Whole, short, bare: there is no retry after three refusals.
-MAX_LAST_WORDS = 3
+MAX_FINAL_TRIES = 3
 
 
 class Proposals:
@@ -55,7 +55,7 @@ class Proposals:
         leader, token: whose, and which leadership's.
         graph: the job's stages.
         keeper: tracks the holders of outputs and the moved places.
-        numbers: what the leadership counts.
+        counts: what the leadership counts.
         config: see there.
         wall_offset_s: what to add to `now` for the wall clock.
     """
@@ -67,21 +67,21 @@ class Proposals:
         token: str,
         graph: StageGraph,
         keeper: Keeper,
-        numbers: Numbers,
+        counts: LeaderCounts,
         config: JobsConfig,
         wall_offset_s: float,
     ) -> None:
         self.under_way: Proposal | None = None
-        self.last_word: Fail | Cancel | None = None
+        self.final_change: Fail | Cancel | None = None
         self._leader = leader
         self._token = token
         self._graph = graph
         self._keeper = keeper
-        self._numbers = numbers
+        self._counts = counts
         self._config = config
         self.wall_offset_s = wall_offset_s
         self._count = 0
-        self._last_words = 0
+        self._final_tries = 0
         self._due_at = inf
         self._finish_by = inf
         self._events: list[EventRecord] = []
@@ -94,17 +94,17 @@ class Proposals:
             self._events.append(event)
 
     def fail(self, failure: Failure, now: float) -> bool:
-        """End the job as failed; False where its end is decided already."""
-        if self.last_word is not None:
+        """Fail the job; return False if its end is already decided."""
+        if self.final_change is not None:
             return False
-        self.last_word = Fail(failure=told(failure), at_s=now + self.wall_offset_s)
+        self.final_change = Fail(failure=told(failure), at_s=now + self.wall_offset_s)
         return True
 
     def cancel(self, by: str, now: float) -> bool:
-        """End the job as cancelled; False where its end is decided already."""
-        if self.last_word is not None:
+        """Cancel the job; return False if its end is already decided."""
+        if self.final_change is not None:
             return False
-        self.last_word = Cancel(by=by, at_s=now + self.wall_offset_s)
+        self.final_change = Cancel(by=by, at_s=now + self.wall_offset_s)
         return True
 
     def soon(self, run: StageRun | None, now: float) -> None:
@@ -146,8 +146,8 @@ class Proposals:
             is_urgent: propose now, even without changes, as a takeover must.
             deaths: see `mapreduce.leader.peer_deaths`.
         """
-        if self.last_word is not None:
-            return self._begin_last(self.last_word, run, now)
+        if self.final_change is not None:
+            return self._begin_final(self.final_change, run, now)
         if now < self._due_at and not losses and not is_urgent:
             return None
         if now >= self._due_at:
@@ -164,19 +164,19 @@ class Proposals:
         """The pending proposal does not fit in the record and will never be chosen."""
         self.under_way = None
         if self._count == 1:
-            self._count = 0  # what comes instead has to be the takeover
+            self._count = 0  # the next proposal must be the takeover
 
-    def _begin_last(self, word: Fail | Cancel, run: StageRun | None, now: float) -> Proposal | None:
-        self._last_words += 1
-        if self._last_words > MAX_LAST_WORDS:
+    def _begin_final(self, final: Fail | Cancel, run: StageRun | None, now: float) -> Proposal | None:
+        self._final_tries += 1
+        if self._final_tries > MAX_FINAL_TRIES:
             return None
-        if self._last_words == 1:
-            counted = self._with_numbers(run, (), now) if run is not None else []
-            return self._begin([*counted, *self._take_events(now, all_=True), word])
-        is_bare = self._last_words == MAX_LAST_WORDS
-        if isinstance(word, Fail):
-            return self._begin([replace(word, failure=_short(word.failure), is_bare=is_bare)])
-        return self._begin([replace(word, is_bare=is_bare)])
+        if self._final_tries == 1:
+            counted = self._with_counts(run, (), now) if run is not None else []
+            return self._begin([*counted, *self._take_events(now, all_=True), final])
+        is_bare = self._final_tries == MAX_FINAL_TRIES
+        if isinstance(final, Fail):
+            return self._begin([replace(final, failure=_short(final.failure), is_bare=is_bare)])
+        return self._begin([replace(final, is_bare=is_bare)])
 
     def _begin(self, changes: Sequence[Change]) -> Proposal:
         self._count += 1
@@ -230,30 +230,30 @@ class Proposals:
         ready: tuple[Commit, ...] = ()
         if run.stage.kind is not StageKind.SAMPLE or run.is_finished:
             ready = run.take_ready(self._config.commit_batch)
-        return self._with_numbers(run, ready, now)
+        return self._with_counts(run, ready, now)
 
-    def _with_numbers(self, run: StageRun, ready: tuple[Commit, ...], now: float) -> list[Change]:
+    def _with_counts(self, run: StageRun, ready: tuple[Commit, ...], now: float) -> list[Change]:
         """These winners, and what was counted since the last proposal."""
-        numbers = self._numbers
-        if not ready and not numbers.has_news:
+        counts = self._counts
+        if not ready and not counts.has_unsaved:
             return []
         for commit in ready:
-            numbers.activity.note("committed", commit.worker, 1, now, size_bytes=commit.result.size_bytes)
+            counts.activity.note("committed", commit.worker, 1, now, size_bytes=commit.result.size_bytes)
         commits = CommitTasks(
             stage=run.stage.index,
             commits=ready,
             is_result=run.stage.index == self._graph.result_stage,
-            attempts=numbers.unsaved_attempts,
-            failed_attempts=numbers.unsaved_failures,
-            speculated=numbers.unsaved_speculated,
-            peers_lost=numbers.unsaved_peers_lost,
+            attempts=counts.unsaved_attempts,
+            failed_attempts=counts.unsaved_failures,
+            speculated=counts.unsaved_speculated,
+            peers_lost=counts.unsaved_peers_lost,
         )
-        numbers.saved()
+        counts.saved()
         return [commits]
 
     def _take_events(self, now: float, *, all_: bool) -> list[Change]:
         events, self._events = self._events, []
-        events += self._numbers.activity.take(now, self.wall_offset_s, everything=all_)
+        events += self._counts.activity.take(now, self.wall_offset_s, everything=all_)
         return [AddEvents(events=tuple(events))] if events else []
 
 

@@ -1,10 +1,10 @@
 """How long a job may run, as its leaders see it.
 
-The time counts from the job's first stage: a job that waits for its turn does not run.  That moment stands in
-the record in the ring's time, so that whoever leads next goes on counting, and does not begin anew.
+The time counts from the job's first stage, so time in the queue is excluded. The record holds that moment in
+ring time, so a later leader continues the count.
 
-The leader that has opened the first stage knows the moment by its own monotonic clock, and stays with that
-when the ring's time is corrected.  Any other one works it out as soon as its clock shows the ring's time.
+The leader that opened the first stage uses its own monotonic clock and ignores corrections of ring time. A
+later leader computes the deadline as soon as its ring time is confirmed.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class RuntimeLimit:
         """Another leader has opened the first stage.
 
         Args:
-            began_at_s: when, in the ring's time; 0.0: nobody has.
+            began_at_s: when, in the ring's time; 0.0 if no stage is open.
             wall_offset_s: what to add to monotonic seconds for the ring's time.
         """
         if self._limit_s is not None and began_at_s and self.due_at == inf:
@@ -48,6 +48,6 @@ class RuntimeLimit:
         self._limit_s, self.due_at = None, inf
 
     def text(self) -> str:
-        """Say what was exceeded."""
+        """Describe the exceeded limit."""
         assert self._limit_s is not None, "a job without a limit does not exceed it"
         return f"it ran longer than {self._limit_s:g} s, its limit (--max-runtime)"

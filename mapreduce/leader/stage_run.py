@@ -1,16 +1,16 @@
-"""One stage while it runs: who may have which task, what is in whose hands, what is ready to be committed.
+"""Schedules one stage: grants its tasks, tracks their attempts, and collects winners for the next commit.
 
-The part of a leader that begins anew with each stage.  It answers claims with grants, takes reports, and
-gathers winners for the next proposal.  It knows nothing of the register: what it gathers counts when
-`mapreduce.leader.leader` says that it was committed.
+The leader creates a new run for each stage. The run does not use the register: a winner counts only when
+`mapreduce.leader.leader` reports it as committed.
 
-Order of giving: the tasks that a claim names, then what has come back, then the worker's own, then others'
-(`mapreduce.protocol.task_pool`).  Where the data lies at a task's home, others wait `local_wait_s` for the
-home to claim it (Zaharia et al., *Delay Scheduling*, 2010).  Workers with a free slot come before those that
-would let a task lie.
+Tasks are granted in this order: those that a claim names, those that were returned, the worker's own, then
+other workers' (`mapreduce.protocol.task_pool`). If a task's input is stored at its home, other workers wait
+`local_wait_s` for the home to claim it (Zaharia et al., *Delay Scheduling*, 2010). Workers with a free slot
+come before those that would queue the task.
 
-When nothing waits any more and a slot is free somewhere, `mapreduce.leader.stragglers` says what to ask back
-from others (`Revoke`), and what to give to a second worker; the first that finishes wins."""
+When no task waits and a slot is free, `mapreduce.leader.stragglers` chooses queued attempts to revoke and
+slow tasks to back up. The first attempt to finish wins.
+"""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from math import ceil, inf
 from msgspec.structs import replace
 
 from mapreduce.copies.keeper import Keeper
-from mapreduce.leader.counts import Numbers
+from mapreduce.leader.counts import LeaderCounts
 from mapreduce.leader.missing_inputs import MissingInputs
 from mapreduce.leader.stragglers import Stragglers
-from mapreduce.leader.workers import Seat, Seats
+from mapreduce.leader.workers import PeerState, PeerStates
 from mapreduce.plan import task_name
 from mapreduce.protocol.changes import Commit
 from mapreduce.protocol.config import JobsConfig
@@ -49,13 +49,13 @@ from mapreduce.protocol.task_pool import GrantedAttempt, TaskPool, TaskState
 from mapreduce.specs.spec import JobPlan, PackedColumn
 from membership.view import NodeId
 
-__all__ = ["Letter", "Letters", "StageRun"]
+__all__ = ["Addressed", "Messages", "StageRun"]
 
-# A grant stays well below what a frame holds, whatever the pieces in it are called.
+# Keeps a grant well below the frame limit, even with the longest names of pieces.
 MAX_GRANT_ITEMS = 1_024
 
-Letter = tuple[NodeId, ToWorker]
-Letters = list[Letter]
+Addressed = tuple[NodeId, ToWorker]
+Messages = list[Addressed]
 
 
 class StageRun:
@@ -67,9 +67,9 @@ class StageRun:
         opened: its record.
         inputs: what its tasks read; empty for a reduce stage.
         homes: the node that should run each task.
-        seats: the workers.
-        keeper: knows who holds what.
-        numbers: of this leadership.
+        peers: the workers.
+        keeper: tracks the holders of outputs.
+        counts: of this leadership.
         config: see there.
     """
 
@@ -81,9 +81,9 @@ class StageRun:
         opened: StageRecord,
         inputs: Sequence[TaskInput],
         homes: Sequence[NodeId],
-        seats: Seats,
+        peers: PeerStates,
         keeper: Keeper,
-        numbers: Numbers,
+        counts: LeaderCounts,
         config: JobsConfig,
         now: float,
     ) -> None:
@@ -97,14 +97,14 @@ class StageRun:
         self._workers: frozenset[NodeId] = frozenset()
         self._missing = MissingInputs()
         self._inputs = inputs
-        self._seats = seats
+        self._peers = peers
         self._keeper = keeper
-        self._numbers = numbers
-        self._journal = numbers.journal
+        self._counts = counts
+        self._journal = counts.journal
         self._journal.stage(stage.index, opened.partitions)
         self._config = config
         self._proposed: dict[int, Commit] = {}
-        self._stragglers = Stragglers(self.pool, seats, self._may_run, config)
+        self._stragglers = Stragglers(self.pool, peers, self._may_run, config)
         self._steal_at = -inf
         self.begin([], now)
         self._can: dict[tuple[NodeId, int], bool] = {}
@@ -125,69 +125,71 @@ class StageRun:
         return self.pool.finished_count + self.pool.committed_count == self.pool.count
 
     def begin(self, local_homes: Sequence[NodeId], now: float) -> None:
-        """From now on tasks are granted; where data lies at their homes, wait a moment for these to claim.
+        """Start granting. Tasks whose input is stored at their home are briefly reserved for it.
 
         Args:
-            local_homes: where data is known to lie by now, by task; empty: nothing is new.
+            local_homes: the holder of each task's input; empty to keep the current homes.
         """
         if local_homes:
             self.pool.rehome(local_homes)
         if any(isinstance(piece, Piece) for piece in self._inputs):
             self._steal_at = now + self._config.local_wait_s
 
-    def waiting_for(self, nobody_holds: str) -> str:
-        """Say what the stage waits for.
+    def waiting_for(self, storage_problem: str) -> str:
+        """Describe what the stage waits for.
 
         Args:
-            nobody_holds: what is to be said behind a task where nobody takes copies of its output.
+            storage_problem: appended to a task's name if no peer accepts copies.
         """
         if not self.workers:
             return "waiting for a peer that takes tasks"
         if self.pool.attempts:
             oldest = min(self.pool.attempts.values(), key=lambda a: (a.granted_at, a.number))
-            return f"waiting for {task_name(self.stage.kind, oldest.task)} on {oldest.worker}{nobody_holds}"
+            return (
+                f"waiting for {task_name(self.stage.kind, oldest.task)} on {oldest.worker}{storage_problem}"
+            )
         if self.pool.waiting_count:
             return f"waiting for a peer that can take one of {self.pool.waiting_count} tasks"
         return "waiting for the record to be written"
 
-    # -- giving ------------------------------------------------------------------------------------------
+    # -- grants ------------------------------------------------------------------------------------------
 
-    def claim(self, seat: Seat, claim: Claim, now: float) -> Letters:
+    def claim(self, peer: PeerState, claim: Claim, now: float) -> Messages:
         """Answer a claim: always, with an empty grant if need be, so that the worker need not wait for it."""
-        seat.claimed(claim)
-        if seat.wants_any:
-            return self.feed(seat, now) or [self._grant(seat, (), now), *self._help(now)]
-        most = self._most(seat)
+        peer.claimed(claim)
+        if peer.wants_any:
+            return self.grant_waiting(peer, now) or [self._grant(peer, (), now), *self._revoke_queued(now)]
+        most = self._most(peer)
         wanted = dict.fromkeys((*self.suspects, *claim.tasks))
-        tasks = [t for t in wanted if self.pool.waits(t) and self._may_run(seat.node, t)]
-        return [self._grant(seat, tasks[:most], now)]
+        tasks = [t for t in wanted if self.pool.waits(t) and self._may_run(peer.node, t)]
+        return [self._grant(peer, tasks[:most], now)]
 
-    def feed(self, seat: Seat, now: float) -> Letters:
-        """Give a worker with room whatever waits."""
+    def grant_waiting(self, peer: PeerState, now: float) -> Messages:
+        """Grant waiting tasks to a worker that has room."""
         # The last tasks would only queue behind its others, while their home may be about to claim them.
-        would_hoard = seat.attempts and not seat.idle and self.pool.waiting_count < len(self.workers)
+        is_busy = peer.attempts and not peer.idle and self.pool.waiting_count < len(self.workers)
         tasks = self.pool.take(
-            seat.node,
-            self._most(seat),
-            lambda task: self._may_run(seat.node, task),
-            may_steal=now >= self._steal_at and not would_hoard,
+            peer.node,
+            self._most(peer),
+            lambda task: self._may_run(peer.node, task),
+            may_steal=now >= self._steal_at and not is_busy,
         )
-        return [self._grant(seat, tasks, now)] if tasks else []
+        return [self._grant(peer, tasks, now)] if tasks else []
 
-    def feed_all(self, now: float) -> Letters:
-        """Give what waits to all who have said that they would take anything."""
+    def grant_to_all(self, now: float) -> Messages:
+        """Grant waiting tasks to all workers that accept any task."""
         if not self.pool.waiting_count:
             return []
-        hungry = [seat for seat in self._seats if seat.wants_any]
-        hungry.sort(key=lambda seat: (-seat.idle, -seat.room_left, seat.node))
-        return [letter for seat in hungry for letter in self.feed(seat, now)]
+        available = [peer for peer in self._peers if peer.wants_any]
+        available.sort(key=lambda peer: (-peer.idle, -peer.room_left, peer.node))
+        return [message for peer in available for message in self.grant_waiting(peer, now)]
 
-    def _most(self, seat: Seat) -> int:
-        """How many tasks to give at once: near the end of a stage nobody gets all that is left."""
-        if seat.node not in self.workers:
+    def _most(self, peer: PeerState) -> int:
+        """Return the size of a worker's next grant. The stage's last tasks are shared evenly."""
+        if peer.node not in self.workers:
             return 0
         fair = ceil(self.pool.waiting_count / len(self.workers))
-        return max(0, min(seat.room_left, fair, MAX_GRANT_ITEMS))
+        return max(0, min(peer.room_left, fair, MAX_GRANT_ITEMS))
 
     def _may_run(self, node: NodeId, task: int) -> bool:
         """Whether a worker may have a task: it has what the task reads, and has not failed on it."""
@@ -210,21 +212,21 @@ class StageRun:
             return self.workers
         return self.workers.intersection(self._keeper.reducers(self.stage.index - 1, task))
 
-    def _grant(self, seat: Seat, tasks: Sequence[int], now: float) -> Letter:
-        number = seat.granted(len(tasks))
-        self._numbers.activity.note("granted", seat.node, len(tasks), now)
+    def _grant(self, peer: PeerState, tasks: Sequence[int], now: float) -> Addressed:
+        number = peer.granted(len(tasks))
+        self._counts.activity.note("granted", peer.node, len(tasks), now)
         items = []
         for task in tasks:
-            attempt = self._numbers.next_attempt()
-            tried = self.pool.grant(task, attempt, seat.node, number, now)
+            attempt = self._counts.next_attempt()
+            tried = self.pool.grant(task, attempt, peer.node, number, now)
             self.pool.attempts[attempt].is_isolated = bool(self.suspects)
-            seat.attempts[attempt] = None
-            self._journal.granted(attempt, task, seat.node)
-            self._numbers.moves += tried == 1
+            peer.attempts[attempt] = None
+            self._journal.granted(attempt, task, peer.node)
+            self._counts.moves += tried == 1
             items.append(GrantItem(task=task, attempt=attempt, number=tried, piece=self._piece(task)))
-        return seat.node, Grant(
-            job=self._numbers.job,
-            ballot=self._numbers.ballot,
+        return peer.node, Grant(
+            job=self._counts.job,
+            ballot=self._counts.ballot,
             stage=self.stage.index,
             number=number,
             items=tuple(items),
@@ -237,14 +239,14 @@ class StageRun:
             return None
         return replace(piece, holders=self._keeper.holders(piece.stage, piece.part)[:8])
 
-    # -- taking ------------------------------------------------------------------------------------------
+    # -- reports -----------------------------------------------------------------------------------------
 
-    def working(self, seat: Seat, said: Working, now: float) -> Letters:
-        """Renew leases, take over attempts of an earlier leader, notice what a worker does not have."""
-        held = {one.attempt for one in said.held}
+    def working(self, peer: PeerState, report: Working, now: float) -> Messages:
+        """Renew leases, adopt an earlier leader's attempts, and take back those that the worker lacks."""
+        held = {one.attempt for one in report.held}
         unwanted = []
-        for one in said.held:
-            attempt = self.pool.attempts.get(one.attempt) or self._adopt(seat, one, now)
+        for one in report.held:
+            attempt = self.pool.attempts.get(one.attempt) or self._adopt(peer, one, now)
             if attempt is None:
                 if one.phase is not Phase.FINISHED:  # the finished are settled when they are reported
                     unwanted.append(one.attempt)
@@ -254,36 +256,36 @@ class StageRun:
             if one.phase is not Phase.QUEUED and attempt.begun_at == inf:
                 attempt.begun_at = now
                 self._journal.running(one.attempt)
-        self.status = said.status or self.status
-        seat.is_stuck = bool(said.held) and all(one.phase is Phase.QUEUED for one in said.held)
-        for number in [number for number in seat.attempts if number not in held]:
+        self.status = report.status or self.status
+        peer.is_stuck = bool(report.held) and all(one.phase is Phase.QUEUED for one in report.held)
+        for number in [number for number in peer.attempts if number not in held]:
             attempt = self.pool.attempts.get(number)
-            # Of a grant that it has seen it would hold the attempt; of one it has not, it may come yet.
+            # A grant that the worker has not seen may still be in flight.
             if (
                 attempt is None
-                or attempt.grant <= said.seen
+                or attempt.grant <= report.seen
                 or now - attempt.granted_at > self._config.retry_s
             ):
-                self._lost(seat, number)
-        letters = [self._revoke(seat.node, unwanted, force=True)] if unwanted else []
-        return letters + self.feed_all(now) + self._help(now)
+                self._lost(peer, number)
+        messages = [self._revoke(peer.node, unwanted, force=True)] if unwanted else []
+        return messages + self.grant_to_all(now) + self._revoke_queued(now)
 
-    def _adopt(self, seat: Seat, one: HeldAttempt, now: float) -> GrantedAttempt | None:
+    def _adopt(self, peer: PeerState, one: HeldAttempt, now: float) -> GrantedAttempt | None:
         """Take over an attempt that we did not grant, or had given up."""
-        attempt = self.pool.adopt(one.task, one.attempt, seat.node, now)
+        attempt = self.pool.adopt(one.task, one.attempt, peer.node, now)
         if attempt is not None:
-            seat.attempts[one.attempt] = None
-            self._journal.granted(one.attempt, one.task, seat.node)
+            peer.attempts[one.attempt] = None
+            self._journal.granted(one.attempt, one.task, peer.node)
         return attempt
 
-    def finished(self, worker: NodeId, said: Finished, now: float) -> Letters:
+    def finished(self, worker: NodeId, report: Finished, now: float) -> Messages:
         """Take finished attempts; the first of each task is gathered for the next proposal."""
         settled = []
-        for item in said.items:
+        for item in report.items:
             if not 0 <= item.task < self.pool.count or self.pool.states[item.task] is TaskState.COMMITTED:
                 settled.append(item.attempt)
             elif self.pool.states[item.task] is not TaskState.FINISHED:
-                self._take_finished(worker, said.version, item, now)
+                self._take_finished(worker, report.version, item, now)
         return [self.settled(worker, settled)] if settled else []
 
     def _take_finished(self, worker: NodeId, version: int, item: Done, now: float) -> None:
@@ -291,15 +293,15 @@ class StageRun:
         if not item.result.is_empty and self.stage.kind is not StageKind.SAMPLE:
             places = self._keeper.finished(self.stage.index, item.task, version, worker)
             if not places:
-                return  # nobody who is here holds it: the worker will say so of a later version
+                return  # no member holds it; the worker reports it again for a later version
         if item.attempt not in self.pool.attempts:
             self.pool.grant(item.task, item.attempt, worker, 0, now)
             self._journal.granted(item.attempt, item.task, worker)
         self._journal.finished(item.attempt, item.result.measures, item.pushed_at, item.reported_at)
         self.pool.finished(item.attempt, item.result.took_s)
-        seat = self._seats.get(worker)
-        if seat is not None:
-            seat.attempts.pop(item.attempt, None)
+        peer = self._peers.get(worker)
+        if peer is not None:
+            peer.attempts.pop(item.attempt, None)
         if item.result.sample is not None:
             self.samples[item.task] = item.result.sample
         self.ready[item.task] = Commit(
@@ -313,76 +315,76 @@ class StageRun:
             replica_bytes=item.replica_bytes,
         )
 
-    def failed(self, seat: Seat, said: Failed, now: float) -> Failure | None:
-        """Take a failed attempt; gives the failure of the job, if this is its end."""
-        if said.missing:
-            self._keeper.missing(seat.node, self.stage.index - 1, said.missing)
-        if said.attempt not in self.pool.attempts:
+    def failed(self, peer: PeerState, report: Failed, now: float) -> Failure | None:
+        """Handle a failed attempt; return the job's failure if it is not retried."""
+        if report.missing:
+            self._keeper.missing(peer.node, self.stage.index - 1, report.missing)
+        if report.attempt not in self.pool.attempts:
             return None
-        failure = replace(said.failure, node=seat.node, measures=b"")
-        self._journal.failed(said.attempt, said.task, seat.node, said.failure)
+        failure = replace(report.failure, node=peer.node, measures=b"")
+        self._journal.failed(report.attempt, report.task, peer.node, report.failure)
         counts = not is_innocent(failure)
-        missing = self._missing.failed(said.task, failure, self._workers)
+        missing = self._missing.failed(report.task, failure, self._workers)
         # What was not there a moment ago is not there now: without a pause the task would spin.
         resume_at = now + self._config.retry_s if missing.pauses else 0.0
         if missing.moves:
-            self.pool.avoid(said.attempt)
-        tried = self.pool.failed(said.attempt, seat.node, counts=counts, resume_at=resume_at)
-        seat.attempts.pop(said.attempt, None)
+            self.pool.avoid(report.attempt)
+        tried = self.pool.failed(report.attempt, peer.node, counts=counts, resume_at=resume_at)
+        peer.attempts.pop(report.attempt, None)
         if counts:
-            self._numbers.unsaved_failures += 1
+            self._counts.unsaved_failures += 1
         if missing.final is not None:
             failure = missing.final
         elif may_retry(failure) and tried < self._plan.max_attempts:
             return None
         step = self._plan.steps[self.stage.step].name
-        return final_failure(failure, step, self.stage.kind, said.task, tried, self._plan.max_attempts)
+        return final_failure(failure, step, self.stage.kind, report.task, tried, self._plan.max_attempts)
 
-    def returned(self, seat: Seat, attempts: Sequence[int], now: float) -> Letters:
+    def returned(self, peer: PeerState, attempts: Sequence[int], now: float) -> Messages:
         """Take back what a worker has not begun."""
         for number in attempts:
             if number in self.pool.attempts:
-                self._numbers.given_back(number)
+                self._counts.given_back(number)
                 self._journal.returned(number)
                 self.pool.returned(number)
-            self._lost(seat, number)
-        return self.feed_all(now)
+            self._lost(peer, number)
+        return self.grant_to_all(now)
 
-    def leave(self, seat: Seat) -> None:
-        """A worker is gone, or its process is another: what it had in hand is not done."""
-        for number in list(seat.attempts):
-            self._lost(seat, number)
+    def leave(self, peer: PeerState) -> None:
+        """Take back the attempts of a worker that is gone or has restarted."""
+        for number in list(peer.attempts):
+            self._lost(peer, number)
 
     def places_gone(self) -> None:
-        """Of what was not committed yet, take back what lies nowhere any more."""
+        """Requeue the uncommitted tasks whose output has no holder left."""
         for task, commit in list(self.ready.items()):
             if not commit.result.is_empty and not self._keeper.is_held(self.stage.index, task):
                 del self.ready[task]
                 self.pool.unfinished(task)
 
-    def _lost(self, seat: Seat, number: int) -> None:
-        seat.attempts.pop(number, None)
+    def _lost(self, peer: PeerState, number: int) -> None:
+        peer.attempts.pop(number, None)
         if number in self.pool.attempts:
             self._journal.lost(number)
         self.pool.lost(number)
 
     def _end(self, worker: NodeId, number: int) -> None:
-        seat = self._seats.get(worker)
-        if seat is not None:
-            seat.attempts.pop(number, None)
+        peer = self._peers.get(worker)
+        if peer is not None:
+            peer.attempts.pop(number, None)
         self.pool.finished(number, 0.0)
 
     # -- committing --------------------------------------------------------------------------------------
 
     def take_ready(self, most: int) -> tuple[Commit, ...]:
-        """What is to be proposed now; it stays in our hands until `committed`."""
+        """Return the winners to propose now. They stay pending until `committed`."""
         tasks = list(self.ready)[:most]
         for task in tasks:
             self._proposed[task] = self.ready.pop(task)
         return tuple(self._proposed.values())
 
-    def committed(self, opened: StageRecord) -> Letters:
-        """The record has these winners now; tell the workers what is settled and what is not needed."""
+    def committed(self, opened: StageRecord) -> Messages:
+        """The pending winners are committed: settle them and revoke their tasks' other attempts."""
         settled: dict[NodeId, list[int]] = {}
         unwanted: dict[NodeId, list[int]] = {}
         for task, commit in self._proposed.items():
@@ -394,23 +396,23 @@ class StageRun:
             for other in self.pool.of_task(task):
                 unwanted.setdefault(other.worker, []).append(other.number)
         self._proposed.clear()
-        letters = []
+        messages = []
         for worker, attempts in unwanted.items():
             for number in attempts:
                 self._end(worker, number)
-            letters.append(self._revoke(worker, attempts, force=True))
-        return letters + [self.settled(worker, attempts) for worker, attempts in settled.items()]
+            messages.append(self._revoke(worker, attempts, force=True))
+        return messages + [self.settled(worker, attempts) for worker, attempts in settled.items()]
 
-    def settled(self, worker: NodeId, attempts: Sequence[int]) -> Letter:
-        """What tells a worker to forget attempts."""
+    def settled(self, worker: NodeId, attempts: Sequence[int]) -> Addressed:
+        """Return the message that lets a worker forget these attempts."""
         return worker, Settled(
-            job=self._numbers.job,
-            ballot=self._numbers.ballot,
+            job=self._counts.job,
+            ballot=self._counts.ballot,
             stage=self.stage.index,
             attempts=tuple(attempts),
         )
 
-    # -- now and then ------------------------------------------------------------------------------------
+    # -- timers ------------------------------------------------------------------------------------------
 
     @property
     def next_deadline(self) -> float:
@@ -418,42 +420,42 @@ class StageRun:
         steal_at = self._steal_at if self._steal_at > 0 else inf
         return min(self.pool.resumes_at, self._stragglers.due_at, steal_at)
 
-    def go_on(self, now: float, *, more_held: bool) -> Letters:
-        """Give what may be given by now: pauses are over, or (`more_held`) others hold what tasks read."""
+    def go_on(self, now: float, *, more_held: bool) -> Messages:
+        """Grant tasks whose pause has ended, or (`more_held`) whose input has new holders."""
         resumed = self.pool.resume(now)
         if now >= self._steal_at:
             resumed |= self._steal_at > 0
             self._steal_at = -inf
-        letters = self.feed_all(now) if resumed or more_held else []
-        return letters + (self._help(now) if now >= self._stragglers.due_at else [])
+        messages = self.grant_to_all(now) if resumed or more_held else []
+        return messages + (self._revoke_queued(now) if now >= self._stragglers.due_at else [])
 
-    def tick(self, now: float) -> Letters:
-        """Take back what silent workers had, let pauses end, help slow tasks."""
-        for seat in self._seats:
-            for number in list(seat.attempts):
+    def tick(self, now: float) -> Messages:
+        """Expire leases, grant waiting tasks, and back up slow ones."""
+        for peer in self._peers:
+            for number in list(peer.attempts):
                 attempt = self.pool.attempts.get(number)
                 if attempt is None or now - attempt.mentioned_at > self._config.lease_s:
-                    self._lost(seat, number)
-        letters = self.feed_all(now) + self._help(now)
-        return letters + (self._speculate(now) if not self.pool.waiting_count else [])
+                    self._lost(peer, number)
+        messages = self.grant_to_all(now) + self._revoke_queued(now)
+        return messages + (self._speculate(now) if not self.pool.waiting_count else [])
 
-    def _help(self, now: float) -> Letters:
-        """Ask back for idle workers what lies queued at others, if it lies there in vain."""
-        back = self._stragglers.ask_back(self.workers, now)
+    def _revoke_queued(self, now: float) -> Messages:
+        """Revoke attempts that are queued at busy workers while others are idle."""
+        back = self._stragglers.to_revoke(self.workers, now)
         return [self._revoke(worker, attempts, force=False) for worker, attempts in back]
 
-    def _speculate(self, now: float) -> Letters:
+    def _speculate(self, now: float) -> Messages:
         """Give the slowest tasks to a second worker each."""
-        letters = []
-        for seat, task in self._stragglers.second_workers(self.workers, now):
-            self._numbers.unsaved_speculated += 1
-            letters.append(self._grant(seat, [task], now))
-        return letters
+        messages = []
+        for peer, task in self._stragglers.backups(self.workers, now):
+            self._counts.unsaved_speculated += 1
+            messages.append(self._grant(peer, [task], now))
+        return messages
 
-    def _revoke(self, worker: NodeId, attempts: Sequence[int], *, force: bool) -> Letter:
+    def _revoke(self, worker: NodeId, attempts: Sequence[int], *, force: bool) -> Addressed:
         return worker, Revoke(
-            job=self._numbers.job,
-            ballot=self._numbers.ballot,
+            job=self._counts.job,
+            ballot=self._counts.ballot,
             stage=self.stage.index,
             attempts=tuple(attempts),
             force=force,

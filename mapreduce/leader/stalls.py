@@ -24,10 +24,10 @@ class StallWatch:
         self._stall_s = stall_s
         self._since = now
         self._progress = 0
-        self._is_said = False
+        self._is_reported = False
 
-    def look(self, progress: int, now: float, reason: Callable[[], str]) -> str | None:
-        """Say what is to be announced now: a stall, "" for its end, None for nothing.
+    def check(self, progress: int, now: float, reason: Callable[[], str]) -> str | None:
+        """Return what to announce: a stall, "" for its end, or None.
 
         Args:
             progress: grows whenever a task moves.
@@ -35,15 +35,15 @@ class StallWatch:
             reason: what the job waits for, in words.
         """
         if progress != self._progress:
-            was_said, self._is_said = self._is_said, False
+            was_reported, self._is_reported = self._is_reported, False
             self._progress, self._since = progress, now
-            return "" if was_said else None
+            return "" if was_reported else None
         if now < self.due_at:
             return None
-        self._is_said = True
+        self._is_reported = True
         return f"no progress for {now - self._since:.0f} s: {reason()}"
 
     @property
     def due_at(self) -> float:
-        """When to look again, in seconds."""
-        return inf if self._is_said else self._since + self._stall_s
+        """When to check again, in seconds."""
+        return inf if self._is_reported else self._since + self._stall_s

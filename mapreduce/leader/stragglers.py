@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from math import ceil, inf
 
-from mapreduce.leader.workers import Seat, Seats
+from mapreduce.leader.workers import PeerState, PeerStates
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import Phase
 from mapreduce.protocol.task_pool import TaskPool, TaskState
@@ -24,29 +24,29 @@ __all__ = ["Stragglers"]
 
 
 class Stragglers:
-    """Looks after the tasks of one stage that others wait for.
+    """Finds the stragglers of one stage.
 
     Args:
         pool: the stage's tasks.
-        seats: the workers.
+        peers: the workers.
         may_run: whether a worker may have a task.
         config: see there.
 
     Attributes:
-        due_at: when to look again what could be asked back.
+        due_at: when to check again for attempts to revoke.
     """
 
     def __init__(
-        self, pool: TaskPool, seats: Seats, may_run: Callable[[NodeId, int], bool], config: JobsConfig
+        self, pool: TaskPool, peers: PeerStates, may_run: Callable[[NodeId, int], bool], config: JobsConfig
     ) -> None:
         self.due_at = inf
         self._pool = pool
-        self._seats = seats
+        self._peers = peers
         self._may_run = may_run
         self._config = config
         self._asked_at = -inf
 
-    def ask_back(self, workers: frozenset[NodeId], now: float) -> list[tuple[NodeId, list[int]]]:
+    def to_revoke(self, workers: frozenset[NodeId], now: float) -> list[tuple[NodeId, list[int]]]:
         """Return the queued attempts to revoke in favour of idle workers, by current worker.
 
         Args:
@@ -57,22 +57,22 @@ class Stragglers:
         if not self._pool.attempts or not (idle := self._idle(workers)):
             return []
         again_at = self._asked_at + self._config.report_window_s
-        if now < again_at:  # many come to their end at once: look at all of them together
+        if now < again_at:  # many workers become idle at once: check them together
             self.due_at = again_at
             return []
         self._asked_at = now
-        wanted = sum(seat.idle for seat in idle)
+        wanted = sum(peer.idle for peer in idle)
         back: list[tuple[NodeId, list[int]]] = []
-        donors = [(self._queued(seat, idle, now), seat) for seat in self._seats if not seat.idle]
-        for queued, seat in sorted(donors, key=lambda one: (-len(one[0]), one[1].node)):
-            count = min(wanted, len(queued) if seat.is_stuck else ceil(len(queued) / 2))
+        donors = [(self._queued(peer, idle, now), peer) for peer in self._peers if not peer.idle]
+        for queued, peer in sorted(donors, key=lambda one: (-len(one[0]), one[1].node)):
+            count = min(wanted, len(queued) if peer.is_stuck else ceil(len(queued) / 2))
             if count > 0:
-                seat.revoked_at = now
+                peer.revoked_at = now
                 wanted -= count
-                back.append((seat.node, queued[-count:]))
+                back.append((peer.node, queued[-count:]))
         return back
 
-    def second_workers(self, workers: frozenset[NodeId], now: float) -> Iterator[tuple[Seat, int]]:
+    def backups(self, workers: frozenset[NodeId], now: float) -> Iterator[tuple[PeerState, int]]:
         """Choose backup workers for the slowest tasks.
 
         Args:
@@ -93,24 +93,24 @@ class Stragglers:
         ]
         for attempt in sorted(slow, key=lambda attempt: (attempt.begun_at, attempt.task)):
             able = [
-                seat
-                for seat in idle
-                if seat.node != attempt.worker and seat.idle > 0 and self._may_run(seat.node, attempt.task)
+                peer
+                for peer in idle
+                if peer.node != attempt.worker and peer.idle > 0 and self._may_run(peer.node, attempt.task)
             ]
             if able:
                 # One that holds the data, if it can be.
                 home = self._pool.home(attempt.task)
                 yield min(able, key=lambda s: (s.node != home, -s.idle, s.node)), attempt.task
 
-    def _idle(self, workers: frozenset[NodeId]) -> list[Seat]:
+    def _idle(self, workers: frozenset[NodeId]) -> list[PeerState]:
         """Return the workers with idle slots, those with the most first."""
-        idle = [seat for seat in self._seats if seat.wants_any and seat.idle > 0 and seat.node in workers]
-        return sorted(idle, key=lambda seat: (-seat.idle, -seat.room_left, seat.node))
+        idle = [peer for peer in self._peers if peer.wants_any and peer.idle > 0 and peer.node in workers]
+        return sorted(idle, key=lambda peer: (-peer.idle, -peer.room_left, peer.node))
 
-    def _queued(self, seat: Seat, idle: Sequence[Seat], now: float) -> list[int]:
+    def _queued(self, peer: PeerState, idle: Sequence[PeerState], now: float) -> list[int]:
         """Return a worker's revocable attempts, and schedule a recheck of those that are too recent."""
         old: list[int] = []
-        for number in seat.attempts:
+        for number in peer.attempts:
             attempt = self._pool.attempts.get(number)
             if attempt is None or attempt.phase is not Phase.QUEUED:
                 continue
@@ -118,9 +118,9 @@ class Stragglers:
                 continue
             # No minimum queue time applies once the worker reports that another job has its slots.
             begins = (
-                -inf if seat.is_stuck and attempt.mentioned_at > attempt.granted_at else attempt.granted_at
+                -inf if peer.is_stuck and attempt.mentioned_at > attempt.granted_at else attempt.granted_at
             )
-            due_at = max(begins, seat.revoked_at) + self._config.queue_s
+            due_at = max(begins, peer.revoked_at) + self._config.queue_s
             if now >= due_at:
                 old.append(number)
             else:

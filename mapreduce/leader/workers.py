@@ -15,11 +15,11 @@ from mapreduce.protocol.messages import Claim
 from mapreduce.protocol.record import JobRecord
 from membership.view import NodeId, Status, View
 
-__all__ = ["Seat", "Seats", "fallen"]
+__all__ = ["PeerState", "PeerStates", "unlogged_deaths"]
 
 
 @dataclass(slots=True)
-class Seat:
+class PeerState:
     """One worker.
 
     Attributes:
@@ -30,9 +30,9 @@ class Seat:
         waiting_claim: its last claim, which could not be answered yet.
         grants: number of the last grant to it.
         attempts: those it holds, by number.
-        knows_inventory: it has said all that it holds.
+        knows_inventory: it has reported its whole inventory.
         asked_at: when its inventory was last asked for.
-        revoked_at: when tasks were last asked back from it.
+        revoked_at: when tasks were last revoked from it.
         is_stuck: it held tasks of the stage but ran none, because another job has its slots.
     """
 
@@ -59,7 +59,7 @@ class Seat:
         self.idle = max(0, claim.idle - sum(count for _, count in self._unseen))
 
     def granted(self, count: int) -> int:
-        """Count a grant of so many tasks; gives its number."""
+        """Count a grant of so many tasks; return its number."""
         self.grants += 1
         self._unseen.append((self.grants, count))
         self.idle = max(0, self.idle - count)
@@ -79,7 +79,7 @@ class Seat:
         self.attempts.clear()
 
     def begin_session(self, session: int) -> None:
-        """Reset the seat after the worker has restarted."""
+        """Reset the state after the worker has restarted."""
         self.begin_stage()
         self.session = session
         self.grants = 0
@@ -87,35 +87,35 @@ class Seat:
         self.asked_at = -1e18
 
 
-class Seats:
-    """All workers that are here, by name."""
+class PeerStates:
+    """The state of all current workers, by id."""
 
     def __init__(self) -> None:
-        self._seats: dict[NodeId, Seat] = {}
+        self._peers: dict[NodeId, PeerState] = {}
 
-    def __iter__(self) -> Iterator[Seat]:
-        return iter(self._seats.values())
+    def __iter__(self) -> Iterator[PeerState]:
+        return iter(self._peers.values())
 
     def __len__(self) -> int:
-        return len(self._seats)
+        return len(self._peers)
 
     def __contains__(self, node: object) -> bool:
-        return node in self._seats
+        return node in self._peers
 
-    def get(self, node: NodeId) -> Seat | None:
-        """The seat of a worker that is here."""
-        return self._seats.get(node)
+    def get(self, node: NodeId) -> PeerState | None:
+        """Return a current worker's state."""
+        return self._peers.get(node)
 
-    def follow(self, view: View) -> tuple[list[Seat], list[Seat]]:
-        """Match the seats to the current members; return (joined, gone), each in order of id."""
+    def follow(self, view: View) -> tuple[list[PeerState], list[PeerState]]:
+        """Match the states to the current members; return (joined, gone), each in order of id."""
         here = {member.id for member in view.ring_members}
-        gone = [self._seats.pop(node) for node in sorted(set(self._seats) - here)]
-        came = [Seat(node) for node in sorted(here - set(self._seats))]
-        self._seats |= {seat.node: seat for seat in came}
-        return came, gone
+        gone = [self._peers.pop(node) for node in sorted(set(self._peers) - here)]
+        joined = [PeerState(node) for node in sorted(here - set(self._peers))]
+        self._peers |= {peer.node: peer for peer in joined}
+        return joined, gone
 
 
-def fallen(record: JobRecord, view: View) -> list[NodeId]:
+def unlogged_deaths(record: JobRecord, view: View) -> list[NodeId]:
     """Return the nodes that died before this leader took over and were not reported, in order of id.
 
     Only nodes named in the record matter to the job. This includes deaths that the previous leader saw but

@@ -27,7 +27,7 @@ CommitTasks     writes winners, merges their counters and totals       for a tas
 Lost            takes back winners whose every copy is gone            for another attempt than the winner
 Redo            takes back a whole stage whose outputs were dropped    unless it was dropped
 Place           moves a stage's places                                 if the stage is not open
-DropStages      forgets winners that nobody reads any more             for stages not complete, or current
+DropStages      forgets winners that are no longer needed              for stages not complete, or current
 NoteDeaths      replaces the list of crashed peers                     -
 AddEvents       appends to the bounded event log                       -
                 (when it is full the oldest go, routine lines first)
@@ -170,7 +170,7 @@ class Place(Struct, frozen=True, kw_only=True):
 
 
 class DropStages(Struct, frozen=True, kw_only=True):
-    """Nobody reads the outputs of these stages any more."""
+    """The outputs of these stages are no longer needed."""
 
     stages: tuple[int, ...]
 

@@ -30,7 +30,7 @@ def homes(keys: Sequence[str], ring: Ring) -> list[NodeId]:
 
     Args:
         keys: of the tasks, by task.
-        ring: of the peers that take tasks; empty: nobody is named.
+        ring: of the peers that take tasks; if it is empty, so is the result.
     """
     peers = ring.peers
     if not peers:

@@ -16,10 +16,10 @@ Push           brings outputs to a peer                    `Worker.on_pushed`, `
 CancelPush     forgets a push                              -
 Fetch          brings a range of a part here               `Worker.on_fetched`, `on_fetch_failed`
 FetchPlan      finds a job's spec and unpacks it           `Worker.on_plan`, `on_plan_failed`
-ReadInventory  lists what lies here of a job               `Worker.on_inventory`
+ReadInventory  lists a job's stored outputs                `Worker.on_inventory`
 Drop           removes outputs of some stages              -
 DropJob        removes all but one stage's outputs         -
-Announce       tells whoever listens                       -
+Announce       logs it, tells clients                      -
 =============  ==========================================  ===========================================
 """
 
@@ -81,7 +81,7 @@ class Propose(Struct, frozen=True, kw_only=True):
 
 
 class StepDown(Struct, frozen=True, kw_only=True):
-    """The job is over and everybody knows, as far as they could be told: drop this leader."""
+    """The job has ended and its end has been announced: drop this leader."""
 
     job: str
 
@@ -138,7 +138,7 @@ class RunTask(Struct, frozen=True, kw_only=True):
 
 
 class TaskOutput(Struct, frozen=True, kw_only=True):
-    """What the shell says of an attempt that succeeded; its files are complete and lie here.
+    """The output of a successful attempt; its files are complete and on this peer.
 
     Attributes:
         partitions: of a map task: those for which there are pairs, ascending.
@@ -179,7 +179,7 @@ class Push(Struct, frozen=True, kw_only=True):
 
 
 class CancelPush(Struct, frozen=True, kw_only=True):
-    """A push that nobody waits for any more; no answer is expected."""
+    """Cancel a push; no answer is expected."""
 
     job: str
     number: int
@@ -202,7 +202,7 @@ class FetchPlan(Struct, frozen=True, kw_only=True):
 
 
 class ReadInventory(Struct, frozen=True, kw_only=True):
-    """List what lies here of a job."""
+    """List the outputs of a job that are stored here."""
 
     job: str
 
@@ -226,14 +226,14 @@ class DropJob(Struct, frozen=True, kw_only=True):
 
 
 class Happened(Struct, frozen=True, kw_only=True):
-    """Something for the job's log on this peer; the weightier events are in the record as well."""
+    """Something for the job's log on this peer; important events are in the record as well."""
 
     job: str
     event: EventRecord
 
 
 class Stalled(Struct, frozen=True, kw_only=True):
-    """Nothing has moved for a while, and why; an empty text: it makes progress again."""
+    """The job has stalled, for this reason; an empty text means that it makes progress again."""
 
     job: str
     text: str
@@ -247,7 +247,7 @@ class JobEnded(Struct, frozen=True, kw_only=True):
 
 
 class Announce(Struct, frozen=True, kw_only=True):
-    """Tell whoever listens."""
+    """Log an event and pass it to the clients that follow the job."""
 
     event: Happened | Stalled | JobEnded
 

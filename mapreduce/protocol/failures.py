@@ -16,12 +16,12 @@ _RETRIED = (FailureKind.USER_CODE, FailureKind.DIED, FailureKind.ENVIRONMENT_FAI
 
 
 def is_innocent(failure: Failure) -> bool:
-    """Whether a failure is nobody's fault and does not count as an attempt."""
+    """Whether a failure is not the task's fault and does not count as an attempt."""
     return failure.kind in (INPUT_GONE, FailureKind.INPUT_NOT_HERE, NOT_BEGUN)
 
 
 def may_retry(failure: Failure) -> bool:
-    """Whether another attempt may go better."""
+    """Whether another attempt could succeed."""
     return is_innocent(failure) or failure.kind in _RETRIED
 
 

@@ -42,7 +42,7 @@ def next_generation(highest: int, rng: Random) -> int:
     """Return the generation that follows.
 
     Args:
-        highest: the highest ballot or generation of the job that anybody knows.
+        highest: the highest ballot or generation of the job that any peer knows.
         rng: what makes it differ from one that is founded elsewhere at the same time.
     """
     return highest + rng.randrange(LEAST_LEAP, MOST_LEAP)
@@ -59,7 +59,7 @@ def restarted(record: JobRecord, generation: int, event: EventRecord) -> JobReco
     Args:
         record: the newest that is left of the generations before.
         generation: the new one.
-        event: what the job's log says of it.
+        event: the entry for the job's event log.
     """
     fresh = replace(record, ballot=generation, lock_epoch=-1, lock_members=(), absent=())
     return changed(fresh, [AddEvents(events=(event,))])

@@ -12,7 +12,7 @@ message        from -> to          repeated until
 =============  ==================  =====================================================================
 WantLocks      tasks' peer ->      for ever, once a period, while there are claims: *all* claims of this
                leader's peer       peer in this job; and at once when they change. Renews their leases
-HasLocks       leader's peer ->    said in answer, and when a claim becomes a lock: what this peer holds,
+HasLocks       leader's peer ->    sent in reply, and when a claim becomes a lock: what this peer holds,
                tasks' peer         and what it held and has lost
 =============  ==================  =====================================================================
 
@@ -27,20 +27,20 @@ what happens                             what ends the claim
 =======================================  ===========================================================
 the block ends, or the attempt does,     the peer's next list leaves it out
 in whatever way
-the peer dies                            membership says so; failing that, the lease runs out
-the peer is cut off, and lives           the same; when it is back it hears that it lost the lock, and
+the peer dies                            membership reports it; failing that, the lease runs out
+the peer is cut off, and lives           the same; when it is back it learns that it lost the lock, and
                                          ends the attempt
 the leader dies                          nothing: the table is in the register. The next leader reads it,
-                                         and gives everybody in it a new lease
+                                         and gives each claimant a new lease
 =======================================  ===========================================================
 
 *Only the token provides safety.* Failure detection and leases may be wrong. If a lock is taken from a live
 holder, the next holder gets a higher token, and the guarded resource must reject the lower one. Within the
 register, no two claimants hold one lock, and tokens only grow.
 
-*Waiting is bounded:* a task that has waited `lock_wait_s` fails with a line that says for what (two tasks may
-wait for each other), and is tried again like any other. *Fairness:* claims queue in the order in which the
-keeper hears of them.
+*Waiting is bounded:* a task that has waited `lock_wait_s` fails with an error that names the lock (two
+tasks may wait for each other), and is tried again like any other. *Fairness:* claims queue in the order in
+which the keeper receives them.
 """
 
 from __future__ import annotations

@@ -1,37 +1,37 @@
-"""What leaders and workers say to each other about a job.
+"""The messages between a job's leader and its workers.
 
 Theory of operation
 -------------------
 Every message names its job and a *ballot*: the number of a leadership, which the record gives (see
 `mapreduce.protocol.record`).  A worker remembers the highest ballot it has seen of a job and drops orders of
-lower ones, so a deposed leader moves nobody.  A leader drops what was said to another leadership.
+lower ones, so a deposed leader has no effect.  A leader drops messages for another leadership.
 
-Any message may be lost, doubled or late.  So none of them is a mere difference to the one before:
+Any message may be lost, duplicated or delayed, so each carries a whole state and is repeated:
 
 =============  =================  =======================================================================
 message        from -> to         repeated until
 =============  =================  =======================================================================
-Beat           leader -> worker   for ever, once a period: "I lead, this is the stage, this its version"
-AskOffer       worker -> leader   it has the offer that a beat spoke of
+Beat           leader -> worker   always, once a period: the leader, its stage and the offer's version
+AskOffer       worker -> leader   it has the offer that a beat named
 Offer          leader -> worker   sent at a stage's start, when its places move, and when asked for
-Claim          worker -> leader   each says how much room there is *now*; `seen` settles what is on its way
+Claim          worker -> leader   each states the current room; `seen` accounts for grants in flight
 Grant          leader -> worker   the worker's `Working` mentions the attempts, or is seen not to
-Working        worker -> leader   once a period: everything the worker has in hand; renews the leases
+Working        worker -> leader   once a period: all of the worker's attempts; renews the leases
 Finished       worker -> leader   `Settled` mentions the attempts
 Failed         worker -> leader   `Settled` mentions the attempts
-Settled        leader -> worker   said again whenever the attempts are reported again
+Settled        leader -> worker   resent whenever the attempts are reported again
 Revoke         leader -> worker   `Returned`, or a `Working` without the attempts
 Returned       worker -> leader   likewise
 CopyOrder      leader -> holder   `Copied`; after a time limit another order is given
-Copied         holder -> leader   said again whenever the order is given again
-Missing        worker -> leader   once; an inventory says the same
+Copied         holder -> leader   resent whenever the order is repeated
+Missing        worker -> leader   once; an inventory implies it too
 AskInventory   leader -> worker   `Inventory` is complete
-Dissolve       leader -> worker   the worker does not speak of the job any more
-AskFate        worker -> members  nobody has led for a while: is the job over?
+Dissolve       leader -> worker   the worker sends no more messages about the job
+AskFate        worker -> members  a leader or the job's outcome is known
 =============  =================  =======================================================================
 
-Attempts are numbered `ballot * 2**24 + n`: unique across leaders, so a number says which run of which
-task is meant, whoever gave it.
+Attempts are numbered `ballot * 2**24 + n`: unique across leaders, so a number identifies one run of one
+task.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ class Piece(Struct, frozen=True, kw_only=True, array_like=True):
         stage, part, attempt: whose output it is.
         start, end: bytes of the part.
         name: the part as it is named in messages to people.
-        holders: who held the part when this was said, best first.
+        holders: the part's holders when the message was sent, best first.
     """
 
     stage: Stage
@@ -121,7 +121,7 @@ class Piece(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class Beat(Struct, frozen=True, kw_only=True, array_like=True):
-    """I lead this job; `stage` runs, its places have this version.
+    """The sender leads this job; `stage` is running, and its places have this version.
 
     `needs_you` tells a peer that is about to leave that copies are still to be made from what it holds.
     """
@@ -142,11 +142,11 @@ class Offer(Struct, frozen=True, kw_only=True, array_like=True):
         kind, tasks, partitions, borders: as in `mapreduce.protocol.record.StageRecord`.
         nodes: the names behind the indexes below.
         sessions: of their processes, as far as is known: what one has acknowledged before may be lost.
-        places: rows of who shall hold the outputs, see `mapreduce.copies.placement`.
-        homes: for each task the node that should run it, because the data lies there; empty where the
-            ring says it (a stage that reads the job's inputs).
+        places: rows of the outputs' intended holders, see `mapreduce.copies.placement`.
+        homes: for each task the node that should run it, because it holds the data; empty if the
+            ring decides (a stage that reads the job's inputs).
         reads: of a reduce stage: the winning attempt of each map task; 0 for one without output.
-        members: the job's group, whom to ask when the leader falls silent.
+        members: the job's group, which a worker asks when the leader is silent.
     """
 
     job: JobId
@@ -202,7 +202,7 @@ class Revoke(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class Settled(Struct, frozen=True, kw_only=True, array_like=True):
-    """What was reported of these attempts is in the record, or will never matter: forget them."""
+    """The reports of these attempts are committed or obsolete: forget them."""
 
     job: JobId
     ballot: UInt
@@ -227,14 +227,14 @@ class CopyOrder(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class AskInventory(Struct, frozen=True, kw_only=True, array_like=True):
-    """Say what you hold of this job."""
+    """Requests the worker's inventory of this job."""
 
     job: JobId
     ballot: UInt
 
 
 class DropOutputs(Struct, frozen=True, kw_only=True, array_like=True):
-    """Nobody reads the outputs of these stages any more."""
+    """Delete the outputs of these stages, which are no longer needed."""
 
     job: JobId
     ballot: UInt
@@ -255,19 +255,19 @@ class Dissolve(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class AskOffer(Struct, frozen=True, kw_only=True, array_like=True):
-    """I do not have the offer you spoke of."""
+    """Requests the offer that a beat named."""
 
     job: JobId
     ballot: UInt
 
 
 class Claim(Struct, frozen=True, kw_only=True, array_like=True):
-    """I have room for so many attempts, and would have these tasks; without tasks: any.
+    """The worker has room for so many attempts and prefers these tasks; without tasks it takes any.
 
     Attributes:
-        session: of the worker's process; another one than before means that it has forgotten everything.
+        session: of the worker's process; a new one means that it has restarted.
         seen: number of the last grant that this room takes into account.
-        idle: how many of them could begin at once; the others would lie ready for the next free slot.
+        idle: how many of them could begin at once; the others would wait for a free slot.
     """
 
     job: JobId
@@ -281,7 +281,7 @@ class Claim(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class HeldAttempt(Struct, frozen=True, kw_only=True, array_like=True):
-    """An attempt in a worker's hands."""
+    """An attempt that a worker holds."""
 
     task: Index
     attempt: UInt
@@ -289,9 +289,9 @@ class HeldAttempt(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class Working(Struct, frozen=True, kw_only=True, array_like=True):
-    """All attempts of the job in my hands; `seen` and `session` as in `Claim`.
+    """All of the worker's attempts of the job; `seen` and `session` as in `Claim`.
 
-    `stage` is that of the attempts. `status` is what user code last said it does.
+    `stage` is that of the attempts. `status` is the latest that user code has set.
     """
 
     job: JobId
@@ -369,7 +369,7 @@ class Failed(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class Returned(Struct, frozen=True, kw_only=True, array_like=True):
-    """These attempts were not begun; somebody else may have their tasks."""
+    """These attempts were not begun, so their tasks can be granted again."""
 
     job: JobId
     ballot: UInt
@@ -378,7 +378,7 @@ class Returned(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class HeldGroup(Struct, frozen=True, kw_only=True, array_like=True):
-    """Outputs that lie here: of these attempts, those partitions; no partitions: the whole output.
+    """Stored outputs: these partitions of these attempts; no partitions: the whole output.
 
     `tasks` and `attempts` belong together. A partition for which an attempt had no pairs counts as held.
     """
@@ -400,7 +400,7 @@ def most_attempts(batch: int, partitions: int) -> int:
 
 
 class Inventory(Struct, frozen=True, kw_only=True, array_like=True):
-    """What lies here, as one of several messages; with `is_last` it is all."""
+    """A part of the worker's inventory; `is_last` marks the final one."""
 
     job: JobId
     ballot: UInt
@@ -419,7 +419,7 @@ class Copied(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class Missing(Struct, frozen=True, kw_only=True, array_like=True):
-    """These outputs lay here and are damaged or gone; `tasks` and `attempts` belong together."""
+    """These outputs were stored here and are damaged or gone; `tasks` and `attempts` belong together."""
 
     job: JobId
     ballot: UInt
@@ -429,7 +429,7 @@ class Missing(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class AskFate(Struct, frozen=True, kw_only=True, array_like=True):
-    """Nobody has led this job for a while. Whoever leads it, or knows its end, says so."""
+    """Asks about a job whose leader is silent. Its leader, or a peer that knows its end, replies."""
 
     job: JobId
 

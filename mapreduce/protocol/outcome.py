@@ -1,6 +1,6 @@
-"""What people are told of a job: how it stands, why it failed, what it did, its log.  Parts of its record.
+"""The parts of a job's record that users see: status, failure, totals and event log.
 
-By themselves, because a client shows them and knows nothing else of `mapreduce.protocol.record`.
+They have their own module because clients need nothing else of `mapreduce.protocol.record`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ NOBODY = NodeId("")
 
 
 class JobStatus(StrEnum):
-    """How a job stands; all but RUNNING are for ever."""
+    """A job's status; all but RUNNING are final."""
 
     RUNNING = "RUNNING"
     COMMITTED = "COMMITTED"

@@ -28,17 +28,17 @@ __all__ = [
 
 MAX_MESSAGE_CHARS = 16 << 10
 MAX_DETAILS_CHARS = 64 << 10
-# Both well below what a frame holds (`p2p.messages.wire`): of one attempt's news, and where several share a
-# message.
-MAX_NEWS_BYTES = 768 << 10
+# Both are well below the frame limit (`p2p.messages.wire`): for one attempt's result, and for a message with
+# several.
+MAX_RESULT_BYTES = 768 << 10
 MAX_REPORT_BYTES = 256 << 10
 MAX_DONE_IN_MESSAGE = 512
-# Of what is said of an attempt in any case, and of a whole number.
+# The encoded size of a result's fixed fields, and of an integer.
 BASE_BYTES, NUMBER_BYTES = 256, 9
 
 
 def plain(text: str, most_chars: int) -> str:
-    """Return the beginning of a text, with half characters (of file names that are no text) written out."""
+    """Return the beginning of a text, with lone surrogates (from undecodable file names) escaped."""
     shown = text[:most_chars]
     try:
         shown.encode()
@@ -48,7 +48,7 @@ def plain(text: str, most_chars: int) -> str:
 
 
 def told(failure: Failure) -> Failure:
-    """Return a failure as it can be sent and recorded; of a long traceback the end, which says most."""
+    """Shorten a failure so that it can be sent and recorded, keeping the end of its traceback."""
     return replace(
         failure,
         message=plain(failure.message, MAX_MESSAGE_CHARS),
@@ -58,7 +58,7 @@ def told(failure: Failure) -> Failure:
 
 
 def exceeded_limit(result: AttemptResult) -> str:
-    """Return what there is too much of in an attempt's news, as one line; "" where they can be told."""
+    """Describe the limit that an attempt's result exceeds, in one line; "" if there is none."""
     if len(result.counters) > MAX_COUNTERS:
         return f"it uses {len(result.counters):,} counters; the limit is {MAX_COUNTERS:,}"
     if not all(can_name_a_counter(name) for name in result.counters):
@@ -68,11 +68,11 @@ def exceeded_limit(result: AttemptResult) -> str:
             f"its part would be cut into {len(result.cuts) - 1:,} splits, at most {MAX_TASKS - 1:,} are "
             "possible: choose larger splits (--split-size)"
         )
-    news_bytes = _weight(result)
-    if news_bytes > MAX_NEWS_BYTES:
+    result_bytes = _weight(result)
+    if result_bytes > MAX_RESULT_BYTES:
         return (
-            f"its report (counters, sampled keys) takes {news_bytes:,} bytes, at most "
-            f"{MAX_NEWS_BYTES:,} are possible"
+            f"its report (counters, sampled keys) takes {result_bytes:,} bytes, at most "
+            f"{MAX_RESULT_BYTES:,} are possible"
         )
     return ""
 

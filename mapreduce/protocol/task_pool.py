@@ -4,14 +4,14 @@ state      event                                next state
 WAITING    granted to a worker                  GRANTED
 GRANTED    granted to another worker as well    GRANTED     (speculation)
 GRANTED    an attempt reports success           FINISHED    (the first that does)
-GRANTED    its last attempt fails, is given     WAITING     after a pause where it is said so
+GRANTED    its last attempt fails, is given     WAITING     after a pause, if one is given
            back, or is lost with its worker
 FINISHED   the record has the winner            COMMITTED
-FINISHED   nobody holds the output any more     WAITING
+FINISHED   the output has no holder left        WAITING
 COMMITTED  the record has lost the winner       WAITING
 COMMITTED  anything else                        COMMITTED
 
-A task waits at its *home*, the node that should run it.  Whoever is idle takes from the home with the most
+A task waits at its *home*, the node that should run it.  An idle worker takes from the home with the most
 waiting tasks, from the end that its owner comes to last.  A task that waits stands in exactly one queue at
 least once; what a queue holds of tasks that do not wait any more is skipped when it is met, so every
 operation costs constant time in the long run.
@@ -57,12 +57,12 @@ class TaskState(Enum):
 
 @dataclass(slots=True)
 class GrantedAttempt:
-    """An attempt in a worker's hands.
+    """An attempt that a worker holds.
 
     Attributes:
         grant: number of the grant that carried it; 0 for one that was taken over from another leader.
         begun_at: when it was first seen running, infinity before.
-        mentioned_at: when its worker last spoke of it; the grant counts.
+        mentioned_at: when its worker last reported it, or else when it was granted.
         is_isolated: as in its `mapreduce.protocol.messages.Grant`.
     """
 
@@ -161,7 +161,7 @@ class TaskPool:
         return taken
 
     def grant(self, task: int, number: int, worker: NodeId, grant: int, now: float) -> int:
-        """Note that an attempt goes to a worker; gives how often the task has been granted."""
+        """Note that an attempt goes to a worker; return how often the task has been granted."""
         self._leave_waiting(task)
         if self.states[task] is TaskState.WAITING:
             self.states[task] = TaskState.GRANTED
@@ -209,7 +209,7 @@ class TaskPool:
             self._wait_again(task)
 
     def failed(self, number: int, worker: NodeId, *, counts: bool, resume_at: float = 0.0) -> int:
-        """An attempt failed; gives how often its task has failed.
+        """An attempt failed; return how often its task has failed.
 
         Args:
             counts: the failure is the task's own, not that of a peer or a lost input.
@@ -222,7 +222,7 @@ class TaskPool:
         if counts:
             self.failures[task] = self.failures.get(task, 0) + 1
             self._avoid.setdefault(task, set()).add(worker)
-        self._rest(task, resume_at)
+        self._requeue(task, resume_at)
         return self.failures.get(task, 0)
 
     def avoid(self, number: int) -> None:
@@ -235,7 +235,7 @@ class TaskPool:
         """An attempt was given back, or is gone with its worker; it does not count."""
         attempt = self._end(number)
         if attempt is not None:
-            self._rest(attempt.task, 0.0)
+            self._requeue(attempt.task, 0.0)
 
     def returned(self, number: int) -> None:
         """An attempt was given back before it began: the next one gets its number."""
@@ -243,7 +243,7 @@ class TaskPool:
         self.lost(number)
 
     def resume(self, now: float) -> bool:
-        """Let tasks wait whose pause is over; True if there are any."""
+        """Requeue the tasks whose pause is over; return True if there are any."""
         resumed = False
         while self._paused and self._paused[0][0] <= now:
             _, task = heapq.heappop(self._paused)
@@ -257,7 +257,7 @@ class TaskPool:
         """When the next pause is over."""
         return self._paused[0][0] if self._paused else inf
 
-    # -- looking ---------------------------------------------------------------------------------------
+    # -- queries ---------------------------------------------------------------------------------------
 
     def others(self, number: int) -> list[GrantedAttempt]:
         """The other attempts of an attempt's task that are under way."""
@@ -277,7 +277,7 @@ class TaskPool:
         return self._homes[task]
 
     def rehome(self, homes: Sequence[NodeId]) -> None:
-        """Let the waiting tasks wait elsewhere."""
+        """Give the waiting tasks new homes."""
         self._homes = list(homes)
         self._queues.clear()
         self._loads.clear()
@@ -313,8 +313,8 @@ class TaskPool:
         self._queues.setdefault(home, deque())
         self.waiting_count += 1
 
-    def _rest(self, task: int, resume_at: float) -> None:
-        """None of a task's attempts may be left: then it waits, at once or after a pause."""
+    def _requeue(self, task: int, resume_at: float) -> None:
+        """Requeue a task that has no attempt left, at once or after a pause."""
         if self._running.get(task) or self.states[task] is not TaskState.GRANTED:
             return
         if resume_at > 0.0:

@@ -90,7 +90,7 @@ class JobLifetimes:
         worker: knows which jobs have ended.
         arrivals: brings specs here.
         records: the stored final records.
-        parts: hear of the end of jobs; more may join the list later.
+        parts: are notified when jobs end; more may be added later.
 
     Attributes:
         remains: has to be set before `start`.
@@ -123,7 +123,7 @@ class JobLifetimes:
         self._parts = parts
         self._expiry = Deadlines()
         # {job whose record is kept here without its spec: when to ask for that again}
-        self._unknown = Deadlines()
+        self._without_spec = Deadlines()
         # Jobs whose end we know only from a peer that maintains their results.
         self._over: set[str] = set()
         self._listens_until = -inf
@@ -133,11 +133,11 @@ class JobLifetimes:
         self._listens_until = now + LISTENS_S
         for job in self._store.jobs:
             if not is_file_id(job):
-                self._queue.guard(job, partial(self._look_at_stored, job), now)
+                self._queue.guard(job, partial(self._restore_job, job), now)
         for key in list(self._registers.acceptor):
-            self._queue.guard(key, partial(self._look_at_vote, key), now)
+            self._queue.guard(key, partial(self._restore_vote, key), now)
 
-    def _look_at_stored(self, job: str, now: float) -> None:
+    def _restore_job(self, job: str, now: float) -> None:
         self._expiry[job] = now + ORPHAN_S
         self._records.load(job)
         if self._records.stored_number(job):
@@ -147,16 +147,16 @@ class JobLifetimes:
             not self._records.stored_number(job)
             or len({stage for stage, _ in self._store.held(job)}) > KEPT_STAGES
         ):
-            self._worker.on_stored(job, now)  # it asks whether the job is over
+            self._worker.on_stored(job, now)  # the worker asks whether the job is over
 
     def record_arrived(self, job: str, now: float) -> None:
         """Keep and maintain a job whose final record and spec are stored here."""
         if (end := self.own_end(job)) is not None:
-            self._unknown.pop(job, None)
+            self._without_spec.pop(job, None)
             self._expiry[job] = end
         self.remains.job_is_over(job, now)
 
-    def _look_at_vote(self, key: str, now: float) -> None:
+    def _restore_vote(self, key: str, now: float) -> None:
         vote = self._registers.acceptor.get(key)
         if vote is not None and vote.record.terminal and key.startswith(JOB_KEY):
             self._keep_final(self._table.record_in(vote.record), now)
@@ -170,7 +170,7 @@ class JobLifetimes:
         job = record.job
         end = self.own_end(job) or self._end_of(job, record.ended_at_s)
         if end is not None:
-            self._unknown.pop(job, None)
+            self._without_spec.pop(job, None)
             self._expiry[job] = end
         else:
             self._want_spec(record, now)
@@ -179,30 +179,30 @@ class JobLifetimes:
     def _want_spec(self, record: JobRecord, now: float) -> None:
         """Fetch the spec to learn a job's time to live, and keep all its data until then."""
         job = record.job
-        if job not in self._unknown and not self._was_told(job):
+        if job not in self._without_spec and not self._end_was_announced(job):
             longest = self._context.clock.moment(record.ended_at_s + MAX_TTL_S)
             self._expiry[job] = max(longest, now + ORPHAN_S)
         others = sorted(self._context.here() - {self._context.me})
-        self._unknown[job] = now + SPEC_AGAIN_S if others else now
+        self._without_spec[job] = now + SPEC_AGAIN_S if others else now
         if others:
-            self._arrivals.want_spec(job, others, partial(self._spec_sought, job), now)
+            self._arrivals.want_spec(job, others, partial(self._spec_fetched, job), now)
 
-    def _spec_sought(self, job: str, reason: str, now: float) -> None:
-        """The spec of a job whose record is kept here has come, or has not (`reason`): then ask again."""
-        if job in self._unknown and reason:
+    def _spec_fetched(self, job: str, reason: str, now: float) -> None:
+        """Handle the end of a spec's fetch; after a failure (`reason`), `tick` retries it."""
+        if job in self._without_spec and reason:
             self._context.warn(f"job {job[:12]} is kept here without its spec: {reason}")
-        elif job in self._unknown:
-            self._look_again(job, now)
+        elif job in self._without_spec:
+            self._retry_spec(job, now)
 
-    def _look_again(self, job: str, now: float) -> None:
+    def _retry_spec(self, job: str, now: float) -> None:
         vote = self._final_vote(job)
         if vote is None:
-            self._unknown.pop(job, None)
+            self._without_spec.pop(job, None)
         else:
             self._keep_final(self._table.record_in(vote.record), now)
 
     def _final_vote(self, job: str) -> Vote | None:
-        """This peer's own vote, if it is a member's and says that the job is over."""
+        """This peer's own vote, if it is a member's and holds a final record."""
         vote = self._registers.acceptor.get(JOB_KEY + job)
         if vote is None or not vote.record.terminal or self._registers.me not in vote.record.members:
             return None
@@ -233,7 +233,7 @@ class JobLifetimes:
         voted = (key.removeprefix(JOB_KEY) for key in self._registers.acceptor)
         for job in dict.fromkeys((*self._expiry, *voted)):
             end = self.own_end(job)
-            if end is not None and (self._records.row(job) is not None or not self._was_told(job)):
+            if end is not None and (self._records.row(job) is not None or not self._end_was_announced(job)):
                 self._expiry[job] = end
 
     def vote_saved(self, key: str, now: float) -> None:
@@ -278,31 +278,31 @@ class JobLifetimes:
     def goes_on(self, job: str) -> None:
         """The job has a leader or was just founded."""
         # A leader that was paused while its job ended still believes that it leads.
-        if not self._was_told(job) and self._records.row(job) is None:
+        if not self._end_was_announced(job) and self._records.row(job) is None:
             self._expiry.pop(job, None)
 
     def until(self, job: str) -> float:
         """When what is known here of a job is forgotten; infinity if that is not decided."""
-        end = self.own_end(job) if job in self._unknown else None
+        end = self.own_end(job) if job in self._without_spec else None
         return end if end is not None else self._expiry.get(job, inf)
 
     def is_over(self, job: str) -> bool:
         """Whether a job is known to have ended."""
         # A minority of the group may never have been asked to accept the end, but everybody was told of it.
-        if self._was_told(job) or self._records.row(job) is not None:
+        if self._end_was_announced(job) or self._records.row(job) is not None:
             return True
         vote = self._registers.acceptor.get(JOB_KEY + job)
         return vote is not None and vote.record.terminal
 
-    def _was_told(self, job: str) -> bool:
+    def _end_was_announced(self, job: str) -> bool:
         """Whether an authoritative message has announced the job's end."""
         return job in self._over or self._worker.fate_of(job) is not None
 
     def tick(self, now: float) -> None:
         """Forget what is due."""
-        for job in self._unknown.pop_due(now, MAX_EXPIRING):
-            self._unknown[job] = now
-            self._look_again(job, now)
+        for job in self._without_spec.pop_due(now, MAX_EXPIRING):
+            self._without_spec[job] = now
+            self._retry_spec(job, now)
         if not self._context.clock.is_sure:
             return
         for job in self._expiry.pop_due(now, MAX_EXPIRING):
@@ -311,10 +311,10 @@ class JobLifetimes:
                 continue
             end = self.own_end(job)
             may_go_on = now < self._listens_until and len(self._context.here()) > 1
-            if end is not None and may_go_on and not self._was_told(job):
+            if end is not None and may_go_on and not self._end_was_announced(job):
                 self._expiry[job] = min(end, now)
                 continue
-            if end is not None and end > now and not self._was_told(job):
+            if end is not None and end > now and not self._end_was_announced(job):
                 self._expiry[job] = end  # it was a guess, from before this peer knew of the end
                 continue
             self._forget(job)
@@ -325,7 +325,7 @@ class JobLifetimes:
         failpoint("drop.begin")
         # Without an announced end, the worker has merely abandoned the job after a long silence. Our own vote
         # proves no end: it may never have been chosen, and a running job needs its locks.
-        is_over = self._was_told(job)
+        is_over = self._end_was_announced(job)
         self._runner.drop_job(job)
         for part in self._parts:
             part.drop_job(job)
@@ -355,7 +355,7 @@ class JobLifetimes:
                 part.end_job(job)
 
     def _runs(self, job: str) -> bool:
-        """Whether this peer is one of those that keep a job's record, and has not heard of its end."""
+        """Whether this peer is one of those that keep a job's record, and does not know of its end."""
         vote = self._registers.acceptor.get(JOB_KEY + job)
         is_member = vote is not None and self._registers.me in vote.record.members
         return is_member and not self.is_over(job)

@@ -46,7 +46,7 @@ class JobOutcomes:
             self.context.say(sender, TimeIsOver(job=job))
 
     def _left_s(self, job: str, most_s: float, now: float) -> float:
-        """How long others should keep what they have of a job that is over: no longer than this peer."""
+        """Return how long other peers should keep an ended job's data: no longer than this peer."""
         left_s = 0.0 if self.table.is_gone(job) else self.lifetimes.until(job) - now
         return min(most_s, max(0.0, left_s))
 

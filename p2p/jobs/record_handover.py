@@ -44,13 +44,13 @@ MAX_TRIES = 8
 
 
 class RecordHandover:
-    """What a peer that leaves does about records.
+    """Hands over a leaving peer's votes on ended jobs.
 
     Args:
         context: this peer.
         table: its jobs.
         registers: its votes.
-        lifetimes: says when each job's time is over.
+        lifetimes: decides when each job expires.
     """
 
     def __init__(
@@ -101,13 +101,13 @@ class RecordHandover:
         return min(self._again_at.values()) if self._again_at else inf
 
     def tick(self, now: float) -> None:
-        """See which records have been handed on, and go on with others."""
+        """Retire the completed handovers and start the next ones."""
         for key, again_at in list(self._again_at.items()):
             if self._is_over(key):
                 del self._again_at[key]
             elif again_at <= now:
                 del self._again_at[key]
-                self._waiting.append(key)  # what gets nowhere must not keep the others waiting
+                self._waiting.append(key)  # a stuck record must not block the others
         while self._waiting and len(self._again_at) < MAX_AT_A_TIME:
             key = self._waiting.popleft()
             if not self._is_over(key) and self._tries[key] < MAX_TRIES:

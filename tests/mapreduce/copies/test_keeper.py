@@ -110,7 +110,7 @@ def test_of_what_a_peer_says_it_holds_only_outputs_of_winners_count() -> None:
 def test_what_is_given_up_is_taken_back_by_name() -> None:
     _, keeper = of_three_tasks()
     commit(keeper, 0, 1)
-    lost = keeper.give_up([(0, 1), (0, 0)])
+    lost = keeper.declare_lost([(0, 1), (0, 0)])
     assert lost == [Lost(stage=0, tasks=(LostTask(task=1, attempt=11), LostTask(task=0, attempt=10)))]
 
 
@@ -118,9 +118,9 @@ def test_a_peer_that_was_forgotten_is_in_doubt_until_there_is_a_new_version() ->
     _, keeper = of_three_tasks()
     place, other = keeper.rows(0).of(0)
     keeper.forget(place)
-    assert (keeper.doubts(place), keeper.doubts(other)) == (True, False)
+    assert (keeper.is_forgotten(place), keeper.is_forgotten(other)) == (True, False)
     keeper.new_version(0)
-    assert not keeper.doubts(place)
+    assert not keeper.is_forgotten(place)
 
 
 def test_reports_of_another_stage_or_of_a_version_long_ago_do_not_count() -> None:

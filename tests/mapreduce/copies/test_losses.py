@@ -45,6 +45,6 @@ def test_in_doubt_nothing_is_missed() -> None:
     losses = Losses(grace_s=5.0)
     losses.miss(frozenset({A}), 10.0)
     losses.miss(frozenset({A}), 15.0)
-    losses.doubt()
+    losses.reset_missing()
     assert (losses.due(), losses.missed) == ([], 0)
     assert losses.miss(frozenset({A}), 16.0)

@@ -75,7 +75,7 @@ def test_until_the_record_names_it_a_leader_answers_nobody() -> None:
 
 def test_what_an_earlier_process_of_a_worker_says_does_not_count_and_a_later_one_has_nothing() -> None:
     swarm, leader = leading()
-    seat = leader._seats.get(B)
+    seat = leader._peers.get(B)
     assert seat is not None
     assert seat.attempts
     assert leader.receive(claim(session=0), B, swarm.now) == []
@@ -117,7 +117,7 @@ def test_messages_about_another_stage_are_answered_and_change_nothing() -> None:
 
 def test_an_attempt_that_fails_is_settled_and_told_of() -> None:
     swarm, leader = leading()
-    number = next(iter(leader._seats.get(B).attempts))  # type: ignore[union-attr]
+    number = next(iter(leader._peers.get(B).attempts))  # type: ignore[union-attr]
     task = leader._stage.run.pool.attempts[number].task  # type: ignore[union-attr]
     failure = Failure(kind="JobDefinitionError", message="x")
     failed = m.Failed(job=JOB, ballot=1, stage=0, task=task, attempt=number, failure=failure)
@@ -138,7 +138,7 @@ def test_who_asks_is_told_the_offer_and_what_is_missing_is_noted() -> None:
 
 def test_who_has_said_all_that_it_holds_has_said_so_whatever_comes_later() -> None:
     swarm, leader = leading()
-    seat = leader._seats.get(C)
+    seat = leader._peers.get(C)
     assert seat is not None
     seat.knows_inventory = False
     for is_last, knows in ((False, False), (True, True), (False, True)):
@@ -207,7 +207,7 @@ def test_what_a_peer_that_is_gone_had_in_hand_is_given_to_others(status: Status,
     swarm.change(1, status=status)
     effects = leader.on_view(swarm.view, swarm.now)
     assert told in events(effects)
-    assert leader._numbers.unsaved_peers_lost == (status is Status.DEAD)
+    assert leader._counts.unsaved_peers_lost == (status is Status.DEAD)
     run = leader._stage.run
     assert run is not None
     assert {attempt.worker for attempt in run.pool.attempts.values()} == {A, C}
@@ -262,7 +262,7 @@ def test_a_job_moves_with_each_task_that_is_begun_and_each_that_is_done() -> Non
     swarm = FakeSwarm(3)
     swarm.submit(plan(tasks=4))
     swarm.run_until(lambda: swarm.done() == 4)
-    assert swarm.leader()._numbers.moves == 8
+    assert swarm.leader()._counts.moves == 8
 
 
 def test_workers_are_told_once_that_outputs_are_not_needed_any_more() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mapreduce.leader.stage_run import Letters
+from mapreduce.leader.stage_run import Messages
 from mapreduce.protocol import messages as m
 from mapreduce.protocol.failures import INPUT_GONE
 from mapreduce.protocol.messages import AttemptResult, Phase
@@ -28,7 +28,7 @@ def running(table: Table, worker: NodeId, task: int, *, now: float = 1.0) -> Non
 
 def finish(
     table: Table, worker: NodeId, task: int, attempt: int, *, version: int = 0, **about: Any
-) -> Letters:
+) -> Messages:
     done = m.Done(task=task, attempt=attempt, result=AttemptResult(size_bytes=7, **about))
     said = m.Finished(job=table.job, ballot=BALLOT, stage=0, version=version or table.version, items=(done,))
     return table.run.finished(worker, said, 2.0)

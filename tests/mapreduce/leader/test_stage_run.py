@@ -10,9 +10,9 @@ import pytest
 
 from mapreduce.copies.keeper import Keeper
 from mapreduce.leader import stage_run
-from mapreduce.leader.counts import Numbers
-from mapreduce.leader.stage_run import Letters, StageRun
-from mapreduce.leader.workers import Seats
+from mapreduce.leader.counts import LeaderCounts
+from mapreduce.leader.stage_run import Messages, StageRun
+from mapreduce.leader.workers import PeerStates
 from mapreduce.protocol import messages as m
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import Phase
@@ -47,20 +47,20 @@ class Table:
         for task in pieces:
             inputs[task] = m.Piece(stage=0, part=0, attempt=1, start=0, end=1, name="part", holders=())
         self.opened = record.stages[0]
-        self.seats = Seats()
+        self.seats = PeerStates()
         self.seats.follow(swarm.view)
         self.job = job
         self.plan = job_plan
-        self.numbers = Numbers(job=job, ballot=BALLOT)
+        self.numbers = LeaderCounts(job=job, ballot=BALLOT)
         self.run = StageRun(
             plan=job_plan,
             stage=graph[0],
             opened=record.stages[0],
             inputs=inputs,
             homes=[A] * tasks,
-            seats=self.seats,
+            peers=self.seats,
             keeper=self.keeper,
-            numbers=self.numbers,
+            counts=self.numbers,
             config=CONFIG,
             now=0.0,
         )
@@ -68,7 +68,7 @@ class Table:
 
     def claim(
         self, worker: NodeId, *tasks: int, room: int = 4, idle: int = 1, seen: int = 0, now: float = 0.0
-    ) -> Letters:
+    ) -> Messages:
         """A worker claims tasks, or any."""
         claim = m.Claim(
             job=self.job, ballot=BALLOT, stage=0, session=1, seen=seen, room=room, idle=idle, tasks=tasks
@@ -79,7 +79,7 @@ class Table:
         return self.seats.get(worker)
 
 
-def granted(letters: Letters) -> dict[NodeId, list[int]]:
+def granted(letters: Messages) -> dict[NodeId, list[int]]:
     """The tasks that each worker is given; an empty list where it is told that there are none."""
     return {
         worker: [item.task for item in letter.items]
@@ -189,7 +189,7 @@ def test_a_stage_says_what_it_waits_for() -> None:
 # -- taking ---------------------------------------------------------------------------------------------
 
 
-def working(table: Table, worker: NodeId, *held: m.HeldAttempt, seen: int = 1, now: float = 1.0) -> Letters:
+def working(table: Table, worker: NodeId, *held: m.HeldAttempt, seen: int = 1, now: float = 1.0) -> Messages:
     said = m.Working(job=table.job, ballot=BALLOT, stage=0, session=1, seen=seen, held=held)
     return table.run.working(table.seat(worker), said, now)
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from mapreduce.copies.keeper import Keeper
 from mapreduce.leader.inventories import Inventories
 from mapreduce.leader.leader import Leader
-from mapreduce.leader.stage_run import Letters, StageRun
+from mapreduce.leader.stage_run import Messages, StageRun
 from mapreduce.protocol.changes import CommitTasks, OpenStage, Proposal, apply, changed
 from mapreduce.protocol.effects import RunTask, WorkerEffect
 from mapreduce.protocol.messages import AskInventory, CopyOrder, Finished
@@ -135,8 +135,8 @@ class _AsksNoInventory(Inventories):
         return True
 
     def requests(self, _ballot: int, _now: float) -> list[tuple[NodeId, AskInventory]]:
-        for seat in self._seats:
-            seat.knows_inventory = True
+        for peer in self._peers:
+            peer.knows_inventory = True
         return []
 
 
@@ -158,12 +158,12 @@ class _DropsEarly(StageGraph):
 
 
 class _TakesAnyWinner(StageRun):
-    def finished(self, worker: NodeId, said: Finished, now: float) -> Letters:
-        for item in said.items:
+    def finished(self, worker: NodeId, report: Finished, now: float) -> Messages:
+        for item in report.items:
             if 0 <= item.task < self.pool.count and self.pool.states[item.task] is TaskState.COMMITTED:
                 self.pool.states[item.task] = TaskState.GRANTED
                 self.pool.committed_count -= 1
-        return super().finished(worker, said, now)
+        return super().finished(worker, report, now)
 
 
 _plant(
