@@ -43,6 +43,7 @@ class VoteIs(Struct, frozen=True, kw_only=True, array_like=True):
         keepers: of the job's record, as its leader said.
         has_ended: it was notified of the job's end.
         spec_digest: of the job's spec, if it has a copy.
+        has_final_record: it stores the job's chosen final record (`p2p.jobs.result_records`).
     """
 
     number: UInt
@@ -56,6 +57,7 @@ class VoteIs(Struct, frozen=True, kw_only=True, array_like=True):
     keepers: Few[MaybeNode] = ()
     has_ended: bool = False
     spec_digest: Hex = ""
+    has_final_record: bool = False
 
 
 VOTE_KINDS: tuple[Kind, ...] = (
@@ -117,6 +119,8 @@ def find(votes: Mapping[NodeId, VoteIs], absent: Sequence[NodeId] = ()) -> Left 
         if len(present) >= majority(latest.members) and not absent:
             how_many = f"{len(present)} of the {len(latest.members)} peers that keep its record are here"
             return Refusal(reason="quorum", text=f"{how_many}, which is a quorum: it needs no restart")
+    if any(one.has_final_record for one in answers) and (record is None or not record.terminal):
+        return Refusal(reason="ended", text="it has ended, and its record is stored: it needs no restart")
     if any(one.has_ended for one in answers) and (record is None or not record.terminal):
         return Refusal(reason="ended", text="it has ended, and its record is lost: submit it again")
     if not digests:

@@ -61,6 +61,7 @@ from p2p.engine.service import Origin
 from p2p.engine.table import JobTable
 from p2p.jobs.groups import first_group
 from p2p.jobs.restart_votes import AskVote, Left, Refusal, VoteIs, find
+from p2p.jobs.result_records import ResultRecords
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT, nodes_of
 from p2p.messages.restarts import JobRestarted, RestartJob
 from p2p.messages.specs import spec_digest
@@ -99,6 +100,7 @@ class JobRestarts(JobPart):
         registers: its votes.
         store: holds the specs.
         worker: knows which jobs have ended.
+        records: the stored final records.
         rng: the only source of randomness.
     """
 
@@ -111,6 +113,7 @@ class JobRestarts(JobPart):
         registers: JobRegisters,
         store: Store,
         worker: Worker,
+        records: ResultRecords,
         rng: random.Random,
     ) -> None:
         self._context = context
@@ -118,6 +121,7 @@ class JobRestarts(JobPart):
         self._registers = registers
         self._store = store
         self._worker = worker
+        self._records = records
         self._rng = rng
         self._restarts: dict[str, _Restart] = {}
         # the peer that has reserved our vote, and until when
@@ -255,6 +259,7 @@ class JobRestarts(JobPart):
             keepers=heard.members if heard is not None else (),
             has_ended=self._table.is_gone(job) or self._worker.fate_of(job) is not None,
             spec_digest=self._spec_digest(job),
+            has_final_record=bool(self._records.stored_number(job)),
         )
         return known if vote is None or record is None else replace(known, accepted=vote.accepted)
 

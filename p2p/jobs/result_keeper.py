@@ -500,7 +500,9 @@ class ResultKeeper(JobPart):
             if record in (latest, r.STORES_NO_RECORDS):
                 continue
             result.is_short = True
-            if record is not None and sources:
+            if (
+                record is not None and sources and (node in self._blocks.ring or node == me)
+            ):  # not if it is full
                 order = r.KeepRecord(
                     number=check.number,
                     job=job,

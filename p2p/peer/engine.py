@@ -519,6 +519,7 @@ class PeerEngine:
 
     def leave(self, now: float) -> Sequence[Effect]:
         """See `Engine.leave`."""
+        self._handover.end()
         self.parts.leading.resign(now)
         return self._performed(now)
 

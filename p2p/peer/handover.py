@@ -41,6 +41,15 @@ class Handover:
             parts.context, parts.table, parts.registers, parts.lifetimes, now - self._began_at, now
         )
 
+    def end(self) -> None:
+        """Warn if the time for the handover has run out."""
+        parts = self._parts
+        if (results := parts.results.to_hand_over) and any(map(can_hold, parts.swim.view.ring_members)):
+            parts.context.warn(
+                f"leaves before {results:,} results are handed over; the other peers restore them from their "
+                "copies. 'ringreduce drain' takes all the time it needs"
+            )
+
     def left_here(self) -> LeftHere:
         """Count what would be missed if the peer left now."""
         parts = self._parts

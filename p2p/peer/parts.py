@@ -228,7 +228,7 @@ class EngineParts:
         )
         self.submissions = JobSubmissions(context, table, registers, self.lifetimes, self.vetting, under_way)
         self.restarts = JobRestarts(
-            context, table, registers, store, worker, random.Random(f"{self.me} {session}")
+            context, table, registers, store, worker, records, random.Random(f"{self.me} {session}")
         )
         self.traces = TraceKeeper(context, table, registers, self.leading, self.finals, runner.logs, history)
         self.outcomes = JobOutcomes(context, table, registers, worker, self.lifetimes, self.finals)

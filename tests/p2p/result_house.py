@@ -53,6 +53,9 @@ class HouseRing:
     def __len__(self) -> int:
         return len(self._names)
 
+    def __contains__(self, node: NodeId) -> bool:
+        return node in self._names
+
     def owners(self, key: str, count: int) -> Any:
         is_of_a_job = key.count("/") == 1
         return SimpleNamespace(peers=self._names[:count]) if is_of_a_job else self._ring.owners(key, count)

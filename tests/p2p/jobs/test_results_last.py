@@ -10,6 +10,7 @@ import pytest
 from mapreduce.protocol.record import JobStatus
 from p2p.jobs import result_keeper
 from p2p.messages import jobs as q
+from p2p.messages.restarts import RestartJob
 from tests.p2p.jobs.test_result_keeper import GROUP, JOB, PARTS, Ended
 from tests.p2p.memory_swarm import Asker
 
@@ -75,4 +76,15 @@ def test_a_ring_that_grows_from_one_peer_gets_copies_of_record_and_parts(swarm: 
     swarm.run(REPAIRED_S)
     swarm.crash("a", wipe=True)
     assert swarm.run(10, swarm.agreed)
+    assert_is_served(swarm)
+
+
+def test_an_ended_job_is_not_restarted_although_its_group_is_gone(swarm: Ended) -> None:
+    for name in GROUP:
+        swarm.leave(name)
+    for name in "de":
+        swarm.crash(name)
+    swarm.start("d", "e")
+    answer = Asker(swarm).ask(swarm.nodes["d"], RestartJob(number=1, job=JOB))
+    assert (answer.reason, "needs no restart" in answer.text) == ("ended", True)
     assert_is_served(swarm)
