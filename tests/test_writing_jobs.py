@@ -87,5 +87,5 @@ def test_the_examples_give_the_same_on_a_swarm_with_more_partitions_than_keys(ho
                 assert here[2] == 0, (command, here)
                 assert shell(command.replace(" run ", " submit ", 1), home, **ring) == here, command
             else:
-                output, _, code = shell(command, home, PYTHONPATH=f"{home / 'site'}:{ROOT}", **ring)
-                assert (sorted(output.split()), code) == (sorted(shown.split()), 0), command
+                output, errors, code = shell(command, home, PYTHONPATH=f"{home / 'site'}:{ROOT}", **ring)
+                assert (sorted(output.split()), code) == (sorted(shown.split()), 0), (command, errors)
