@@ -14,6 +14,7 @@ from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.attempts.task_errors import describe
 from mapreduce.tasks.orders import Order, ReduceOrder, StepSetup, TaskProgress, pack_report
 from mapreduce.tasks.ranges.reducing import Cores
+from mapreduce.tasks.starting.process import use_memory_reserve
 from mapreduce.tasks.task_files import SharedRuns, stay_one
 
 __all__ = ["run_order"]
@@ -57,6 +58,8 @@ def run_order(
             done.records_in = first.taken
         return pack_report(done)
     except BaseException as error:
+        if isinstance(error, MemoryError):
+            use_memory_reserve()
         stay_one()
         if on_error is not None:
             on_error(error)

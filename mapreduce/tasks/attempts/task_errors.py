@@ -16,6 +16,7 @@ from typing import Any
 
 from mapreduce.errors import BadKey, EnvironmentFailed, JobError, TaskFailed, TooManyBadRecords, told
 from mapreduce.loading.user_frames import begins_users, frames_of, is_users, near_path
+from mapreduce.plain_text import size_text
 from mapreduce.shuffle.run_format import DamagedRun
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.orders import Order, TaskError
@@ -89,7 +90,7 @@ def describe(
     elif isinstance(error, DamagedRun):
         kind, message = EnvironmentFailed.__name__, f"damaged data: {error}"
     elif isinstance(error, MemoryError):
-        limit = f"{memory_bytes:,} bytes"
+        limit = size_text(memory_bytes)
         message = f"MemoryError: the task needs more than its memory limit of {limit} (--memory)"
     elif isinstance(error, OSError) and users is None:
         kind = EnvironmentFailed.__name__

@@ -27,7 +27,7 @@ from mapreduce.tasks.starting import LIMIT_BYTES
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
 
 __all__ = [
     "PACKAGE_ROOT",
@@ -38,6 +38,7 @@ __all__ = [
     "start_for_command",
     "start_for_script",
     "take_early",
+    "use_memory_reserve",
 ]
 
 PACKAGE_ROOT = os.path.abspath(os.path.join(__file__, *[os.pardir] * 4))
@@ -50,7 +51,9 @@ _AS_TEMPLATE = "from mapreduce.tasks.starting.template import serve; main(serve(
 # Arrow's default allocator reserves 1 GB, which counts against a task's memory limit.
 _DEFAULTS = {"ARROW_DEFAULT_MEMORY_POOL": "system"}
 _OPTIONS_WITHOUT_CHILDREN = frozenset({"-h", "--help", "--inline", "--on"})
+RESERVE_BYTES = 32 << 20
 _early: list[Started] = []
+_raise_limit: list[Callable[[], None]] = []
 
 
 class Started:
@@ -116,7 +119,18 @@ def limit_memory(limit_bytes: int) -> None:
 
         # RLIMIT_DATA counts what is allocated, RLIMIT_AS would count mapped files and reserved space too.
         with suppress(ValueError, OSError):  # a stricter limit is already in force
-            resource.setrlimit(resource.RLIMIT_DATA, (limit_bytes, limit_bytes))
+            hard_bytes = resource.getrlimit(resource.RLIMIT_DATA)[1]
+            if not 0 <= hard_bytes < limit_bytes + RESERVE_BYTES:
+                hard_bytes = min(limit_bytes + RESERVE_BYTES, sys.maxsize)
+            resource.setrlimit(resource.RLIMIT_DATA, (limit_bytes, hard_bytes))
+            raised = hard_bytes, hard_bytes
+            _raise_limit[:] = [lambda: resource.setrlimit(resource.RLIMIT_DATA, raised)]
+
+
+def use_memory_reserve() -> None:
+    """Allow `RESERVE_BYTES` more, to report a lack of memory before the process ends. Allocates nothing."""
+    if _raise_limit:
+        _raise_limit[0]()
 
 
 def start_for_command() -> None:

@@ -16,6 +16,8 @@ template  a pid and an exit code                  that child has ended; pid 0: t
 
 The template also guards its children: when the socket closes, it kills their process groups.
 
+A child rehearses a job while it waits for its first order (`mapreduce.tasks.starting.rehearsal`).
+
 Forks share whatever the imports have made. A template therefore exits if an import leaves a thread or an open
 descriptor behind, and each child seeds the random generators that the imports had seeded from the system.
 
@@ -24,6 +26,7 @@ Shell: imports modules, forks and ends processes.
 
 from __future__ import annotations
 
+import array  # noqa: F401 - each child would import it to send its descriptors
 import gc
 import importlib
 import os
@@ -33,33 +36,40 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
+from mapreduce import failpoints
 from mapreduce.loading.code import executing_user_code
 from mapreduce.tasks import task_files
 from mapreduce.tasks.starting import LIMIT_BYTES, NOTICE_FORMAT, STARTED
 from mapreduce.tasks.starting.process import limit_memory
+from mapreduce.tasks.starting.rehearsal import rehearse
 
 __all__ = ["serve"]
 
 IMPORT_LIMIT_S = 120
+# Python rewrites a function's bytecode in its first calls, and each child would copy those pages.
+REHEARSALS = 10
 # Arrow and Polars start it on import. jemalloc has fork handlers, and works without it.
 _HARMLESS_THREAD = "jemalloc_bg_thd"
 
 
 def serve(control_fd: int) -> int:
     """Fork children until the peer closes the socket. Returns only in a child, with its socket for orders."""
-    os.set_inheritable(control_fd, False)
+    low_fd = os.dup(control_fd)  # `select` takes only small numbers
+    os.close(control_fd)
     with open(os.devnull, "wb") as nowhere:
         _print_to(nowhere.fileno())
-    with socket.socket(fileno=control_fd) as control:
+    with socket.socket(fileno=low_fd) as control:
         limit_memory(_number(control))
         names = control.recv(_number(control), socket.MSG_WAITALL).decode().split()
         descriptors = os.listdir("/proc/self/fd")
         signal.alarm(IMPORT_LIMIT_S)
         seeders = _import(names)
+        for _ in range(REHEARSALS):
+            _rehearse(unless_readable=[])
         if not _can_fork() or os.listdir("/proc/self/fd") != descriptors:
             os._exit(1)
         signal.alarm(0)
@@ -69,7 +79,18 @@ def serve(control_fd: int) -> int:
         task_files.be_the_one()
         for seed in seeders:
             seed()
-        return _connect(control)
+        orders_fd = _connect(control)
+    _rehearse(unless_readable=[orders_fd])
+    return orders_fd
+
+
+def _rehearse(unless_readable: list[int]) -> None:
+    if os.environ.get(failpoints.VARIABLE):  # a test waits for a real attempt
+        return
+    with suppress(OSError, MemoryError), closing(rehearse()) as steps:
+        while not select.select(unless_readable, [], [], 0)[0]:
+            if next(steps, True):
+                return
 
 
 def _number(control: socket.socket) -> int:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import select
 import signal
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -73,6 +74,31 @@ def test_a_job_has_all_memory_and_tasks_behind_a_memory_error_get_a_new_process(
     first, second, third = map(outcome, peer.events(3))
     assert (first, third) == ("1", "1")
     assert "MemoryError" in second
+
+
+@on_linux
+@pytest.mark.parametrize("head", ["", "fresh = True\n"])
+def test_a_task_that_has_used_the_last_byte_can_still_report_that(peer: RealRunner, head: str) -> None:
+    source = """
+kept = None
+def look():
+    global kept
+    for size in (1 << 20, 1 << 14, 600, *range(480, 0, -16)):
+        try:
+            while True:
+                kept = (kept, bytes(size))
+        except MemoryError:
+            pass
+    while True:
+        kept = (kept,)
+"""
+    assert "memory limit of 256.0 MiB" in peer.run(peer.open(head + source))
+
+
+@on_linux
+def test_the_rehearsal_runs_to_its_end() -> None:
+    script = "from mapreduce.tasks.starting.rehearsal import rehearse; list(rehearse())"
+    subprocess.run([sys.executable, "-c", script], check=True)
 
 
 @pytest.mark.parametrize(
