@@ -347,6 +347,12 @@ class Job:
         steps = dict(self.steps)
         for name, step in other.steps.items():
             after = tuple(renamed[before] for before in step.after)
+            if not after and step.operation is not None:
+                from mapreduce.steps.file_joins import joined_with_file
+
+                if joined := joined_with_file(steps, self.last_step, step):
+                    steps |= joined[0]
+                    step, after = joined[1], joined[1].after
             if not after:
                 if _reads_pairs(step) is False:
                     raise JobDefinitionError(

@@ -17,7 +17,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from types import FrameType
-from typing import Any
+from typing import Any, BinaryIO
 
 from mapreduce.cli.console import (
     Command,
@@ -33,6 +33,7 @@ from mapreduce.inputs.streams import is_url
 from mapreduce.job import Job
 from mapreduce.loading import code as loading
 from mapreduce.loading import finding
+from mapreduce.outputs.styles import CSV_HEADER
 from mapreduce.report.job_report import check_reports, show_summary
 from mapreduce.report.progress import Reporter
 from mapreduce.specs.options import SWARM_ONLY, RunOptions
@@ -164,7 +165,7 @@ def execute(
             report = result.report()
         if output is None:
             with told_if_full():
-                _copy_parts(str(options["output"]))
+                _copy_parts(str(options["output"]), options["out_format"], options["compress"] or "")
         shown = os.fspath(output) if tells_output and output is not None else None
         show_summary(label, report, shown, quiet=quiet, limit=options["limit"], note=finding.note_on(job))
     return report
@@ -208,13 +209,23 @@ def _private_directory(parent: str | os.PathLike[str] | None) -> Iterator[str]:
             work.remove()
 
 
-def _copy_parts(directory: str) -> None:
+def _copy_parts(directory: str, out_format: str, compress: str) -> None:
     """Copy all parts to stdout, one after the other."""
     out = sys.stdout.buffer
+    if out_format == CSV_HEADER:
+        from mapreduce.outputs.printing import print_with_one_header
+
+        print_with_one_header(_opened_parts(directory), compress, out)
+        return
+    for part in _opened_parts(directory):
+        while block := part.read(_COPY_BYTES):
+            out.write(block)
+    out.flush()
+
+
+def _opened_parts(directory: str) -> Iterator[BinaryIO]:
     parts = [entry for entry in os.listdir(directory) if entry.startswith("part-")]
     # A map-only job may have more parts than five digits can number: the longer name is the later one.
     for name in sorted(parts, key=lambda name: (len(name), name)):
         with open(os.path.join(directory, name), "rb") as part:
-            while block := part.read(_COPY_BYTES):
-                out.write(block)
-    out.flush()
+            yield part

@@ -6,8 +6,8 @@ encodes pairs, so both ways agree.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from itertools import groupby
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, groupby
 from typing import Any
 
 import msgpack
@@ -36,6 +36,8 @@ from mapreduce.columns.rows import Names
 from mapreduce.errors import BadValue
 from mapreduce.outputs.cells import cell_of
 from mapreduce.outputs.formats import encoded
+from mapreduce.outputs.named_rows import encoded_objects, with_header
+from mapreduce.outputs.styles import CSV_HEADER, OBJECTS
 from mapreduce.values.json_text import json_of, text_of
 
 SLICE_BYTES = 1 << 20
@@ -44,6 +46,17 @@ _PLAIN_CELL = r"\A[\pL\pN/]([^,\x22\r\n]*[\pL\pN/])?\z"
 
 Pieces = list[Any]
 """Constant bytes and binary columns without nulls, to be joined row by row."""
+
+
+def encoded_tables(
+    out_format: str, tables: Iterable[pa.Table], key_of: Callable[[pa.Table], Names]
+) -> Iterator[bytes]:
+    """Yield the bytes of a part in any format but Parquet."""
+    if out_format == CSV_HEADER:
+        return with_header(
+            tables, lambda table: table.column_names, lambda table: encoded_table("csv", table, ())
+        )
+    return chain.from_iterable(encoded_table(out_format, table, key_of(table)) for table in tables)
 
 
 def encoded_table(out_format: str, table: pa.Table, key: Names) -> Iterator[bytes]:
@@ -55,7 +68,9 @@ def encoded_table(out_format: str, table: pa.Table, key: Names) -> Iterator[byte
             yield bytes_of(_joined(pieces))[1].tobytes()
             continue
         for rows in rows_in_chunks(some, key):
-            yield from encoded(out_format, rows.pairs())
+            yield from (
+                encoded_objects(rows.dicts()) if out_format == OBJECTS else encoded(out_format, rows.pairs())
+            )
 
 
 def _pieces(out_format: str, table: pa.Table, key: Names) -> Pieces | None:

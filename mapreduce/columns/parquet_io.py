@@ -11,13 +11,12 @@ from functools import partial
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, Any, BinaryIO
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from mapreduce.columns.arrays import array_of, binary_of, resized, size_of, table_of
+from mapreduce.columns.arrays import resized, row_sizes, size_of
 from mapreduce.columns.blocks import unpacked, write_blocks
-from mapreduce.columns.parsing import converted_fields
+from mapreduce.columns.conversion import with_constants
 from mapreduce.columns.rows import missing_column
 from mapreduce.columns.schemas import beyond_int64, conformed, empty_table, imported, unified, with_unsigned
 from mapreduce.context import task
@@ -25,8 +24,7 @@ from mapreduce.errors import BadValue, InputError
 from mapreduce.inputs.streams import codec_of, one_line, open_stored, reading, shown
 from mapreduce.outputs.part_writing import writing
 from mapreduce.plan import Split
-from mapreduce.readers.field_types import NOT_CONVERTIBLE
-from mapreduce.readers.folders import folder_columns, folder_type
+from mapreduce.readers.folders import folder_columns, folder_values
 from mapreduce.shuffle.run_format import RunWriter, read_payloads
 
 if TYPE_CHECKING:
@@ -35,6 +33,10 @@ if TYPE_CHECKING:
 ROW_GROUP_BYTES = 16 << 20
 READ_BYTES = 64 << 10
 PROBE_ROWS = 64
+# From this size of a row on, the writer's dictionaries, statistics and pages of 1,024 rows would hold
+# several copies of a row group.
+LARGE_ROW_BYTES = 16 << 10
+LARGE_ROW_GROUP_BYTES = 4 << 20
 
 
 def read_parquet(
@@ -61,52 +63,27 @@ def read_parquet(
                 coerce_int96_timestamp_unit="us",  # nanoseconds wrap around outside the years 1677 to 2262
             )
             stored = source.schema_arrow.names
-            constants = _folder_values(reader, split.name, stored)
+            others = [one for one in reader.columns or folder_columns(split.name) if one not in stored]
+            constants = folder_values(split.name, others, reader.folder_types)
             present = [*stored, *constants]
             seen.update(dict.fromkeys(present))
             wanted = list(reader.columns or present)
             for column in [*wanted, *optional]:
-                if column in present or column in constants:
+                if column in stored or column in constants:
                     continue
                 if column not in optional:
                     raise InputError(f"{name}: {missing_column(column, present)}")
-                constants[column] = pa.nulls(1)
+                constants[column] = None
                 wanted += [column] * (column not in wanted)
             # Without any column, Arrow gives no number of rows.
             read = [column for column in wanted if column in stored] or stored[:1]
             for row, size_bytes, table in _row_groups(source, split, read, batch_bytes):
-                yield row, size_bytes, _with_constants(table, constants, wanted) if constants else table
+                yield row, size_bytes, with_constants(table, constants).select(wanted) if constants else table
         except (ValueError, pa.ArrowNotImplementedError, OSError) as error:
             # Arrow reports damage as a bare OSError without a number. Others come from the file system.
             if isinstance(error, OSError) and (error.errno or type(error) is not OSError):
                 raise
             raise InputError(f"{name}: cannot be read as Parquet: {one_line(error)}") from None
-
-
-def _folder_values(reader: Parquet, input_name: str, stored: list[str]) -> dict[str, pa.Array]:
-    """Return the value of each column that only the folder names have, as an array of one item."""
-    values = {}
-    for column, text in folder_columns(input_name).items():
-        if column in stored or column not in (reader.columns or [column]):
-            continue
-        if text is None:
-            values[column] = pa.nulls(1)
-            continue
-        kind = (reader.folder_types or {}).get(column) or folder_type(text)
-        try:
-            data = text.encode()
-            values[column] = converted_fields(binary_of(np.array([0, len(data)]), data).cast("string"), kind)
-        except NOT_CONVERTIBLE:
-            problem = f"{text!r} in the folder name of column {column!r} is not a valid {kind.__name__}"
-            raise InputError(f"{shown(input_name)}: {problem}; set Parquet(folder_types=…)") from None
-    return values
-
-
-def _with_constants(table: pa.Table, constants: dict[str, pa.Array], names: list[str]) -> pa.Table:
-    firsts = array_of(np.zeros(len(table), np.int32))
-    return table_of(
-        {name: constants[name].take(firsts) if name in constants else table[name] for name in names}
-    )
 
 
 def _row_groups(
@@ -126,8 +103,10 @@ def _row_groups(
         stored_bytes = sum(group.column(at).total_compressed_size for at in range(group.num_columns))
         read = partial(source.iter_batches, row_groups=[number], columns=columns, use_threads=False)
         # The footer gives encoded sizes only, and a dictionary can expand a thousand times.
-        first = imported(next(read(PROBE_ROWS)))
-        row_bytes = max(size_of(first) // len(first), group.total_byte_size // group.num_rows)
+        row_bytes = max(1, group.total_byte_size // group.num_rows)
+        first = imported(next(read(max(1, min(PROBE_ROWS, batch_bytes // row_bytes)))))
+        row_bytes = max(size_of(first) // len(first), row_bytes)
+        del first
         for batch in read(max(1, batch_bytes // row_bytes)):
             yield row, stored_bytes * len(batch) // group.num_rows, imported(batch.select(columns))
             row += len(batch)
@@ -143,16 +122,20 @@ def write_parquet(tables: Iterable[pa.Table], file: BinaryIO, compress: str) -> 
     """
     schema = pa.schema([])
     unsigned: set[str] = set()
+    row_bytes = 0
     with TemporaryFile(dir=task._directory or None) as waiting:
         run = RunWriter(waiting)
         for table in tables:
             schema = unified((schema, table.schema))
             unsigned.update(beyond_int64(table))
+            row_bytes = max(row_bytes, int(row_sizes(table).max(initial=0)))
             write_blocks(run, [table])
+            del table
         schema = with_unsigned(schema, unsigned)
         blocks = read_payloads(waiting, 0, run.finish())
         if schema.names:
-            _write((conformed(unpacked(payload)[0], schema) for _, payload in blocks), schema, file, compress)
+            tables = (conformed(unpacked(payload)[0], schema) for _, payload in blocks)
+            _write(tables, schema, file, compress, row_bytes)
 
 
 def unify_files(paths: Sequence[str]) -> None:
@@ -173,7 +156,7 @@ def unify_files(paths: Sequence[str]) -> None:
             footer = pq.read_metadata(path)
             compress = footer.row_group(0).column(0).compression.lower() if footer.num_row_groups else ""
             with writing(path), open(f"{path}.unified", "wb") as file:
-                _write((conformed(table, schema) for table in _read(path)), schema, file, compress)
+                _write((conformed(table, schema) for table in _read(path)), schema, file, compress, 0)
             os.replace(file.name, path)
 
 
@@ -183,14 +166,21 @@ def _read(path: str, columns: list[str] | None = None) -> Iterator[pa.Table]:
             yield imported(source.read_row_group(number, columns, use_threads=False))
 
 
-def _write(tables: Iterable[pa.Table], schema: pa.Schema, file: BinaryIO, compress: str) -> None:
-    options = {"compression": compress or "snappy", "write_page_checksum": True}
+def _write(
+    tables: Iterable[pa.Table], schema: pa.Schema, file: BinaryIO, compress: str, row_bytes: int
+) -> None:
+    options: dict[str, Any] = {"compression": compress or "snappy", "write_page_checksum": True}
+    group_bytes = ROW_GROUP_BYTES
+    if row_bytes >= LARGE_ROW_BYTES:
+        group_bytes = LARGE_ROW_GROUP_BYTES
+        numbers = [field.name for field in schema if pa.types.is_primitive(field.type)]
+        options |= {"use_dictionary": False, "write_statistics": numbers, "write_batch_size": 16}
     try:
         with (
             writing(str(getattr(file, "name", "the output"))),
             pq.ParquetWriter(_Sink(file), schema, **options) as writer,
         ):
-            for table in resized(tables, ROW_GROUP_BYTES):
+            for table in resized(tables, group_bytes):
                 writer.write_table(table, row_group_size=len(table))
     except pa.ArrowNotImplementedError as error:
         raise BadValue(f"the output cannot be written as Parquet: {one_line(error)}") from None

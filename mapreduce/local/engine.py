@@ -37,6 +37,7 @@ from mapreduce.report.progress import Progress
 from mapreduce.shuffle.partitioner import borders_of
 from mapreduce.shuffle.run_ranges import RunRange
 from mapreduce.specs.options import RunOptions, output_style
+from mapreduce.specs.step_inputs import sources_of
 from mapreduce.tasks.child_output import Printed
 from mapreduce.tasks.orders import (
     CheckOrder,
@@ -254,7 +255,9 @@ class Engine:
             return [split for before in step.after for split in self._splits_of[before]]
         from mapreduce.readers import Text
 
-        return plan_splits(self._sources, step.reader or Text(), self._options["split_bytes"])
+        return plan_splits(
+            sources_of(self._job, step, self._sources), step.reader or Text(), self._options["split_bytes"]
+        )
 
     def _partitions_of(self, step: Step, splits: list[Split]) -> int:
         if step.map_only:
@@ -271,7 +274,9 @@ class Engine:
         if not step.after:
             from mapreduce.readers import Text
 
-            splits = plan_splits(self._sources, step.reader or Text(), SAMPLE_SPLIT_BYTES)
+            splits = plan_splits(
+                sources_of(self._job, step, self._sources), step.reader or Text(), SAMPLE_SPLIT_BYTES
+            )
         limit = 0 if step.after else self._limit
         chosen = splits[:1] if limit else sampled(splits)
         self._executor.begin_step(setup)

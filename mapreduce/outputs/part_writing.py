@@ -42,7 +42,7 @@ def write_part(out_format: str, file: BinaryIO, pairs: Iterable[tuple[Any, Any]]
         EnvironmentFailed: the disk is full, or fails.
     """
     from mapreduce.outputs.formats import encoded  # whoever only moves parts needs none of it
-    from mapreduce.outputs.styles import PARQUET, style_of
+    from mapreduce.outputs.styles import CSV_HEADER, OBJECTS, PARQUET, style_of
     from mapreduce.values.sizes import chunks
 
     style = style_of(out_format)
@@ -57,6 +57,10 @@ def write_part(out_format: str, file: BinaryIO, pairs: Iterable[tuple[Any, Any]]
         columns = ({"key": [key for key, _ in some], "value": [one for _, one in some]} for some in lists)
         write_columns(columns, style.compress, file)
         return file.tell() - before
+    if style.format in (CSV_HEADER, OBJECTS):
+        from mapreduce.outputs.named_rows import encoded_pairs
+
+        return write_encoded(encoded_pairs(style.format, pairs), style.compress, file)
     return write_encoded(encoded(style.format, pairs), style.compress, file)
 
 

@@ -12,10 +12,14 @@ from typing import Final, NamedTuple
 
 from mapreduce.errors import UsageError
 
-__all__ = ["COMPRESSIONS", "OUT_FORMATS", "PARQUET", "STYLES", "Style", "style_of"]
+__all__ = ["COMPRESSIONS", "CSV_HEADER", "OBJECTS", "OUT_FORMATS", "PARQUET", "STYLES", "Style", "style_of"]
 
 PARQUET: Final = "parquet"
-OUT_FORMATS: Final = ("text", "lines", "csv", "jsonl", "msgpack", PARQUET)
+CSV_HEADER: Final = "csv-header"
+OBJECTS: Final = "objects"
+OUT_FORMATS: Final = ("text", "lines", "csv", CSV_HEADER, "jsonl", OBJECTS, "msgpack", PARQUET)
+# These keep the names of columns, which the pairs of `by-key` have lost.
+_WITH_NAMES: Final = (CSV_HEADER, OBJECTS, PARQUET)
 # The endings of names that say how a file is compressed.
 COMPRESSIONS: Final = {"gzip": ".gz", "zstd": ".zst"}
 _BY_KEY: Final = "by-key"
@@ -51,7 +55,7 @@ _STYLES: Final = {
         for out_format in OUT_FORMATS
         for compress in ("", *COMPRESSIONS)
         for by_key in (False, True)
-        if not (by_key and out_format == PARQUET)
+        if not (by_key and out_format in _WITH_NAMES)
     )
 }
 STYLES: Final = frozenset(_STYLES)
@@ -72,6 +76,7 @@ def style_of(word: str, compress: str | None = None, by_key: bool = False) -> St
         raise UsageError(f"no output format {word!r}; there are: {', '.join(OUT_FORMATS)}")
     if compress and compress not in COMPRESSIONS:
         raise UsageError(f"no compression {compress!r} for outputs; there are: {', '.join(COMPRESSIONS)}")
-    if style.format == PARQUET and by_key:
-        raise UsageError("Parquet output cannot have a file for each key; leave out --by-key")
+    if style.format in _WITH_NAMES and by_key:
+        name = "Parquet" if style.format == PARQUET else style.format
+        raise UsageError(f"{name} output cannot have a file for each key; leave out --by-key")
     return style._replace(compress=compress or style.compress, by_key=by_key or style.by_key)

@@ -2,14 +2,20 @@
 
 They follow from an input's name as the user gave it, so they are the same on every peer.
 
-Shell: only because it takes `unquote` from urllib.
+Shell: takes its ways to decode and show names from urllib and `inputs`.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Mapping
 from datetime import date
+from typing import Any
 from urllib.parse import unquote
+
+from mapreduce.errors import InputError
+from mapreduce.inputs.streams import shown
+from mapreduce.readers.field_types import NOT_CONVERTIBLE, converted
 
 _FOLDER = re.compile(r"([^=?&]+)=(.*)", re.DOTALL)
 _NULL = "__HIVE_DEFAULT_PARTITION__"
@@ -26,6 +32,28 @@ def folder_columns(input_name: str) -> dict[str, str | None]:
         path = path.partition("?")[0]
     found = filter(None, map(_FOLDER.fullmatch, path.split("/")[:-1]))
     return {unquote(one[1]): None if one[2] == _NULL else unquote(one[2]) for one in found}
+
+
+def folder_values(
+    input_name: str, selected: Collection[str] | None, types: Mapping[str, type] | None
+) -> dict[str, Any]:
+    """Return the values of a file's folder columns, or of the selected ones, as these types or as they look.
+
+    Raises:
+        InputError: a value is not of its declared type.
+    """
+    values = {}
+    for column, text in folder_columns(input_name).items():
+        if selected is None or column in selected:
+            kind = (types or {}).get(column) or folder_type(text or "")
+            try:
+                values[column] = converted(text, kind)
+            except NOT_CONVERTIBLE:
+                name = "float" if issubclass(kind, float) else kind.__name__
+                raise InputError(
+                    f"{shown(input_name)}: the folder name {column}={text} has no valid {name}"
+                ) from None
+    return values
 
 
 def folder_type(text: str) -> type:

@@ -16,7 +16,7 @@ from typing import Any
 
 from mapreduce.errors import BadValue, InputError, JobDefinitionError, UsageError
 from mapreduce.inputs.planning import Source, plan_splits
-from mapreduce.job import UNNAMED, Job, Step, TotalOrder
+from mapreduce.job import UNNAMED, Job, TotalOrder
 from mapreduce.loading.relative_paths import side_file_paths
 from mapreduce.plan import SAMPLE_SPLIT_BYTES, Split, execution_order, sampled
 from mapreduce.readers import Text
@@ -33,6 +33,7 @@ from mapreduce.specs.spec import (
     StepPlan,
     too_many_runs,
 )
+from mapreduce.specs.step_inputs import sources_of
 from mapreduce.values.columns import pack_column
 
 __all__ = ["DEFAULTS", "SubmitOptions", "spec_of"]
@@ -72,9 +73,7 @@ def spec_of(
     try:
         computed: dict[str, Any] = {
             "name": (name if name and job.name == UNNAMED else job.name)[:MAX_NAME_CHARS],
-            "steps": tuple(
-                [_step(one, job.steps[one], order, sources, partitions, split_bytes) for one in order]
-            ),
+            "steps": tuple([_step(one, job, order, sources, partitions, split_bytes) for one in order]),
             "out_format": _stored_format(options),
             "ttl_s": float(options["ttl_s"]),
             "python": f"{sys.version_info.major}.{sys.version_info.minor}",
@@ -106,17 +105,18 @@ def _stored_format(options: JobOptions) -> str:
 
 def _step(
     name: str,
-    step: Step,
+    job: Job,
     order: Sequence[str],
     sources: Sequence[Source],
     partitions: int | None,
     split_bytes: int,
 ) -> StepPlan:
+    step = job.steps[name]
     splits: list[Split] = []
     samples: list[Split] = []
     sample_keys = step.partitioner.sample if isinstance(step.partitioner, TotalOrder) else 0
     if not step.after:
-        reader = step.reader or Text()
+        reader, sources = step.reader or Text(), sources_of(job, step, sources)
         if step.limit:
             splits = [_one_split(plan_splits(sources, reader, sys.maxsize))]
         else:

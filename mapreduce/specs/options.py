@@ -115,7 +115,8 @@ class JobOptions(TypedDict, total=False):
         metavar="DIR", section="Output")]
     out_format: Annotated[str, Option(
         "text", "--out-format", "The format of the parts: text is KEY<tab>VALUE; lines leaves out what is "
-        "None.  [default: text]", "", section="Output", choices=OUT_FORMATS, command_default="text")]
+        "None; csv-header and objects keep the names of columns.  [default: text]", "",
+        section="Output", choices=OUT_FORMATS, command_default="text")]
     compress: Annotated[str | None, Option(
         "text", "--compress", "Compress the output.", section="Output", choices=tuple(COMPRESSIONS))]
     by_key: Annotated[bool, Option(

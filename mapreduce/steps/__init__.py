@@ -131,7 +131,8 @@ def join(
 
     Args:
         left, right: which of the job's inputs form each table: the name of a file, a directory or an earlier
-            step, with shell wildcards. The right rows of one key must fit in memory.
+            step, with shell wildcards. Behind `then`, one names the step before and the other a file. The
+            right rows of one key must fit in memory.
         on: the key columns, named alike in both tables.
         how: "inner", "left", "right" or "outer".
         select: the output columns. Default: the key, the other left columns, then the other right ones, with

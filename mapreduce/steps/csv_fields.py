@@ -39,13 +39,15 @@ class CsvFields:
     Attributes:
         numeric: the columns whose strings become numbers.
         blank_keys: the key columns of a join in which "" matches nothing.
+        remedy: how the user can change the type of a column, for messages.
     """
 
     def __init__(self, job: Job, step: Step) -> None:
-        operation = step.operation
-        assert operation is not None
-        self._operation = operation
-        self._is_from_csv = any(type(reader) is readers.Csv for reader in readers_before(job, step))
+        self._operation = operation = step.operation or Operation(key=())
+        before = list(_readers_before(job, step))
+        self._is_from_csv = any(type(reader) is readers.Csv for reader in before)
+        can_declare = any(hasattr(reader, "types") for reader in before)
+        self.remedy = "the reader's types= or in a mapper" if can_declare else "a cast in a mapper"
         untyped = [name for name in operation.needed if self._is_from_csv and _is_untyped(job, step, name)]
         self.numeric = tuple(name for name in untyped if name in operation.numeric)
         self.blank_keys = tuple(untyped) if isinstance(operation, Join) else ()
@@ -100,7 +102,7 @@ def _readers_of(step: Step) -> tuple[Any, ...]:
     return getattr(reader, "sides", (reader,))
 
 
-def readers_before(job: Job, step: Step) -> Iterator[Any]:
+def _readers_before(job: Job, step: Step) -> Iterator[Any]:
     """Yield the readers whose records reach a step."""
     seen: set[str] = set()
     waiting = [step]

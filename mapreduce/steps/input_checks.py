@@ -22,6 +22,7 @@ from mapreduce.job import Job, Step
 from mapreduce.plan import Split
 from mapreduce.readers.folders import folder_columns, folder_type
 from mapreduce.readers.rows import columns_like
+from mapreduce.steps.file_joins import divided_sources
 from mapreduce.steps.operations import LEFT, RIGHT, Join
 
 # The search for declared JSON fields usually ends in the first batch. It ends for certain after these.
@@ -52,26 +53,27 @@ def checked_sources(
         if isinstance(step.operation, Join) and step.after:
             _check_later_join(name, step, step.operation)
     for step in firsts:
+        if None in getattr(step.reader, "sides", ()):
+            raise JobDefinitionError("join: reader and right_reader must both be readers, such as Csv()")
         if isinstance(step.operation, Join):
-            _check_first_join(step.operation, sources)
-    read = _files_by_reader(firsts, sources)
+            _check_first_join(step.operation, divided_sources(job, step, sources))
+    read = _files_by_reader(job, sources)
     parquet = [file for _, reader, files in read if type(reader) is readers.Parquet for file in files]
     if parquet:
         from mapreduce.readers.lake_tables import live_files
 
         stale = set(parquet) - set(live_files(list(dict.fromkeys(parquet)), set(named), remarks, warn))
         sources = [source for source in sources if source not in stale] if stale else sources
-    for step, reader, files in _files_by_reader(firsts, sources):
-        _check_folders(reader, files, warn)
+    for step, reader, files in _files_by_reader(job, sources):
+        _check_folders(step, reader, files, warn)
         if type(reader) is readers.JsonLines and (reader.types or reader.columns):
             _check_json_fields(step, reader, files, warn)
     return list(sources)
 
 
-def _files_by_reader(
-    steps: list[Step], sources: Sequence[Source]
-) -> Iterator[tuple[Step, Any, Sequence[Source]]]:
-    for step in steps:
+def _files_by_reader(job: Job, every: Sequence[Source]) -> Iterator[tuple[Step, Any, Sequence[Source]]]:
+    for step in (step for step in job.steps.values() if not step.after):
+        sources = divided_sources(job, step, every)
         sides = getattr(step.reader, "sides", None)
         if sides is None or not isinstance(join := step.operation, Join):
             yield step, step.reader, sources
@@ -94,12 +96,12 @@ def _check_later_join(name: str, step: Step, join: Join) -> None:
         if not any(join.may_match(side, before) for before in step.after):
             raise JobDefinitionError(
                 f"step {name!r}: {join.table_name(side)!r} is none of the steps that this join reads "
-                f"({', '.join(map(repr, step.after))}); give the file a step of its own, and join the two "
-                "steps with Job(steps=…) and steps.as_step(…, after=[…])"
+                f"({', '.join(map(repr, step.after))}); to join a step with a file, write "
+                f"job.then(steps.join({step.after[0]!r}, FILE, on=…))"
             )
 
 
-def _check_folders(reader: Any, files: Sequence[Source], warn: Warn) -> None:
+def _check_folders(step: Step, reader: Any, files: Sequence[Source], warn: Warn) -> None:
     """Warn of columns in folder names that a reader leaves out, and refuse those of several types."""
     if type(reader) not in (readers.Csv, readers.JsonLines, readers.Parquet):
         return
@@ -108,23 +110,30 @@ def _check_folders(reader: Any, files: Sequence[Source], warn: Warn) -> None:
         for column, text in folder_columns(folder).items():
             if text is not None:
                 examples.setdefault(column, {}).setdefault(folder_type(text), f"{column}={text}")
+    option = "folder_types" if type(reader) is readers.Parquet else "types"
     for column, kinds in examples.items():
         folders = " and ".join(map(shown, kinds.values()))
-        if type(reader) is not readers.Parquet:
-            warn(f"only Parquet() makes a column of folder names such as {folders}; see task.input_path")
+        if type(reader) is not readers.Parquet and not _adds_folders(step):
+            warn(f"folder names such as {folders} give a mapper no column; it finds them in task.input_path")
         elif (
             len(kinds) > 1
             and column in (reader.columns or [column])
-            and column not in (reader.folder_types or ())
+            and column not in (getattr(reader, option) or ())
         ):
             raise InputError(
                 f"the folders {folders} give column {column!r} different types; "
-                f"read it with Parquet(folder_types={{{column!r}: str}})"
+                f"give the reader {option}={{{column!r}: str}}"
             )
+
+
+def _adds_folders(step: Step) -> bool:
+    return step.operation is not None and step.mapper is None
 
 
 def _check_json_fields(step: Step, reader: Any, files: Sequence[Source], warn: Warn) -> None:
     declared = list(dict.fromkeys([*(reader.columns or ()), *(reader.types or ())]))
+    if _adds_folders(step) and files:
+        declared = [name for name in declared if name not in folder_columns(files[0].name)]
     seen, is_all = _json_fields(replace(reader, columns=None, types=None, nulls=()), files, set(declared))
     needed = step.operation.needed if step.operation and step.mapper is None else ()
     for name in (name for name in declared if seen and name not in seen):

@@ -12,13 +12,12 @@ from typing import Any, ClassVar
 from mapreduce import readers
 from mapreduce.columns.rows import Names, check_columns
 from mapreduce.errors import InputError, JobDefinitionError
-from mapreduce.job import Job, Step
 from mapreduce.plan import Split
 from mapreduce.readers.batches import Batch
 from mapreduce.readers.field_types import UndeclaredFloat
+from mapreduce.readers.folders import folder_values
 from mapreduce.readers.rows import Row, columns_like
-from mapreduce.steps.csv_fields import readers_before
-from mapreduce.steps.operations import LEFT, Join, Operation, Top
+from mapreduce.steps.operations import LEFT, Join, Operation, Read, Top
 from mapreduce.stored_by_name import stored_by_name
 
 
@@ -62,10 +61,42 @@ def reader_of_task(reader: Any, operation: Operation) -> Any:
     """Return what reads the input of a step without a mapper. Unlike the step's reader, it never travels."""
     if type(reader) is readers.Csv and operation.undeclared:
         types = {**(reader.types or {}), **dict.fromkeys(operation.undeclared, UndeclaredFloat)}
-        return replace(reader, types=types)
-    if type(reader) is readers.Parquet and not isinstance(operation, Join):
+        reader = replace(reader, types=types)
+    if type(reader) is readers.Parquet and not isinstance(operation, (Join, Read)):
         return EvolvingParquet(reader, operation.needed)
-    return reader
+    return TextInFolders(reader) if type(reader) in (readers.Csv, readers.JsonLines, SideReaders) else reader
+
+
+class TextInFolders:
+    """Reads CSV or JSON lines without the columns that are in folder names; the attempt adds those."""
+
+    sides = ()  # tells `TableReader` to ask `of`
+
+    def __init__(self, reader: Any) -> None:
+        self._reader = reader
+
+    def folder_values(self, input_name: str) -> dict[str, Any]:
+        """Return the selected columns that a file's folders name, with their values."""
+        reader = self._reader
+        if isinstance(reader, SideReaders):
+            reader = reader.sides[reader.join.side_of(input_name)]
+        if type(reader) not in (readers.Csv, readers.JsonLines) or getattr(reader, "header", True) is False:
+            return {}
+        return folder_values(input_name, reader.columns, reader.types)
+
+    def of(self, split: Split) -> tuple[Any, Split] | None:
+        """Return a split's reader and what it reads."""
+        found = self._reader.of(split) if isinstance(self._reader, SideReaders) else (self._reader, split)
+        if found is None or not (known := self.folder_values(split.name)):
+            return found
+        reader, split = found
+        columns = [name for name in reader.columns or () if name not in known]
+        types = {name: kind for name, kind in (reader.types or {}).items() if name not in known}
+        return replace(reader, columns=columns or None, types=types or None), split
+
+    def batches(self, split: Split, batch_bytes: int) -> Iterator[Batch]:
+        if found := self.of(split):
+            yield from found[0].batches(found[1], batch_bytes)
 
 
 class EvolvingParquet:
@@ -88,12 +119,6 @@ class EvolvingParquet:
     def batches(self, split: Split, batch_bytes: int) -> Iterator[Batch]:
         batches: Iterator[Batch] = self._reader.batches_with(split, batch_bytes, self._needed, self.seen)
         return batches
-
-
-def type_remedy(job: Job, step: Step) -> str:
-    """Say how the user can change the type of a column that a step reads."""
-    can_declare = any(hasattr(reader, "types") for reader in readers_before(job, step))
-    return "the reader's types= or in a mapper" if can_declare else "a cast in a mapper"
 
 
 def with_join_hint(error: InputError, operation: Operation | None, reader: Any) -> InputError:
@@ -122,7 +147,9 @@ class SideReaders:
     batch_kinds: ClassVar[tuple[str, ...]] = ("records",)
 
     def __post_init__(self) -> None:
-        if any(isinstance(reader, type) or not hasattr(reader, "batches") for reader in self.sides):
+        # A join of a step with a file needs no left reader; `input_checks` refuses other such joins.
+        given = [reader for reader in self.sides if reader is not None]
+        if any(isinstance(reader, type) or not hasattr(reader, "batches") for reader in given):
             raise JobDefinitionError("join: reader and right_reader must both be readers, such as Csv()")
 
     @property

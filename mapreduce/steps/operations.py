@@ -136,7 +136,7 @@ class Join(Operation):
         Raises:
             InputError: the input belongs to neither table, or to both.
         """
-        left, right = _depth(self.left, input_name), _depth(self.right, input_name)
+        left, right = depth_of_match(self.left, input_name), depth_of_match(self.right, input_name)
         if left == right:
             both, also = ("both", "and") if left else ("neither", "nor")
             raise InputError(f"join: input {input_name!r} matches {both} {self.left!r} {also} {self.right!r}")
@@ -145,7 +145,7 @@ class Join(Operation):
     def may_match(self, side: int, step: str) -> bool:
         """Whether the pattern of a side can match the parts of a step."""
         pattern = self.table_name(side)
-        return bool(_depth(pattern, f"{step}/part-00000")) or "part-" in pattern
+        return bool(depth_of_match(pattern, f"{step}/part-00000")) or "part-" in pattern
 
     def table_name(self, side: int) -> str:
         """Return the pattern of a side."""
@@ -181,7 +181,14 @@ class Join(Operation):
         return {name: columns.get(name, (RIGHT if left else LEFT, name)) for name in self.select} or columns
 
 
-def _depth(pattern: str, input_name: str) -> int:
+@dataclass(frozen=True, kw_only=True)
+class Read(Operation):
+    """All rows of the inputs that match a pattern, for a later join on `key`; see `file_joins`."""
+
+    pattern: str
+
+
+def depth_of_match(pattern: str, input_name: str) -> int:
     """Return at which component of a path the last match of a pattern ends, 0 if there is none."""
     wanted, parts = (
         [part for part in path.removeprefix("ring:").split("/") if part not in ("", ".")]

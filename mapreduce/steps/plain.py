@@ -29,6 +29,7 @@ from mapreduce.steps.operations import (
     Distinct,
     Join,
     Operation,
+    Read,
     Top,
     check_absent,
     check_same_columns,
@@ -362,6 +363,19 @@ class _Top(PlainForm[Top]):
         return [tuple(map(row.get, self.names)) for row in self._combined(values)]
 
 
+class _Read(PlainForm[Read]):
+    combines = False
+
+    def _pairs(self, keys: list[Cells], rows: list[Row], _: int) -> Iterable[Pair]:
+        return zip(keys, map(dict, rows), strict=True)
+
+    def _names(self) -> Names:
+        return tuple(self._seen[LEFT])
+
+    def _rows(self, _: Cells, values: Iterable[Any]) -> Iterable[Cells]:
+        return (tuple(map(row.get, self.names)) for row in values)
+
+
 class _Join(PlainForm[Join]):
     combines = False
     sort_values = itemgetter(0)
@@ -447,4 +461,5 @@ _FORMS: dict[type, type[PlainForm[Any]]] = {
     Distinct: _Distinct,
     Top: _Top,
     Join: _Join,
+    Read: _Read,
 }

@@ -19,7 +19,7 @@ import xxhash
 
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError
 from mapreduce.outputs.result import Result
-from mapreduce.outputs.styles import PARQUET, Style, style_of
+from mapreduce.outputs.styles import CSV_HEADER, PARQUET, Style, style_of
 from p2p.client.connection import RENEW_S, SILENCE_S, Client
 from p2p.errors import NoPeerReached
 from p2p.messages import jobs as q
@@ -153,6 +153,11 @@ class SwarmResult(Result):
         if style.by_key or style.format == "parquet":
             files = "a file for each key" if style.by_key else "Parquet files"
             raise UsageError(f"{self._name} has {files}: name a directory with -o")
+        if style.format == CSV_HEADER:
+            from mapreduce.outputs.printing import print_with_one_header
+
+            print_with_one_header(self._files(), style.compress, stream)
+            return
         for file in self._files():
             self._print_part(file, stream)
         stream.flush()

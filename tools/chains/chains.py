@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from mapreduce import Job, batch, steps
+from mapreduce import Job, Step, batch, steps
 from tools.chains.tables import DIGITS, FLOAT, INT, KEY, KINDS, MONEY, UNIQUE, WORDS, Kind, write_table
 
 # DuckDB may round a mean differently, so it is never a key or a term of a sum.
@@ -69,12 +69,19 @@ class Chain:
         }
         rows = self._joined_tables() if random.random() < 0.45 else self._first_step()
         for _ in range(random.choice((0, 1, 1, 2, 3))):
-            rows = self._diamond(rows) if random.random() < 0.1 else self._any_step(rows)
+            rows = random.choices((self._any_step, self._diamond, self._joined_file), (8, 1, 1))[0](rows)
         self.result = rows
 
     def job(self, *, plain: bool) -> Job:
         """Return the chain as a job."""
-        return Job(steps={name: steps.as_step(call(plain=plain), after) for name, after, call in self.calls})
+        graph: dict[str, Step] = {}
+        for name, after, call in self.calls:
+            job = call(plain=plain, name=name)
+            if after and "right_reader" in call.keywords:
+                graph = dict(Job(steps=graph).then(job).steps)
+            else:
+                graph[name] = steps.as_step(job, after)
+        return Job(steps=graph)
 
     def __str__(self) -> str:
         lines = [
@@ -110,6 +117,17 @@ class Chain:
         left, right = (Rows("", table.columns, table.sql) for table in tables)
         return self._join(left, right, [KEY], reader=tables[0].reader, right_reader=tables[1].reader)
 
+    def _joined_file(self, rows: Rows) -> Rows:
+        """Join a step with one more table."""
+        forms = [form for form, kinds in KINDS.items() if rows.columns.get(KEY) in kinds]
+        if not forms or rows.has_more or (self.directory / "c").exists():
+            return self._any_step(rows)
+        key = rows.columns[KEY]
+        table = write_table(
+            self.random, self.directory / "c", self.random.choice(forms), key, is_mapped=False
+        )
+        return self._join(rows, Rows("", table.columns, table.sql), [KEY], right_reader=table.reader)
+
     def _diamond(self, rows: Rows) -> Rows:
         """Join two summaries of the same rows."""
         by = self._some(rows, 1, 2)
@@ -120,11 +138,13 @@ class Chain:
     def _any_step(self, rows: Rows, **options: Any) -> Rows:
         by = self._some(rows, 0, 2)
         step = self.random.choice((self._aggregate, self._aggregate, self._top, self._distinct, self._count))
-        return step(rows, by, **options)  # type: ignore[operator,no-any-return]
+        return step(rows, by, **options)
 
     def _some(self, rows: Rows, least: int, most: int) -> list[str]:
         names = [name for name, kind in rows.columns.items() if kind is not MEAN]
-        return self.random.sample(names, min(len(names), self.random.randint(least, most)))
+        some = self.random.sample(names, min(len(names), self.random.randint(least, most)))
+        prefers_key = some and KEY in names and KEY not in some and self.random.random() < 0.3
+        return [KEY, *some[1:]] if prefers_key else some
 
     def _comparable(self, rows: Rows, options: dict[str, Any]) -> list[str]:
         """Return the columns for `min`, `max` and `top`. A first step needs a declaration to take text."""
@@ -181,12 +201,14 @@ class Chain:
 
     def _join(self, left: Rows, right: Rows, on: list[str], **options: Any) -> Rows:
         how = self.random.choice(("inner", "left", "right", "outer"))
-        tables = left.step or "a", right.step or "b"
+        tables = left.step or "a", right.step or ("c" if left.step else "b")
         name = self._add([left, right], steps.join, *tables, on, how=how, **options)
         columns = dict(left.columns)
         fields = [f"coalesce(l.{one}, r.{one}) as {one}" if one in on else f"l.{one}" for one in columns]
         for one in (one for one in right.columns if one not in on):
-            free = f"{one}_right" if one in columns else one
+            free = one
+            while free in columns:
+                free += "_right"
             columns[free] = right.columns[one]
             fields.append(f"r.{one} as {free}")
         blank = " and l.{0} <> ''"

@@ -59,6 +59,7 @@ KEY, UNIQUE, FOLDER = "k", "id", "year"
 NULL_WORD = "NA"
 
 Row = dict[str, Any]
+Files = dict[Path, list[Row]]
 
 
 @dataclass(frozen=True)
@@ -99,63 +100,74 @@ def write_table(random: Random, folder: Path, form: str, key: Kind, *, is_mapped
         for size in sizes
     ]
     folder.mkdir()
+    has_folders = random.random() < 0.3 and (form == "parquet" or not is_mapped)
+    paths = []
+    for number in range(len(files)):
+        parent = folder / f"{FOLDER}={random.choice((2023, 2024))}" if has_folders else folder
+        parent.mkdir(exist_ok=True)
+        paths.append(parent / str(number))
+    stored = dict(zip(paths, files, strict=True))
+    source = f"'{folder}/**', hive_partitioning={has_folders}"
+    folders = {FOLDER: INT} if has_folders else {}
     if form == "parquet":
-        return _parquet(random, folder, columns, files, may_lack=not is_mapped)
+        _write_parquet(random, columns, stored, may_lack=not is_mapped)
+        return Table(columns | folders, Parquet(), f"from read_parquet({source}, union_by_name=true)")
     if form == "csv":
-        return _csv(random, folder, columns, files)
-    return _json(random, folder, columns, files, is_typed=form != "json")
+        _write_csv(random, columns, stored)
+        return _csv(columns, folders, source, is_multiline=random.random() < 0.5)
+    _write_json(random, columns, stored)
+    return _json(columns, folders, source, is_typed=form != "json")
 
 
-def _parquet(
-    random: Random, folder: Path, columns: dict[str, Kind], files: list[list[Row]], *, may_lack: bool
-) -> Table:
-    has_folders = random.random() < 0.3
-    for number, rows in enumerate(files):
+def _write_parquet(random: Random, columns: dict[str, Kind], files: Files, *, may_lack: bool) -> None:
+    for number, (path, rows) in enumerate(files.items()):
         names = random.sample(list(columns), len(columns))
         names = [name for name in names if name == KEY or not (number and may_lack and random.random() < 0.1)]
         arrays = {
             name: pa.array([row[name] for row in rows], random.choice(columns[name].stored)) for name in names
         }
-        parent = folder / f"{FOLDER}={random.choice((2023, 2024))}" if has_folders else folder
-        parent.mkdir(exist_ok=True)
-        is_old = random.random() < 0.2
-        pq.write_table(pa.table(arrays), parent / str(number), 7, use_deprecated_int96_timestamps=is_old)
-    sql = f"from read_parquet('{folder}/**', union_by_name=true, hive_partitioning={has_folders})"
-    return Table(columns | ({FOLDER: INT} if has_folders else {}), Parquet(), sql)
+        pq.write_table(pa.table(arrays), path, 7, use_deprecated_int96_timestamps=random.random() < 0.2)
 
 
-def _csv(random: Random, folder: Path, columns: dict[str, Kind], files: list[list[Row]]) -> Table:
+def _write_csv(random: Random, columns: dict[str, Kind], files: Files) -> None:
     def field(value: Any, kind: Kind) -> Any:
         if value is None:
             return NULL_WORD if kind.sql == "varchar" or random.random() < 0.5 else ""
         return value
 
-    for number, rows in enumerate(files):
+    for path, rows in files.items():
         names = random.sample(list(columns), len(columns))
-        with open(folder / str(number), "w", newline="", encoding="utf-8") as file:
+        with open(path, "w", newline="", encoding="utf-8") as file:
             csv.writer(file).writerows([names, *([field(row[n], columns[n]) for n in names] for row in rows)])
-    types = {name: kind.declared for name, kind in columns.items() if kind.declared}
-    fields = ", ".join(
-        name if kind.sql == "varchar" else f"nullif({name}, '')::{kind.sql} as {name}"
-        for name, kind in columns.items()
-    )
-    options = f"""header=true, delim=',', quote='"', escape='"', all_varchar=true, nullstr='{NULL_WORD}'"""
-    sql = f"select {fields} from read_csv('{folder}/*', union_by_name=true, {options})"
-    return Table(columns, Csv(types=types, nulls=[NULL_WORD], multiline=random.random() < 0.5), sql)
 
 
-def _json(
-    random: Random, folder: Path, columns: dict[str, Kind], files: list[list[Row]], *, is_typed: bool
-) -> Table:
-    for number, rows in enumerate(files):
+def _write_json(random: Random, columns: dict[str, Kind], files: Files) -> None:
+    first = next(iter(files.values()))[0]
+    for path, rows in files.items():
         lines = []
         for row in rows:
             names = random.sample(list(columns), len(columns))
-            is_whole = row is files[0][0] or random.random() < 0.5
+            is_whole = row is first or random.random() < 0.5
             record = {name: row[name] for name in names if is_whole or row[name] is not None}
             lines.append(json.dumps(record, default=str) + "\n")
-        (folder / str(number)).write_text("".join(lines))
-    types: Any = {name: kind.declared for name, kind in columns.items()}
+        path.write_text("".join(lines))
+
+
+def _csv(columns: dict[str, Kind], folders: dict[str, Kind], source: str, *, is_multiline: bool) -> Table:
+    types = {name: kind.declared for name, kind in columns.items() if kind.declared}
+    fields = ", ".join(
+        name if kind.sql == "varchar" else f"nullif({name}::varchar, '')::{kind.sql} as {name}"
+        for name, kind in (columns | folders).items()
+    )
+    options = f"""header=true, delim=',', quote='"', escape='"', all_varchar=true, nullstr='{NULL_WORD}'"""
+    sql = f"select {fields} from read_csv({source}, union_by_name=true, {options})"
+    return Table(columns | folders, Csv(types=types, nulls=[NULL_WORD], multiline=is_multiline), sql)
+
+
+def _json(columns: dict[str, Kind], folders: dict[str, Kind], source: str, *, is_typed: bool) -> Table:
+    types: Any = {name: kind.declared for name, kind in (columns | folders).items()}
     fields = ", ".join(f"{name}: '{kind.sql}'" for name, kind in columns.items())
-    sql = f"from read_json('{folder}/*', format='newline_delimited', columns={{{fields}}})"
-    return Table(columns, JsonLines(columns=list(columns), types=types) if is_typed else JsonLines(), sql)
+    sql = f"from read_json({source}, format='newline_delimited', columns={{{fields}}})"
+    return Table(
+        columns | folders, JsonLines(columns=list(types), types=types) if is_typed else JsonLines(), sql
+    )

@@ -24,7 +24,7 @@ from mapreduce.readers.batches import Batch, ListBatch
 from mapreduce.readers.first_records import FirstRecords, whole_batch
 from mapreduce.shuffle.run_format import ARROW_CODEC, ROWS_CODEC, RunWriter, decode_block, read_payloads
 from mapreduce.steps.csv_fields import CsvFields
-from mapreduce.steps.inputs import EvolvingParquet, reader_of_task, type_remedy, with_join_hint
+from mapreduce.steps.inputs import EvolvingParquet, TextInFolders, reader_of_task, with_join_hint
 from mapreduce.tasks.attempts.attempt import CHUNK_PAIRS, Attempt, cuts_of
 from mapreduce.values.columns import short_repr
 from mapreduce.values.keeping import keep
@@ -59,9 +59,11 @@ class RowAttempt(Attempt):
             step.reader.reader if isinstance(step.reader, FirstRecords) else step.reader or Text()
         )
         self._given_reader = self._reader
+        self._fields = CsvFields(job, step)  # before the readers are wrapped
         if step.operation is not None and step.mapper is None:
             self._reader = reader_of_task(self._reader, step.operation)
         self._evolving = self._reader if isinstance(self._reader, EvolvingParquet) else None
+        self._in_folders = self._reader if isinstance(self._reader, TextInFolders) else None
         self._has_python_mapper = not (step.mapper in (None, identity) or is_arrow(step.mapper))
         self._reads_tables = not self._has_python_mapper and (
             is_arrow(step.mapper) or runs_on_arrow(job, step)
@@ -84,13 +86,16 @@ class RowAttempt(Attempt):
         except InputError as error:
             raise with_join_hint(error, self._step.operation, self._given_reader) from None
 
+    def _folder_values(self, file: Split) -> dict[str, Any]:
+        return self._in_folders.folder_values(file.name) if self._in_folders else {}
+
     def _mapped_items(self, file: Split) -> Iterator[Any]:
         """Yield the tables, dicts or pairs that a Python mapper makes of one file."""
         return map(itemgetter(1), chain.from_iterable(Attempt._streams(self, file)))
 
     def _mapped_tables(self, file: Split, key: Names = ()) -> Iterator[Any]:
         """Yield the tables that the mapper, if any, makes of one file."""
-        from mapreduce.columns.conversion import tables_among
+        from mapreduce.columns.conversion import tables_among, with_constants
         from mapreduce.columns.reduction import called
 
         if self._has_python_mapper:
@@ -104,7 +109,7 @@ class RowAttempt(Attempt):
             else:
                 table = self._counted(table if whole is some else table.slice(0, len(some.records)))
             if not is_arrow(self._step.mapper):
-                yield table
+                yield with_constants(table, self._folder_values(file)) if table.num_columns else table
             elif len(table):  # whether a split has no rows depends on the split size
                 yield from called(self._step.mapper, table, key)
 
@@ -156,8 +161,7 @@ class PlainAttempt(RowAttempt):
         assert step.operation is not None
         self._is_typed = has_typed_rows(job, step)
         self._form = form = plain_form(step.operation, self._setup.partitions, is_typed=self._is_typed)
-        self._fields = CsvFields(job, step)
-        form.blank_keys, form.remedy = self._fields.blank_keys, type_remedy(job, step)
+        form.blank_keys, form.remedy = self._fields.blank_keys, self._fields.remedy
         reducer: Any = form.reducer
         self._step = replace(
             self._step,
@@ -203,13 +207,15 @@ class PlainAttempt(RowAttempt):
             for some in self._batches((file,)):
                 records = self._good_records(some, self._check)
                 rows = [{name: record} for record in records] if name else list(map(_row, records))
-                yield getattr(whole_batch(some), "columns", None), rows
+                names = getattr(whole_batch(some), "columns", None)
+                if known := self._folder_values(file):
+                    names = names and tuple(dict.fromkeys([*names, *known]))
+                    rows = [{**row, **known, **row} for row in rows]
+                yield names, rows
 
     def _write(self, pairs: Iterator[Pair], file: BinaryIO) -> None:
-        from mapreduce.outputs.cells import cell_of
-        from mapreduce.outputs.formats import encoded
+        from mapreduce.columns.row_encoding import encoded_rows
         from mapreduce.outputs.part_writing import write_columns, write_encoded
-        from mapreduce.values.json_text import text_of
 
         output = self._output_rows(pairs)
         style = style_of(self._setup.out_format) if self._setup.out_format else None
@@ -220,14 +226,8 @@ class PlainAttempt(RowAttempt):
             self._finish_run(writer)
         elif style.format == PARQUET:
             write_columns((rows.columns for rows in output), style.compress, file)
-        elif style.format == "csv":
-            cells = chain.from_iterable(zip(*rows.columns.values(), strict=True) for rows in output)
-            lines = ((None, ",".join([cell_of(value, text_of) for value in row])) for row in cells)
-            write_encoded(encoded("lines", lines), style.compress, file)
         else:
-            write_encoded(
-                encoded(style.format, chain.from_iterable(map(Rows.pairs, output))), style.compress, file
-            )
+            write_encoded(encoded_rows(style.format, output), style.compress, file)
 
     def _output_rows(self, pairs: Iterator[Pair]) -> Iterator[Rows]:
         """Yield at least one chunk, which has the column names even if there is no row."""

@@ -17,7 +17,7 @@ from mapreduce.columns.arrays import resized, table_of, taken
 from mapreduce.columns.blocks import read_tables, write_block
 from mapreduce.columns.checks import writes_tables
 from mapreduce.columns.conversion import keys_of, rows_in_chunks
-from mapreduce.columns.encoding import encoded_table
+from mapreduce.columns.encoding import encoded_tables
 from mapreduce.columns.ordering import group
 from mapreduce.columns.reduction import CALL_BYTES, Reduction, UserReduction
 from mapreduce.columns.rows import Names, key_among, names_of
@@ -40,8 +40,6 @@ from mapreduce.shuffle.heavy_keys import LEAST_IN_SAMPLE, SAMPLE_KEYS, HeavyKeys
 from mapreduce.shuffle.run_format import BLOCK_BYTES, RunWriter
 from mapreduce.steps import aggregates, joins, operations
 from mapreduce.steps.column_fields import with_csv_types, with_one_zero
-from mapreduce.steps.csv_fields import CsvFields
-from mapreduce.steps.inputs import type_remedy
 from mapreduce.tasks.attempts.row_attempt import RowAttempt
 from mapreduce.tasks.orders import MapOrder, ReduceOrder, SampleOrder
 from mapreduce.tasks.task_files import stay_one
@@ -59,6 +57,7 @@ _REDUCTIONS: dict[type, Any] = {
     operations.CountDistinct: aggregates.CountDistinctColumns,
     operations.Distinct: aggregates.DistinctColumns,
     operations.Top: aggregates.TopColumns,
+    operations.Read: lambda operation: Reduction(operation.key),
 }
 
 
@@ -70,10 +69,8 @@ class TableAttempt(RowAttempt):
         step = self._step
         self._writes_tables = writes_tables(step)
         self._reduction: Reduction = UserReduction(step, names_of("key", step.key))
-        self._fields = CsvFields(job, job.steps[self._setup.step]) if step.operation else None
-        if self._fields and isinstance(step.operation, operations.Join):
-            remedy = type_remedy(job, job.steps[self._setup.step])
-            self._reduction = joins.JoinColumns(step.operation, self._fields.blank_keys, remedy)
+        if isinstance(step.operation, operations.Join):
+            self._reduction = joins.JoinColumns(step.operation, self._fields.blank_keys, self._fields.remedy)
         elif step.operation is not None:
             self._reduction = _REDUCTIONS[type(step.operation)](step.operation)
         self._has_whole_rows = getattr(step.operation, "by_name", False)
@@ -84,7 +81,7 @@ class TableAttempt(RowAttempt):
     def _tables(self, split: Split) -> Iterator[pa.Table]:
         for file in split.files or (split,):
             for table in self._mapped_tables(file, self._reduction.key):
-                if self._fields and self._step.operation:
+                if self._step.operation is not None:
                     table = with_csv_types(table, self._fields)
                     table = with_one_zero(table, self._step.operation.grouped(table.column_names))
                 if table.num_columns or len(table):
@@ -198,8 +195,7 @@ class TableAttempt(RowAttempt):
 
             write_parquet(tables, file, style.compress)
         else:
-            pieces = (encoded_table(style.format, table, self._key_of(table)) for table in tables)
-            write_encoded(chain.from_iterable(pieces), style.compress, file)
+            write_encoded(encoded_tables(style.format, tables, self._key_of), style.compress, file)
 
     def _with_columns(self, tables: Iterator[pa.Table]) -> Iterator[pa.Table]:
         for table in tables:

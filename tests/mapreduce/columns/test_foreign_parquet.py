@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from mapreduce import Csv, Job, JobError, Parquet, steps
+from mapreduce import Csv, Job, JobError, JsonLines, Parquet, steps
 from mapreduce.inputs.remarks import Remark, Remarks
 from mapreduce.job import identity
 from mapreduce.readers.lake_tables import live_files
@@ -54,11 +54,24 @@ def test_a_column_of_the_file_goes_before_a_folder_name(tmp_path: Path) -> None:
     assert rows(steps.distinct(reader=Parquet()), write(tmp_path / "v=7/0", v=[1])) == [{"v": 1}]
 
 
-def test_other_readers_warn_of_columns_in_folder_names(tmp_path: Path) -> None:
+@both_forms
+@pytest.mark.parametrize("text", ["v\n1\n", '{"v": 1}\n'])
+def test_folders_of_text_files_are_columns_too(tmp_path: Path, plain: bool, text: str) -> None:
+    for year in (2023, 2024):
+        (tmp_path / f"year={year}").mkdir()
+        (tmp_path / f"year={year}/a").write_text(text)
+    kind = Csv if text.startswith("v") else JsonLines
+    found = rows(steps.distinct(reader=kind(types={"v": int}), plain=plain), tmp_path)
+    assert found == [{"v": 1, "year": 2023}, {"v": 1, "year": 2024}]
+    found = rows(steps.count("year", reader=kind(types={"year": str}), plain=plain), tmp_path)
+    assert found == [{"year": "2023", "count": 1}, {"year": "2024", "count": 1}]
+
+
+def test_a_mapper_of_text_files_is_warned_of_columns_in_folder_names(tmp_path: Path) -> None:
     (tmp_path / "year=2024").mkdir()
     (tmp_path / "year=2024/a.csv").write_text("v\n1\n")
     warnings: list[str] = []
-    rows(steps.distinct(reader=Csv()), tmp_path, on_message=warnings.append)
+    rows(Job(unchanged, reader=Csv()), tmp_path, on_message=warnings.append)
     assert ["year=2024" in line for line in warnings] == [True]
 
 

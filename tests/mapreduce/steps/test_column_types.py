@@ -86,6 +86,7 @@ def test_an_empty_key_matches_only_if_it_is_declared_as_text(tmp_path: Path, pla
     written(tmp_path, a="k,v|,1|x,2", b="k,w|,3|x,4")
     outer = steps.join("a", "b", "k", how="outer", reader=Csv(), plain=plain)
     assert values(outer, tmp_path) == [("", "1", None), ("", None, "3"), ("x", "2", "4")]
+    assert values(steps.join("a", "b", "k", reader=Csv(), plain=plain), tmp_path, limit=3) == []
     declared = steps.join("a", "b", "k", reader=Csv(types={"k": str}), plain=plain)
     assert values(declared, tmp_path) == [("", "1", "3"), ("x", "2", "4")]
 
