@@ -129,6 +129,8 @@ class Swim:
         self._leave_at = inf
         self._deadline = inf
         self._scheduled_version = -1
+        self.closed: dict[NodeId, bool] = {}
+        """The members that hung up and were silent since; True if their hosts then refused a connection."""
 
     # ------------------------------------------------------------------ what the shell calls
 
@@ -162,6 +164,7 @@ class Swim:
             return []
         self._wake(now)
         out: list[Effect] = []
+        self.closed.pop(sender, None)
         if sender == self._beliefs.me.id:
             self._on_double(message, out)
         else:
@@ -193,6 +196,7 @@ class Swim:
             return []
         self._wake(now)
         out: list[Effect] = []
+        self.closed = {one: gone for one, gone in {node: False, **self.closed}.items() if self.get(one)}
         self._detector.hung_up(node, now, out)
         self._schedule(now)
         return out
@@ -203,6 +207,9 @@ class Swim:
             return []
         self._wake(now)
         out: list[Effect] = []
+        self.closed.update(
+            {one.id: True for one in self.view if one.address == address and one.id in self.closed}
+        )
         self._detector.refused(address, now, out)
         self._schedule(now)
         return out

@@ -50,6 +50,7 @@ PAUSE_S: Final = 0.05
 ASK_AGAIN_S: Final = 0.5
 SILENT_S: Final = 1.0  # a check waits this long for members that it may not need
 IN_TOUCH_S: Final = CHECK_EVERY_S + 2.0
+PAUSED_S: Final = 2.0  # the service is ticked every second
 HAND_OVER_S: Final = 3.0
 CLOCK_MARGIN_S: Final = 3600.0
 NO_FILE: Final = "0" * 40
@@ -104,7 +105,8 @@ class Confirming:
         self._rumoured: dict[NodeId, Parting] = {}  # known to others; we may still lack their entries
         self._heard_at_s: dict[NodeId, float] = {}
         self._shared_at_s: dict[NodeId, float] = {}
-        self._killed: set[NodeId] = set()
+        self._hung_up: set[NodeId] = set()  # while we were in touch
+        self._ticked_at = self._woke_at = now
         self._seen: tuple[int, frozenset[NodeId]] = (-1, frozenset())
         self._save_error = ""
 
@@ -183,7 +185,8 @@ class Confirming:
         missing = {node for node in own.nodes if node not in lists}
         if len(own.nodes) == 2 and self._context.me in own.nodes:
             return missing.isdisjoint(member.id for member in self._context.view.alive)
-        return missing <= self._killed | self._left()
+        killed = {node for node in self._hung_up if self._context.swim.closed.get(node)}
+        return missing <= killed | self._left()
 
     def absent(self) -> list[NodeId]:
         """Return the voters of the latest known list that are not in the ring."""
@@ -255,7 +258,6 @@ class Confirming:
         self._heard_at_s[sender] = self._context.clock.at(now)
         if report.state == self._catalogue.state:
             self._shared_at_s[sender] = self._heard_at_s[sender]
-        self._killed.discard(sender)
         is_news = before is None or (before.voters, before.parting) != (report.voters, report.parting)
         if is_news and self._needs_change():
             self._check_soon()
@@ -425,6 +427,10 @@ class Confirming:
 
     def tick(self, now: float) -> None:
         """Repeat what is unanswered, and keep our own check going."""
+        if now - self._ticked_at > PAUSED_S:
+            self._woke_at = now
+            self._check_soon()
+        self._ticked_at = now
         if self._has_news():
             self._look_around(now)
         own = self._own
@@ -453,15 +459,15 @@ class Confirming:
                 self._due_at = min(self._due_at, now + 2 * PAUSE_S)
 
     def _has_news(self) -> bool:
-        return self._seen != (self._context.swim.version, self._context.swim.refusing)
+        return self._seen != (self._context.swim.version, frozenset(self._context.swim.closed))
 
     def _look_around(self, now: float) -> None:
         """Membership has news."""
         swim, here = self._context.swim, self._context.here()
-        self._seen = swim.version, swim.refusing
-        if self.is_in_touch(now):
-            self._killed |= swim.refusing
-        self._killed &= set(self.voters.own.nodes)
+        self._seen = swim.version, frozenset(swim.closed)
+        if self.is_in_touch(now) and self._passed_at >= self._woke_at:
+            self._hung_up.update(swim.closed)
+        self._hung_up.intersection_update(swim.closed)
         self._reports = {node: report for node, report in self._reports.items() if node in here}
         if len(here) > 1:
             self._met_at = min(self._met_at, now)

@@ -135,6 +135,22 @@ def test_a_peer_that_is_cut_off_from_the_majority_neither_reads_nor_names(ring: 
     assert read(ring, "c") == "2"
 
 
+@pytest.mark.parametrize(("paused_s", "found"), [(0.0, "1"), (3.0, "quorum")])
+def test_the_last_peer_serves_reads_if_it_saw_the_others_being_killed(
+    ring: MemorySwarm, paused_s: float, found: str
+) -> None:
+    start(ring, "abc")
+    assert name(ring, "a", "1") == ""
+    ring.run(0.5)
+    ring.now += paused_s
+    swim = ring.nodes["c"].peer.swim
+    for node in [ring.nodes[one] for one in "ab"]:
+        ring.crash(node.id)
+        swim.hung_up(node.id, ring.now)
+        swim.refused(node.end.address, ring.now)
+    assert (read(ring, "c"), name(ring, "c", "2")) == (found, "quorum")
+
+
 def test_a_peer_that_cannot_store_what_it_missed_says_so(
     ring: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
