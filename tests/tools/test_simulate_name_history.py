@@ -18,8 +18,8 @@ def read(size: int | None, at: float, version: int = 0) -> Read:
     return Read("name", size, at, at + 0.1, "get", version)
 
 
-def is_right(writes: list[Write], reads: list[Read], lag_s: float = 0.0) -> bool:
-    return not list(problems(writes, reads, lag_s))
+def is_right(writes: list[Write], reads: list[Read]) -> bool:
+    return not list(problems(writes, reads))
 
 
 @pytest.mark.parametrize(("size", "right"), [(None, False), (1, False), (2, True), (3, False)])
@@ -28,8 +28,8 @@ def test_after_a_put_is_done_only_its_file_may_be_read(size: int | None, right: 
 
 
 @pytest.mark.parametrize("size", [1, 2])
-def test_during_a_put_and_within_the_lag_either_file_may_be_read(size: int) -> None:
-    assert is_right([write(1, 0, 1), write(2, 5, 6)], [read(size, 5.5), read(size, 6.5)], lag_s=1.0)
+def test_during_a_put_either_file_may_be_read(size: int) -> None:
+    assert is_right([write(1, 0, 1), write(2, 5, 6)], [read(size, 5.5)])
 
 
 @pytest.mark.parametrize("size", [1, 2])

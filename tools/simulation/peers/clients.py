@@ -205,6 +205,7 @@ class Users:
                         ttl_s=ttl_s,
                         out_format="text",
                         code=call.task.code,
+                        on_message=self._note,
                         params={"run": f"{number}"} if task.name == "locked" else None,
                     )
                 except (JobError, PeerError) as error:

@@ -102,6 +102,8 @@ class Network:
         self.parted_until = -1e9
         self.blocked: set[tuple[str, str]] = set()
         """(from, to), by names of hosts: what is swallowed without a word."""
+        self.lossless: set[str] = set()
+        """Hosts that lose no frame, neither sent nor received."""
         self.slow: dict[str, float] = {}
         """By name of a host: how much longer frames from other peers take to reach it, in seconds."""
         self._random = random
@@ -153,7 +155,7 @@ class Network:
             arrive: hands it over; returns None when it is done with, "" to try again.
         """
         faults, random = self.faults, self._random
-        if faults.lost and random.random() < faults.lost:
+        if faults.lost and random.random() < faults.lost and self.lossless.isdisjoint((source.host, host)):
             self._count("lost message")
             return
         at = self.kernel.now + 0.000_1 + random.random() * 0.000_4

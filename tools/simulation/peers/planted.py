@@ -8,11 +8,22 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from p2p.engine.ring_clock import RingClock
+from p2p.files import history
 from p2p.files import service as ring_files
 from p2p.files.catching_up import CatchingUp
 from p2p.files.claim_file import ClaimFile
+from p2p.files.comparing import Comparisons
+from p2p.files.confirming import Confirming
+from p2p.files.job_inputs import JobInputs
+from p2p.files.service import RingFiles
+from p2p.files.voter_file import VoterFile
+from p2p.files.voters import Remembered
+from p2p.jobs import groups, pair_rules
+from p2p.jobs.result_keeper import ResultKeeper
+from p2p.jobs.result_records import ResultRecords
 from p2p.peer import handover
 from p2p.process import runner
+from p2p.storage.votes import VoteStore
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.long.stories import STORM
 
@@ -39,9 +50,142 @@ def _own_clock(_directory: Path, *, others_known: int) -> RingClock:
     return RingClock(time.time(), time.monotonic(), others_known=others_known, is_sure=True)
 
 
+def _answers(where: object, name: str, value: object) -> Callable[[Interception], None]:
+    """Return a patch by which a function does nothing but return a value."""
+    return lambda interception: interception.replace(where, name, lambda *_, **__: value)
+
+
+def _first_batch_only(method: str, queue: str) -> Callable[[Interception], None]:
+    """Return a patch by which a result keeper drops what one turn leaves in a queue."""
+    real = getattr(ResultKeeper, method)
+
+    def once(self: ResultKeeper, now: float) -> None:
+        real(self, now)
+        getattr(self, queue).clear()
+
+    return lambda interception: interception.replace(ResultKeeper, method, once)
+
+
+_OF_NAMES = (
+    Plant(
+        "reads-unconfirmed",
+        "a peer answers reads without asking whether it is behind",
+        _answers(Confirming, "may_read", True),
+        "behind",
+    ),
+    Plant(
+        "reads-during-comparison",
+        "a peer answers before it has fetched the names that it lacks",
+        _answers(Comparisons, "has_all_of", True),
+        "behind",
+    ),
+    Plant(
+        "versions-begin-again",
+        "a name that was forgotten begins at version 1",
+        _answers(RingFiles, "_least_version", 0),
+        "absence",
+    ),
+    Plant(
+        "old-names-spread",
+        "a peer that was away for weeks keeps names that were removed meanwhile",
+        _answers(RingFiles, "_drop_outdated", None),
+        "absence",
+    ),
+    Plant(
+        "voters-forgotten",
+        "the first peer up after an outage is a majority",
+        _answers(VoterFile, "load", Remembered()),
+        "outage",
+    ),
+    Plant(
+        "repeats-take-effect",
+        "a repeated put or rm is taken for a new one",
+        _answers(history, "has_replaced", False),
+        "repeat",
+    ),
+    Plant(
+        "losers-dropped",
+        "the file that loses a conflict is deleted",
+        _answers(history, "are_in_conflict", False),
+        "conflict",
+    ),
+)
+
+_OF_RESULTS = (
+    Plant(
+        "records-not-copied",
+        "an ended job's record stays with its first keepers",
+        _answers(ResultKeeper, "_order_records", None),
+        "succession",
+    ),
+    Plant(
+        "records-not-stored",
+        "a peer that restarts has lost the records of ended jobs",
+        _answers(ResultRecords, "load", None),
+        "shrink",
+    ),
+    Plant(
+        "growth-ignored",
+        "a result gets no more copies when the ring grows",
+        _answers(ResultKeeper, "_ring_has_grown", False),
+        "succession",
+    ),
+    Plant(
+        "few-results-repaired",
+        "only one batch of results is repaired after a loss",
+        _first_batch_only("_review_batch", "_to_review"),
+        "succession",
+    ),
+    Plant(
+        "few-results-handed-over",
+        "a peer that leaves hands over one batch of results",
+        _first_batch_only("_hand_over_batch", "_to_hand_over"),
+        "shrink",
+    ),
+    Plant(
+        "results-not-handed-over",
+        "a peer leaves without handing over its results",
+        _answers(ResultKeeper, "_hand_over", None),
+        "shrink",
+    ),
+    Plant(
+        "inputs-not-kept",
+        "a job's input is neither kept nor repaired once it has no name",
+        _answers(JobInputs, "get", None),
+        "inputs",
+    ),
+    Plant(
+        "inputs-not-announced",
+        "only peers that know a job keep its unnamed inputs",
+        _answers(JobInputs, "_announce", None),
+        "inputs",
+    ),
+)
+
+_OF_PAIRS = (
+    Plant(
+        "no-pairs", "one of two peers keeps a job's record", _answers(groups, "forms_pairs", False), "pair"
+    ),
+    Plant(
+        "locks-go-on-alone",
+        "a job that holds a lock continues on both sides of a cut",
+        _answers(pair_rules, "obstacle", ""),
+        "pair-lock",
+    ),
+    Plant(
+        "old-votes-count",
+        "a peer that is restored from a backup keeps its votes",
+        _answers(VoteStore, "begin_anew", None),
+        "backup",
+    ),
+)
+
 PLANTS: dict[str, Plant] = {
     plant.name: plant
     for plant in (
+        *_OF_NAMES,
+        *_OF_RESULTS,
+        *_OF_PAIRS,
         Plant(
             "leavers-do-not-wait",
             "a peer leaves although a running job needs its vote",

@@ -10,8 +10,6 @@ a write that had begun, was not refused, and is not overwritten.
 This one rule catches stale reads, listings with missing files, names that come back after a removal, and a
 repeated put that takes effect twice. A put without --force that succeeds counts as a read that found no file.
 A second rule: the version of a name never goes back.
-
-A write is done when a majority has it. The other peers get it a moment later, so a read may lag by `lag_s`.
 """
 
 from __future__ import annotations
@@ -62,22 +60,22 @@ class Read:
     version: int = 0
 
 
-def problems(writes: Sequence[Write], reads: Sequence[Read], lag_s: float) -> Iterator[str]:
+def problems(writes: Sequence[Write], reads: Sequence[Read]) -> Iterator[str]:
     """Yield each broken promise."""
     for name in sorted({call.name for call in writes}):
         mine = [write for write in writes if write.name == name and write.outcome is not Done.NO]
         seen = [read for read in reads if read.name == name]
         for read in seen:
-            yield from _wrong_content(read, mine, seen, lag_s)
+            yield from _wrong_content(read, mine, seen)
         for write in mine:
             if write.outcome is Done.YES and not write.replaces:
                 free = Read(name, None, write.began_at, write.ended_at, f"the {write}, without --force,")
-                yield from _wrong_content(free, [one for one in mine if one is not write], seen, 0.0)
-        yield from _wrong_versions(mine, seen, lag_s)
+                yield from _wrong_content(free, [one for one in mine if one is not write], seen)
+        yield from _wrong_versions(mine, seen)
 
 
-def _wrong_content(read: Read, writes: Sequence[Write], seen: Sequence[Read], lag_s: float) -> Iterator[str]:
-    done = [one for one in writes if one.outcome is Done.YES and one.ended_at + lag_s < read.began_at]
+def _wrong_content(read: Read, writes: Sequence[Write], seen: Sequence[Read]) -> Iterator[str]:
+    done = [one for one in writes if one.outcome is Done.YES and one.ended_at < read.began_at]
     if read.size is None and not done:
         return
     latest = max(done, key=lambda one: one.began_at, default=None)
@@ -97,10 +95,10 @@ def _happened_at(write: Write, seen: Sequence[Read]) -> float:
     return min([write.ended_at if write.outcome is Done.YES else inf, *moments])
 
 
-def _wrong_versions(writes: Sequence[Write], seen: Sequence[Read], lag_s: float) -> Iterator[str]:
+def _wrong_versions(writes: Sequence[Write], seen: Sequence[Read]) -> Iterator[str]:
     done = {write.size for write in writes if write.outcome is Done.YES}
     versioned = [read for read in seen if read.version and read.size in done]
     for first, second in permutations(versioned, 2):
-        is_later = first.ended_at + lag_s < second.began_at and first.size != second.size
+        is_later = first.ended_at < second.began_at and first.size != second.size
         if is_later and second.version <= first.version:
             yield f"{first.name}: version {first.version} was followed by version {second.version}"

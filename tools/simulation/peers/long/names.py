@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 from p2p.messages import files as file_messages
 from tools.simulation.peers.clients import Done
@@ -11,7 +12,7 @@ from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import Users, content, file_client
 from tools.simulation.peers.machines import Machine
 
-__all__ = ["absence", "behind", "conflict", "outage", "repeat"]
+__all__ = ["absence", "behind", "conflict", "outage", "repeat", "traffic"]
 
 LOGS = tuple(f"logs/{number}" for number in range(6))
 
@@ -35,7 +36,6 @@ def behind(ring: Ring, users: Users) -> None:
     for name in LOGS[4:]:
         users.put(name, must=True)
     users.finish()
-    ring.wait(users.lag_s)
     if is_new:
         late = ring.add()
     else:
@@ -86,7 +86,6 @@ def absence(ring: Ring, users: Users) -> None:
     for name in ("given again", "expired"):
         users.put(name, force=True, must=True)
     users.finish()
-    ring.wait(users.lag_s)
     ring.switch_on(away)
     for pause_s in (0.0, 2.0):
         ring.wait(pause_s)
@@ -118,7 +117,6 @@ def outage(ring: Ring, users: Users) -> None:
     users.put("new", must=True)
     users.put("old", force=True, must=True)
     users.finish()
-    ring.wait(users.lag_s)
     others = ring.peers
     for machine in others:
         ring.switch_off(machine)
@@ -163,13 +161,51 @@ def repeat(ring: Ring, users: Users) -> None:
     users.finish()
     if random.random() < 0.5:
         ring.switch_on(first)
-    ring.wait(users.lag_s)
     users.read_everything()
 
 
 def _known(machine: Machine) -> str:
     entry = machine.engine.parts.ring_files.catalogue.known("name")
     return "" if entry is None else str(entry.file)
+
+
+def traffic(ring: Ring, users: Users) -> None:
+    """Users read and write two names all the time, while one peer after another is hurt."""
+    random, world = ring.random, ring.world
+    ring.found(random.randint(3, 5))
+
+    def use(seconds: float, hurt: Machine) -> None:
+        for _ in range(3):
+            ring.wait(random.random() * seconds / 1.5)
+            name, force = random.choice(LOGS[:2]), random.random() < 0.6
+            at = [hurt, *ring.peers] if random.random() < 0.3 else ring.peers[::-1]
+            random.choice((partial(users.put, force=force),) * 3 + (users.remove,))(name, at)
+            ring.wait(random.choice((0.0, 0.002, 0.05)))
+            users.get(name, [hurt])
+            users.ls("logs/", [ring.some()])
+
+    for _ in range(3):
+        hurt, seconds = ring.some(), random.choice((1.0, 4.0, 12.0))
+        match random.choice(("cut", "pause", "off", "crash")):
+            case "cut":
+                ring.cut([hurt])
+                use(seconds, hurt)
+                ring.mend()
+            case "pause":
+                assert hurt.process is not None
+                world.count(Fault.PAUSE, f"{hurt.name} for {seconds:g} s")
+                world.kernel.pause(hurt.process, seconds)
+                use(seconds, hurt)
+            case "off":
+                ring.switch_off(hurt)
+                use(seconds, hurt)
+                ring.switch_on(hurt)
+            case _:
+                ring.restart([hurt])
+        use(0.3, hurt)
+        ring.settle()
+        ring.wait(3.0)  # the peer becomes a voter again
+    users.read_everything()
 
 
 def conflict(ring: Ring, users: Users) -> None:
@@ -194,7 +230,7 @@ def conflict(ring: Ring, users: Users) -> None:
     ring.wait(6.0)
     ring.skip(700.0)  # blocks without a name are deleted within ten minutes
     users.finish(users.call("get of all files", lambda addresses: _find(ring, addresses, done), must=True))
-    if len(done) > 1 and not any("conflict" in line.lower() for one in peers for line in one.log):
+    if len(done) > 1 and not any("conflict" in line for one in peers for line in one.log):
         ring.world.fail("two files were given one name, and no peer has logged a conflict")
     users.read_everything()
 

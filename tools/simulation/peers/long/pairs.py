@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from math import inf
 
+from mapreduce.protocol.record import JobStatus
 from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import LINE_BYTES, TASKS, JobCall, Users
 
-__all__ = ["minority", "pair", "pair_lock"]
+__all__ = ["apart", "minority", "pair", "pair_lock"]
 
 GATE = 2
 
 
-def _half_done(ring: Ring, users: Users, *, locks: bool = False) -> JobCall:
+def _half_done(ring: Ring, users: Users, *, name: str = "input", locks: bool = False) -> JobCall:
     """Submit a job of one map task for each line, and let it run up to the gate."""
-    users.finish(users.put("input", must=True))
-    ring.wait(users.lag_s)
+    users.finish(users.put(name, must=True))
     TASKS.gate = GATE
-    job = users.submit("input", locks=locks, split_bytes=LINE_BYTES)
+    job = users.submit(name, locks=locks, split_bytes=LINE_BYTES)
     ring.wait(ring.random.choice((0.0, 0.3, 5.0, 5.0)))
     return job
 
@@ -28,7 +28,6 @@ def pair(ring: Ring, users: Users) -> None:
     random, world = ring.random, ring.world
     gone, survivor = random.sample(ring.found(2), 2)
     users.finish(users.put("earlier", must=True))
-    ring.wait(users.lag_s)
     earlier = users.submit("earlier")
     users.finish(users.result(earlier, must=True))
     job = _half_done(ring, users)
@@ -60,19 +59,59 @@ def pair(ring: Ring, users: Users) -> None:
     if again and Fault.LOST not in world.misfortunes.enabled:  # a peer that was suspected gets no copies
         world.fail(f"committed map tasks {sorted(again)} of job {job.id[:12]} ran again")
     if fate == "cut":
-        ring.mend()
+        _meet(ring, users)
     elif fate == "off":
         ring.switch_on(gone)
     else:
         ring.add()
     ring.heal()
     users.read_everything()
+    ring.settle()
     if random.random() < 0.5:  # it is a ring of two again, also with a new partner
         TASKS.gate = GATE
         users.submit("input", split_bytes=LINE_BYTES)
         ring.wait(2.0)
     ring.lose(survivor)
     TASKS.gate = inf
+    users.read_everything()
+
+
+def _meet(ring: Ring, users: Users) -> None:
+    """End a cut. Of a job that ran on both sides, either side's parts may be the result."""
+    for job in users.jobs:
+        job.parts = frozenset()
+    ring.mend()
+    ring.wait(1.0)
+
+
+def apart(ring: Ring, users: Users) -> None:
+    """Both sides of a cut ring of two are used, once or twice. All that was acknowledged must stay."""
+    random, world = ring.random, ring.world
+    peers = ring.found(2)
+    world.winners.may_fork = True
+    for turn in range(random.randint(1, 2)):
+        job = _half_done(ring, users, name=f"input {turn}")
+        world.count(Fault.PAIR_CUT)
+        ring.cut(peers[:1])
+        ring.wait(15.0)
+        one, other = random.sample(peers, 2)
+        is_cancelled = random.random() < 0.6
+        if is_cancelled:
+            users.finish(users.cancel(job, [one]))
+        if not is_cancelled or random.random() < 0.5:
+            TASKS.gate, job.ends = inf, (JobStatus.COMMITTED,)
+            users.finish(users.result(job, [other], must=True))
+        users.finish(users.put(f"apart {turn}", [one], must=True))
+        users.submit(f"apart {turn}", [one])
+        if random.random() < 0.3:
+            ring.restart([ring.some()])
+            ring.wait(random.choice((0.0, 15.0)))
+        _meet(ring, users)
+        ring.heal()
+        TASKS.gate = inf
+        users.read_everything()
+    ring.heal()
+    ring.lose(ring.some())
     users.read_everything()
 
 
@@ -87,7 +126,7 @@ def pair_lock(ring: Ring, users: Users) -> None:
     ring.wait(random.choice((0.0, 20.0)))
     TASKS.gate = inf
     ring.wait(random.choice((10.0, 45.0)))
-    ring.mend()
+    _meet(ring, users)
     users.read_everything()
     tokens = [token for token, _ in TASKS.grants]
     if any(others for _, others in TASKS.grants) or tokens != sorted(set(tokens)):

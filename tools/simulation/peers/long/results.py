@@ -5,15 +5,14 @@ from __future__ import annotations
 from math import inf
 
 from p2p.jobs import admission, result_keeper
-from tools.simulation.peers.long.ring import Ring
+from tools.simulation.peers.long.ring import MAX_PEERS, Ring
 from tools.simulation.peers.long.users import LINE_BYTES, TASKS, Users
 
-__all__ = ["backup", "changes", "inputs", "succession"]
+__all__ = ["backup", "changes", "inputs", "shrink", "succession"]
 
 
 def _finish_jobs(ring: Ring, users: Users, count: int) -> None:
     users.finish(users.put("input", must=True))
-    ring.wait(users.lag_s)
     for _ in range(count):
         users.finish(users.result(users.submit("input"), must=True))
     ring.heal()
@@ -32,6 +31,25 @@ def succession(ring: Ring, users: Users) -> None:
         ring.replace(machine, gracefully=gracefully)
         users.result(random.choice(users.jobs))
         ring.heal()
+    users.read_everything()
+
+
+def shrink(ring: Ring, users: Users) -> None:
+    """Jobs end. Then all peers but one leave, at once or in turn, and the last one restarts."""
+    random = ring.random
+    ring.found(random.randint(1, 3))
+    ring.interception.replace(result_keeper, "MAX_RESULTS", 2)
+    _finish_jobs(ring, users, random.choice((1, 5)))
+    for _ in range(random.randint(1, MAX_PEERS - len(ring.peers))):
+        last = ring.add()
+    ring.settle()
+    ring.wait(random.choice((0.0, 10.0)))
+    leaving = [machine for machine in ring.peers if machine is not last]
+    for machines in [leaving] if random.random() < 0.7 else [[machine] for machine in leaving]:
+        ring.dismiss(machines)
+        users.result(random.choice(users.jobs))
+    users.read_everything()
+    ring.restart([last])
     users.read_everything()
 
 
@@ -59,13 +77,12 @@ def changes(ring: Ring, users: Users) -> None:
 def inputs(ring: Ring, users: Users) -> None:
     """The inputs of a queued or running job lose their names. Time passes, or peers are replaced."""
     random = ring.random
-    first = ring.found(random.choice((1, 2, 3, 3)))
+    first = ring.found(random.choice((1, 2, 3, 4, 5)))
     fate = random.choice(("replaced", "removed", "expired"))
     names = ("logs/a", "logs/b")
     for name in names:
         users.put(name, ttl_s=200.0 if fate == "expired" else inf, must=True)
     users.finish()
-    ring.wait(users.lag_s)
     TASKS.gate = 0
     places = admission.PLACES
     if random.random() < 0.6:  # the job stays queued, as if other jobs had all places
@@ -102,7 +119,6 @@ def backup(ring: Ring, users: Users) -> None:
     random = ring.random
     knowing, missing, restored = random.sample(ring.found(3), 3)
     users.finish(users.put("input", must=True))
-    ring.wait(users.lag_s)
     TASKS.gate = 0
     job = users.submit("input")
     ring.heal()

@@ -13,7 +13,7 @@ from tools.simulation.peers.machines import Machine
 from tools.simulation.peers.promises import LOOK_EVERY_S
 from tools.simulation.peers.world import PeersWorld, Violation
 
-__all__ = ["DAY_S", "Ring"]
+__all__ = ["DAY_S", "MAX_PEERS", "Ring"]
 
 DAY_S = 86_400.0
 HEALING_S = 120.0
@@ -116,6 +116,7 @@ class Ring:
         # Over minutes, worse weather would part the ring by itself, and the stories say when that happens.
         faults = self.world.network.faults
         faults.lost, faults.delay_s = min(faults.lost, 0.01), 0.1
+        self.world.network.lossless.add(self.world.home.name)  # so that a user's call has no excuse to fail
         return machines
 
     def add(self) -> Machine:
@@ -210,7 +211,9 @@ class Ring:
         else:
             if len(self.peers) == 2:  # the old peer has the only copies
                 self.heal()
-            self.wait(self.random.choice((0.0, 3.0)))
+            elif len(self.peers) == 3:  # the group of a running job may lack its third member
+                self.settle()
+                self.wait(5.0)
             self.lose(machine)
 
     # ---- links and disks -----------------------------------------------------------------------------------

@@ -22,17 +22,20 @@ _LONG: dict[str, Callable[[Ring, Users], None]] = {
     "absence": names.absence,
     "outage": names.outage,
     "repeat": names.repeat,
+    "traffic": names.traffic,
     "conflict": names.conflict,
     "succession": results.succession,
+    "shrink": results.shrink,
     "changes": results.changes,
     "inputs": results.inputs,
     "backup": results.backup,
     "pair": pairs.pair,
+    "apart": pairs.apart,
     "pair-lock": pairs.pair_lock,
     "minority": pairs.minority,
 }
 NAMES = (STORM, *_LONG)
-_ROTA = (*_LONG, "changes", "inputs", "pair", *[STORM] * 10)
+_ROTA = (*_LONG, *[STORM] * 10)
 _WEATHER = (Fault.LOST, Fault.DELAYED, Fault.DOUBLED, Fault.REORDERED, Fault.FORMER)
 
 

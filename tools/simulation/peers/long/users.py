@@ -13,6 +13,7 @@ import time
 import traceback
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from math import inf
 from typing import Any
 
@@ -29,7 +30,6 @@ from p2p.storage.segments import FILE_STAGE
 from p2p.transport.key_source import KeySource
 from tools.simulation.peers.clients import Done
 from tools.simulation.peers.kernel import Process
-from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.long.name_history import Read, Write, problems
 from tools.simulation.peers.long.ring import DAY_S, Ring
 from tools.simulation.peers.machines import PORT, TOKEN, Machine
@@ -108,7 +108,8 @@ class JobCall:
         id: once the ring has taken it.
         taken_at: when that was.
         answer: its parts, once they were read.
-        is_cancelled: a `cancel` was reported as done.
+        ends: the states in which it may end.
+        parts: (job, stage, attempt) of each part, as last read.
     """
 
     source: str
@@ -116,7 +117,8 @@ class JobCall:
     id: str = ""
     taken_at: float = inf
     answer: bytes | None = None
-    is_cancelled: bool = False
+    ends: tuple[JobStatus, ...] = (JobStatus.COMMITTED,)
+    parts: frozenset[tuple[str, int, int]] = frozenset()
 
 
 class Users:
@@ -124,7 +126,6 @@ class Users:
 
     Attributes:
         unchecked: names that both sides of a cut may write, so that their history has no single order.
-        lag_s: how long a write that is done may take to reach all running peers.
     """
 
     def __init__(self, ring: Ring) -> None:
@@ -137,9 +138,6 @@ class Users:
         self._running: list[Process] = []
         self._is_checked = True
         self._next_size = LINES * LINE_BYTES
-        enabled = ring.world.misfortunes.enabled
-        # A peer that missed a write gets it from a comparison of catalogues, which may be lost too.
-        self.lag_s = 30.0 if Fault.LOST in enabled else 3.0 if enabled else 0.1
         ring.on_look = self._check
         Tasks.__init__(TASKS)
 
@@ -156,7 +154,7 @@ class Users:
         if not self._is_checked:
             self._is_checked = True
             writes = [write for write in self.writes if write.name not in self.unchecked]
-            for problem in problems(writes, self.reads, self.lag_s):
+            for problem in problems(writes, self.reads):
                 self._world.fail(problem)
 
     def call(
@@ -301,7 +299,7 @@ class Users:
         call = JobCall(source, self._ring.now)
         job = Job(mapper=copy_line_locked if locks else copy_line, reducer=add_up)
         code = Code(job=pickle.dumps(job), file=None, sys_path=("/nothing",))
-        options = {"partitions": 2, "ttl_s": TTL_S, **options}
+        options = {"partitions": 2, "ttl_s": TTL_S, "on_message": self._world.note, **options}
 
         def main(addresses: list[str]) -> str:
             with Swarm(addresses, token=TOKEN) as swarm:
@@ -316,11 +314,13 @@ class Users:
     def cancel(self, call: JobCall, at: Sequence[Machine] = ()) -> Process:
         """Cancel a job."""
 
-        def main(addresses: list[str]) -> bool:
+        def main(addresses: list[str]) -> object:
             with Swarm(addresses, token=TOKEN) as swarm:
+                call.ends = (JobStatus.COMMITTED, JobStatus.CANCELLED)
                 view = swarm.job(call.id).cancel()
-            call.is_cancelled = view is not None and view.state is JobStatus.CANCELLED
-            return call.is_cancelled
+            if view is not None and view.state.is_final:
+                call.ends = (view.state,)
+            return view and view.state
 
         return self.call(f"cancel {call.id[:12]}", main, at)
 
@@ -339,9 +339,9 @@ class Users:
                     if not at:  # a single peer may be new, or cut off
                         self._world.fail(f"{name} is within its time to live, but: {error}")
                     raise
-                if view.state is not (JobStatus.CANCELLED if call.is_cancelled else JobStatus.COMMITTED):
-                    was = "was cancelled, and " if call.is_cancelled else ""
-                    self._world.fail(f"{name} {was}ended {view.state}: {view.failure}")
+                if view.state not in call.ends:
+                    why = f": {view.failure.message}" if view.failure is not None else ""
+                    self._world.fail(f"{name} ended {view.state}, not {' or '.join(call.ends)}{why}")
                 if view.state is not JobStatus.COMMITTED:
                     return view.state
                 rows = handle.client.parts(call.id)
@@ -351,10 +351,12 @@ class Users:
                 self._check_answer(call, answer)
             elif answer != call.answer:
                 self._world.fail(f"{name} gave another result than before")
-            for row in rows:
-                if row.attempt and row.size_bytes:
-                    place = (call.id, row.stage, row.attempt)
-                    self._world.copies.watch(Item(f"part {row.part} of {name}", *place, 2, lambda: True))
+            call.parts = frozenset(
+                (call.id, row.stage, row.attempt) for row in rows if row.attempt and row.size_bytes
+            )
+            for place in sorted(call.parts):
+                is_wanted = partial(_is_part_of, call, place)
+                self._world.copies.watch(Item(f"attempt {place[2]} of {name}", *place, 2, is_wanted))
             return "read"
 
         return self.call(f"result of {name}", main, at, must=must)
@@ -379,6 +381,10 @@ class Users:
         for call in self.jobs:
             self.result(call, must=True)
         self.finish()
+
+
+def _is_part_of(call: JobCall, place: tuple[str, int, int]) -> bool:
+    return place in call.parts
 
 
 def file_client(addresses: Sequence[str]) -> FileClient:
