@@ -4,7 +4,7 @@ Theory of operation
 -------------------
 A request costs a round trip, and each byte costs money.  A task reads its split, and a little outside it: the
 file's head, the end of its last record, perhaps a footer.  So requests inside the split grow quickly while
-reading is sequential, and stop just behind the split.  Requests outside it start small and double.
+reading is sequential, and stop just behind the split.  Requests outside it start small and grow slowly.
 
 A Parquet reader alternates between the columns of a row group.  So the fetched ranges are kept, up to
 `KEPT_BYTES`, and a request stops where a kept range begins.
@@ -37,8 +37,11 @@ def request_end(split: Split, position: int, run_start: int = 0) -> int:
     """
     if _is_inside(split, position):
         return split.end + MARGIN_BYTES
-    left_split_at = split.end if position >= split.end else 0
-    return position + max(MARGIN_BYTES, position - max(run_start, left_split_at))
+    if position < split.start:
+        return position + max(MARGIN_BYTES, position - run_start)
+    # A reader that has gone far behind its split is in a row group or a footer, and not in its last line.
+    least_bytes = min(max(MARGIN_BYTES, position - split.end), FIRST_REQUEST_BYTES)
+    return position + max(least_bytes, (position - max(run_start, split.end)) // 3)
 
 
 def _is_inside(split: Split, position: int) -> bool:
