@@ -273,7 +273,8 @@ class _Remote(io.RawIOBase):
             file.cache = BaseCache(0, file._fetch_range, file.size)  # s3fs would read 50 MiB ahead
             if self._read_ahead is None:
                 key, head = _last_head
-                is_same = self._split is not None and key == (self._url, self._version)
+                # A time of modification is too coarse to vouch for cached bytes.
+                is_same = key == (self._url, self._version) and " ETag " in self._version
                 self._read_ahead = ReadAhead(file.size, self._split, head if is_same else b"")
         elif self._version:
             self._check_version(self._system.info(self._path))

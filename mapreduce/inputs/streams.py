@@ -196,9 +196,9 @@ def first_bytes(path: str) -> bytes:
 
 
 def can_be_entered(path: str, codec: str) -> bool:
-    """Tell whether a file of text can be read from its midst: it is not packed, and in this codec.
+    """Tell whether a file of text can be entered midway: it is not compressed, and in this codec.
 
-    What is no text cannot: the reader that begins at its start says so, as it does where nothing can be read.
+    A binary file cannot.  The task of the first split reports that, and also a file that cannot be read.
     """
     try:
         head = first_bytes(path)

@@ -242,7 +242,7 @@ class WebFile(io.RawIOBase):
         self.encoding = headers.get("Content-Encoding", "").strip().lower().replace("identity", "")
         length = None if response.chunked else _number(headers.get("Content-Length"))
         self._at = self._position if response.status == 206 else 0
-        if self._position or self._split is not None:
+        if self._position or (self._split is not None and self._split.end > 0):
             self._has_ranges = response.status == 206
         self._left = length
         size = _file_bytes(response.status, headers)

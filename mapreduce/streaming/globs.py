@@ -14,8 +14,9 @@ import os
 import re
 
 from mapreduce.errors import InputError
+from mapreduce.inputs.local_files import local_files
 from mapreduce.inputs.names import is_url, is_web, links_of, shown
-from mapreduce.inputs.remarks import is_bookkeeping, is_hidden
+from mapreduce.inputs.remarks import Remarks, is_bookkeeping, is_hidden
 from mapreduce.streaming.words import expand_braces
 
 __all__ = ["inputs_of"]
@@ -86,7 +87,8 @@ def _matches(pattern: str, hidden: bool) -> tuple[list[str], list[str]]:
         if not hidden and not is_hidden(_parts(pattern)[-1]):  # naming each file would cost a request each
             matches = [url for url in matches if not is_bookkeeping(_parts(url)[-1])] or matches
     elif is_recursive:
-        matches = candidates = sorted(filter(os.path.isfile, glob.glob(pattern, recursive=True)))
+        found = local_files(pattern, "", hidden, Remarks()) if glob.glob(pattern, recursive=True) else []
+        matches = candidates = [file.path for file in found]
     else:
         matches, candidates = (sorted(glob.glob(pattern, include_hidden=dots)) for dots in (False, True))
     if hidden or is_hidden(_parts(pattern)[-1]):  # the user asks for such names

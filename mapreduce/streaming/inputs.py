@@ -66,7 +66,8 @@ def _codec(head: bytes, name: str) -> str | None:
     if is_plain_text(head):
         return codec_of(name)
     found = sniff(head)
-    if isinstance(found, Packed):
+    # A line of a Hive table, whose fields end with \x01, may begin as a zlib stream does.
+    if isinstance(found, Packed) and not head.startswith((b"x\x01", b"x^")):
         return found.codec
     is_unsupported = isinstance(found, Refused) and found.kind.endswith(" data")
     if is_unsupported or ending in _UNSUPPORTED_ENDINGS:

@@ -17,7 +17,9 @@ from itertools import count
 from urllib.parse import unquote, urlsplit
 
 from mapreduce.errors import UsageError
-from mapreduce.inputs.streams import is_url, open_stored, reading, shown
+from mapreduce.inputs.failures import reading
+from mapreduce.inputs.names import is_url, shown
+from mapreduce.inputs.streams import open_stored
 from mapreduce.loading.code import Code
 from mapreduce.specs.bundling import bundle
 from mapreduce.streaming.words import PIPE, command_words

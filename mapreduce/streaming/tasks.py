@@ -282,12 +282,15 @@ def joined(lines: Iterable[bytes]) -> Iterator[bytes]:
     return (b"\n".join([*some, b""]) for some in chunks(lines, BLOCK_LINES))
 
 
-def _repeated(groups: Iterable[tuple[bytes, Iterable[int]]]) -> Iterator[bytes]:
+def _repeated(groups: Iterable[tuple[bytes, Iterable[Any]]]) -> Iterator[bytes]:
     """Repeat each line by its count, in blocks."""
     held: list[bytes] = []
     size = 0
     for line, counts in groups:
-        text, count = unpinned(line) + b"\n", sum(counts)
+        if line.endswith(b"\n"):
+            text, count = unpinned(line) + b"\n", sum(count for (count,) in counts)
+        else:
+            text, count = line + b"\n", sum(counts)
         most = max(1, BLOCK_BYTES // len(text))
         while count:
             times = min(count, most)
@@ -390,8 +393,9 @@ class MapTask:
             return (((key, partition), value) for key, value in pairs)
         if partition_of is None:
             return pairs
+        # The tuple makes a reducer of 0.2, which does not know pinned lines, fail instead of printing them.
         return (
-            (line if partition_of(key_of(line)) == partition else pinned(line, partition), count)
+            (line, count) if partition_of(key_of(line)) == partition else (pinned(line, partition), (count,))
             for line, count in pairs
         )
 

@@ -130,10 +130,10 @@ def test_compressed_inputs_are_recognised_and_read_once(name: str) -> None:
 
 @pytest.mark.parametrize(("name", "data"), [("a.snappy", b"\0\0\0\4\0\0\0\6"), ("a", b"\x04\x22\x4d\x18\0")])
 def test_other_codecs_are_refused_but_other_bytes_are_passed_on(name: str, data: bytes) -> None:
-    write({name: data, "in": b"\0\1\2\n"})
+    write({name: data, "in": b"x\1\2\n"})
     with pytest.raises(InputError, match="data cannot be read; decompress"):
         run("-input", name, *CAT)
-    assert run(*CAT) == [b"\0\1\2\n"]
+    assert run(*CAT) == [b"x\1\2\n"]
 
 
 @pytest.mark.parametrize("search_bytes", [1, 7, 1 << 20])
