@@ -201,8 +201,13 @@ def _globbed(pattern: str, prefix: str, hidden: bool, remarks: Remarks) -> list[
             files.append(_readable(_found(path, found), prefix, remarks))
         elif not stat.S_ISDIR(found.st_mode):
             remarks.add(Remark.SPECIAL, shown(prefix + path))
-        elif not recursive:  # ** has matched the directory's own files already
+        elif not recursive:
             files += _directory(path, prefix, hidden, remarks)
+        elif not pattern.endswith(("/**", "**/*")) and pattern != "**":  # those match its files themselves
+            below = _Walk(path, prefix, hidden, remarks).files()
+            files += [_readable(file, prefix, remarks) for file in sorted(below)]
+    if recursive:  # a file may match, and lie in a directory that matches
+        files = list({file.path: file for file in files}.values())
     if not files:
         raise InputError(
             f"{shown(prefix + pattern)}: no file matches the pattern{_brackets(pattern, prefix)}"

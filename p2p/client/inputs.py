@@ -281,7 +281,7 @@ def expand_ring(
         magic = _MAGIC.search(name)
         if magic is not None:
             pattern = _pattern(name)
-            rows = [row for row in client.files(name[: magic.start()]) if pattern.fullmatch(row.name)]
+            rows = [row for row in client.files(name[: magic.start()]) if _is_read(row.name, pattern, hidden)]
             if not rows:
                 raise InputError(f"{shown(given)}: no file of the ring matches the pattern")
             return [client.file(row.name) for row in rows]
@@ -299,6 +299,20 @@ def expand_ring(
         return [client.file(found) for found in names]
     except FileUnknown as error:  # it was removed between two questions
         raise InputError(f"{shown(given)}: {error}") from None
+
+
+def _is_read(name: str, pattern: re.Pattern[str], hidden: bool) -> bool:
+    """Tell whether a pattern matches a file, or a directory in which the file is not hidden."""
+    if pattern.fullmatch(name):
+        return True
+    parts = name.split("/")
+    for end in reversed(range(1, len(parts))):
+        if not hidden and (is_hidden(parts[end]) or is_bookkeeping(parts[end - 1])):
+            return False
+        directory = "/".join(parts[:end])
+        if pattern.fullmatch(directory) or pattern.fullmatch(f"{directory}/"):
+            return True
+    return False
 
 
 def _below(client: FileClient, prefix: str, hidden: bool, remarks: Remarks | None) -> list[str]:

@@ -1,0 +1,30 @@
+"""A directory that a glob matches is read, once."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from mapreduce.inputs.planning import expand
+from p2p.client.inputs import expand_ring
+
+NAMES = ["logs/2020-01/2020-a", "logs/2020-01/_temporary/x", "logs/2020-01/b", "logs/2020-03", "logs/2021/c"]
+READ = ["logs/2020-01/2020-a", "logs/2020-01/b", "logs/2020-03"]
+
+
+@pytest.mark.parametrize("pattern", ["logs/2020-*", "**/2020-*"])
+def test_on_this_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pattern: str) -> None:
+    monkeypatch.chdir(tmp_path)
+    for name in NAMES:
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).touch()
+    assert [source.name for source in expand([pattern])] == READ
+
+
+@pytest.mark.parametrize("pattern", ["logs/2020-*", "**/2020-*"])
+def test_on_the_ring(pattern: str) -> None:
+    client: Any = SimpleNamespace(files=lambda _: [SimpleNamespace(name=name) for name in NAMES], file=str)
+    assert expand_ring(client, f"ring:{pattern}") == READ
