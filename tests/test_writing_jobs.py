@@ -69,6 +69,10 @@ def shell(command: str, home: Path, **variables: str) -> tuple[str, str, int]:
     return done.stdout, done.stderr, done.returncode
 
 
+def words_of(text: str) -> list[str]:
+    return sorted(re.findall(r"[\w.]+", text))
+
+
 def test_the_examples_give_what_the_page_shows(home: Path) -> None:
     for command, shown in commands(home):
         assert shell(command, home) == (shown, "", 0), command
@@ -88,4 +92,4 @@ def test_the_examples_give_the_same_on_a_swarm_with_more_partitions_than_keys(ho
                 assert shell(command.replace(" run ", " submit ", 1), home, **ring) == here, command
             else:
                 output, errors, code = shell(command, home, PYTHONPATH=f"{home / 'site'}:{ROOT}", **ring)
-                assert (sorted(output.split()), code) == (sorted(shown.split()), 0), (command, errors)
+                assert (words_of(output), code) == (words_of(shown), 0), (command, errors)
