@@ -28,7 +28,7 @@ if TYPE_CHECKING:
         UsageError,
     )
     from mapreduce.job import Job, Step, TotalOrder, batch, identity
-    from mapreduce.outputs.result import Result
+    from mapreduce.mrjobs import provide_mrjob
     from mapreduce.readers import (
         Csv,
         FixedLength,
@@ -42,6 +42,7 @@ if TYPE_CHECKING:
         reader,
     )
     from mapreduce.report.progress import Progress
+    from mapreduce.report.result import Result
     from mapreduce.specs.options import RunOptions, SubmitOptions
     from mapreduce.traces.trace import JobTrace
 
@@ -80,6 +81,7 @@ __all__ = [
     "WholeFile",
     "batch",
     "identity",
+    "provide_mrjob",
     "reader",
     "steps",
     "task",
@@ -91,7 +93,8 @@ _HOMES = {
     "context": "task",
     "engines.backend": "ClusterUnavailable",
     "job": "Job Step TotalOrder batch identity",
-    "outputs.result": "Result",
+    "mrjobs": "provide_mrjob",
+    "report.result": "Result",
     "readers": "Csv FixedLength Json JsonLines Pairs Parquet Text Warc WholeFile reader",
     "report.progress": "Progress",
     "specs.options": "RunOptions SubmitOptions",

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field, fields, replace
 from math import inf
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
+from mapreduce.equality import equal_values
 from mapreduce.errors import JobDefinitionError
 from mapreduce.stored_by_name import stored_by_name
 
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
     import os
 
     from mapreduce.inputs.planning import Reader
-    from mapreduce.outputs.result import Result
+    from mapreduce.report.result import Result
     from mapreduce.specs.options import RunOptions
     from mapreduce.steps.operations import Operation
 
@@ -162,6 +163,7 @@ class Step:
         key: of a step on tables: the column, or columns, by which rows are partitioned and sorted.
         operation: what a ready-made step computes; set by `ringreduce.steps`.
         limit: how many records each map task reads, 0 for all; set for the option `limit` on a swarm.
+        max_attempts, task_timeout_s: as in `Job`, for this step alone; None: the job's.
     """
 
     mapper: Mapper | None = None
@@ -178,6 +180,8 @@ class Step:
     key: str | Sequence[str] = ()
     operation: Operation | None = None
     limit: int = 0
+    max_attempts: int | None = None
+    task_timeout_s: float | None = None
 
     @property
     def uses_tables(self) -> bool:
@@ -284,11 +288,7 @@ class Job:
                 raise JobDefinitionError(
                     f"side_files={paths!r}: two have one name; give names, as in {{'old': …, 'new': …}}"
                 )
-        if not _is_number(max_attempts) or max_attempts < 1:
-            raise JobDefinitionError(f"max_attempts={max_attempts!r}: expected a whole number, at least 1")
-        for what, limit in (("task_timeout_s", task_timeout_s), ("max_runtime_s", max_runtime_s)):
-            if limit is not None and not (isinstance(limit, int | float) and limit > 0):
-                raise JobDefinitionError(f"{what}={limit!r}: expected seconds, above 0, or None")
+        _check_limits(max_attempts, task_timeout_s=task_timeout_s, max_runtime_s=max_runtime_s)
         put = object.__setattr__
         put(self, "steps", dict(steps))
         put(self, "name", name or UNNAMED)
@@ -327,12 +327,13 @@ class Job:
 
         The mapper of `other` takes (key, value).  With `reader=Pairs()` the same job can also read the files
         that this one has written.  Steps of `other` whose names are taken get a number behind them; its
-        parameters and side files are added to this job's.  A setting that either job makes, such as
-        `max_attempts` or a time limit, holds for all steps of the new job.
+        parameters and side files are added to this job's.  The `max_attempts` and `task_timeout_s` that
+        `other` sets hold for its steps.  `fresh` and `max_runtime_s` of either job hold for the whole new
+        job; of two time limits, the shorter one.
 
         Raises:
-            JobDefinitionError: the jobs give one parameter, side file or setting different values, or `other`
-                cannot read pairs.
+            JobDefinitionError: the jobs give one parameter or side file different values, or `other` cannot
+                read pairs.
         """
         if not isinstance(other, Job):
             raise JobDefinitionError(f"then({other!r}): expected a Job")
@@ -344,6 +345,10 @@ class Job:
                 fresh, number = f"{name}-{number}", number + 1
             taken.add(fresh)
             renamed[name] = fresh
+        settings = _settings(other)
+        of_steps = {one.name: settings.pop(one.name) for one in fields(Step) if one.name in settings}
+        for setting, ours in _settings(self).items():
+            settings[setting] = min(ours, settings.get(setting, ours))  # flags that are both set are equal
         steps = dict(self.steps)
         for name, step in other.steps.items():
             after = tuple(renamed[before] for before in step.after)
@@ -361,13 +366,14 @@ class Job:
                     )
                 step = replace(step, reader=None)
                 after = (self.last_step,)
-            steps[renamed[name]] = replace(step, after=after)
+            unset = {key: value for key, value in of_steps.items() if getattr(step, key) is None}
+            steps[renamed[name]] = replace(step, after=after, **unset)
         return Job(
             steps=steps,
             name=self.name,
             params=_united("parameter", self.params, other.params),
             side_files=_united("side file", self.side_files, other.side_files),
-            **_united("setting", _settings(self), _settings(other)),
+            **settings,
         )
 
     def run(
@@ -400,7 +406,7 @@ class Job:
         with early_child(options):
             from mapreduce.specs.configuring import check_call
 
-            paths = check_call(self, inputs, options.get("params"))
+            paths = check_call(self, inputs, options)
             # This package knows nothing of swarms: they are recognised by their method.
             if callable(run_job := getattr(type(options.get("on")), "run_job", None)):
                 result: Result = run_job(options["on"], self, paths, **options)
@@ -432,6 +438,14 @@ def _is_number(value: Any) -> bool:
     return isinstance(value, int) and not isinstance(value, bool)
 
 
+def _check_limits(max_attempts: int, **times_s: float | None) -> None:
+    if not _is_number(max_attempts) or max_attempts < 1:
+        raise JobDefinitionError(f"max_attempts={max_attempts!r}: expected a whole number, at least 1")
+    for what, limit in times_s.items():
+        if limit is not None and not (isinstance(limit, int | float) and limit > 0):
+            raise JobDefinitionError(f"{what}={limit!r}: expected seconds, above 0, or None")
+
+
 def _settings(job: Job) -> dict[str, Any]:
     """Return the fields that hold for a whole job, such as its limits, where they differ from the default."""
     return {
@@ -443,31 +457,12 @@ def _settings(job: Job) -> dict[str, Any]:
 
 def _united(what: str, ours: Mapping[str, Any], theirs: Mapping[str, Any]) -> dict[str, Any]:
     for key in ours:
-        if key in theirs and not _equal(ours[key], theirs[key]):
+        if key in theirs and not equal_values(ours[key], theirs[key]):
             raise JobDefinitionError(
                 f"both jobs set {what} {key!r}: {ours[key]!r} and {theirs[key]!r}; a chain has one value "
                 "for all its steps"
             )
     return {**ours, **theirs}
-
-
-def _equal(one: Any, other: Any) -> bool:
-    """Compare values that may be, or hold, arrays and data frames, whose `==` gives no single truth."""
-    if one is other:
-        return True
-    if isinstance(one, dict) and isinstance(other, dict):
-        return one.keys() == other.keys() and all(_equal(one[key], other[key]) for key in one)
-    if isinstance(one, list | tuple) and type(one) is type(other):
-        return len(one) == len(other) and all(map(_equal, one, other))
-    if getattr(one, "shape", ()) != getattr(other, "shape", ()):
-        return False
-    try:
-        if type(one) is type(other) and hasattr(one, "equals"):  # pandas, polars, Arrow
-            return bool(one.equals(other))
-        same = one == other
-        return bool(same.all() if hasattr(same, "all") else same)
-    except (TypeError, ValueError):  # an object with arrays inside: not known to be equal
-        return False
 
 
 def _check_step(name: str, step: Step) -> None:
@@ -504,6 +499,9 @@ def _check_step(name: str, step: Step) -> None:
         raise JobDefinitionError(
             f"{where}: on_bad_record={step.on_bad_record!r} is neither 'fail' nor 'skip:N'"
         )
+    _check_limits(1 if step.max_attempts is None else step.max_attempts, task_timeout_s=step.task_timeout_s)
+    if step.task_timeout_s == inf:
+        raise JobDefinitionError(f"{where}: task_timeout_s=inf: leave it out, and the job's limit too")
     if step.after and step.reader is not None:
         raise JobDefinitionError(f"{where} reads step {step.after[0]!r}, so it takes no reader")
     if step.uses_tables:

@@ -254,7 +254,12 @@ class ClusterExecutor:
         )
         slot.call_id, slot.name, slot.shown = unique_name(), "", {}
         call = Call(
-            id=slot.call_id, store=self._store.root, manifest=self._manifest, setup=self._setup, orders=orders
+            id=slot.call_id,
+            store=self._store.root,
+            manifest=self._manifest,
+            setup=self._setup,
+            orders=orders,
+            task_timeout_s=self._job.steps[self._step].task_timeout_s,
         )
         slot.future = calls.submit(self._backend, f"ringreduce-{self._kind}-{call.id}", "execute", call)
         slot.future.add_done_callback(lambda _: self._finished.put(slot))

@@ -62,6 +62,7 @@ class Call:
     Attributes:
         store: the store's root.
         manifest, setup: digests of the pickled `Manifest` and `StepSetup` in the store.
+        task_timeout_s: the step's own limit; None: the manifest's.
     """
 
     id: str
@@ -69,6 +70,7 @@ class Call:
     manifest: str
     setup: str
     orders: tuple[Order, ...]
+    task_timeout_s: float | None = None
 
 
 @dataclass(slots=True, kw_only=True)

@@ -108,7 +108,7 @@ class Session:
             self._resources = stack.pop_all()
 
     @contextmanager
-    def runner(self, setup: str) -> Iterator[Runner]:
+    def runner(self, setup: str, task_timeout_s: float | None = None) -> Iterator[Runner]:
         """Borrow a runner for the step whose setup has this digest."""
         try:
             runner = self._idle.pop()
@@ -116,7 +116,7 @@ class Session:
             runner = self._new_runner()
         try:
             if runner.setup != setup:
-                runner.setup, runner.load = setup, self._load(setup, runner.directory)
+                runner.setup, runner.load = setup, self._load(setup, runner.directory, task_timeout_s)
             yield runner
         except BaseException:
             runner.pool.close()
@@ -148,11 +148,17 @@ class Session:
             os.mkdir(os.path.join(directory, bad_records.FOLDER))
         return Runner(Executor(None, workers=1, memory_limit_bytes=self.manifest.memory_bytes), directory)
 
-    def _load(self, digest: str, directory: str) -> Load:
+    def _load(self, digest: str, directory: str, task_timeout_s: float | None) -> Load:
         # A setup may hold objects of the user's classes, so only the child can open it and fill in the paths.
         relocate = partial(replace, work_dir=directory, side_files=self._side_files)
         setup = pickle.dumps(_Deferred(relocate, _Deferred(opened, self.store.blob(digest))))
-        return Load(self._code, setup, directory, self.manifest.task_timeout_s, self.manifest.is_fresh)
+        return Load(
+            self._code,
+            setup,
+            directory,
+            task_timeout_s or self.manifest.task_timeout_s,
+            self.manifest.is_fresh,
+        )
 
     def _watch_driver(self) -> None:
         changed_at = time.monotonic()

@@ -89,7 +89,7 @@ def execute(call: Call) -> Outcome:
     worker = f"{socket.gethostname()}:{os.getpid()}"
     outcome = Outcome(status=Status(execution=unique_name(), worker=worker))
     try:
-        with session_for(call) as session, session.runner(call.setup) as runner:
+        with session_for(call) as session, session.runner(call.setup, call.task_timeout_s) as runner:
             _Execution(call, session, runner, outcome).run()
     except (OSError, JobError) as error:
         failure = EnvironmentFailed(told(error)) if isinstance(error, OSError) else error

@@ -333,12 +333,13 @@ class StageRun:
         peer.attempts.pop(report.attempt, None)
         if counts:
             self._counts.unsaved_failures += 1
+        step = self._plan.steps[self.stage.step]
+        max_attempts = step.max_attempts or self._plan.max_attempts
         if missing.final is not None:
             failure = missing.final
-        elif may_retry(failure) and tried < self._plan.max_attempts:
+        elif may_retry(failure) and tried < max_attempts:
             return None
-        step = self._plan.steps[self.stage.step].name
-        return final_failure(failure, step, self.stage.kind, report.task, tried, self._plan.max_attempts)
+        return final_failure(failure, step.name, self.stage.kind, report.task, tried, max_attempts)
 
     def returned(self, peer: PeerState, attempts: Sequence[int], now: float) -> Messages:
         """Take back what a worker has not begun."""

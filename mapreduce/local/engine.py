@@ -143,7 +143,6 @@ class Engine:
         if job.name == UNNAMED:
             self._name = options["name"] or (name_of(code.file) if code and code.file else UNNAMED)
         self._limit = options["limit"] or 0
-        self._max_attempts = 1 if options["inline"] else job.max_attempts
         self._work = work
         self.params = {**job.params, **(options["params"] or {})}
         self._side_files = side_files
@@ -221,6 +220,7 @@ class Engine:
             out_format=str(output_style(self._options)) if last and self._target is not None else None,
             split_bytes=self._options["split_bytes"],
             memory_bytes=self._memory_bytes,
+            task_timeout_s=step.task_timeout_s,
             map_tasks=len(splits),
         )
         if isinstance(step.partitioner, TotalOrder):
@@ -420,7 +420,10 @@ class Engine:
         self._totals.failed_attempts += 1
         self.recorder.failed(error, child)
         tried = stage.failed(error.task, child.pid)
-        if tried and (final := final_error(stage, error, tried, self._max_attempts)):
+        max_attempts = self._job.steps[stage.setup.step].max_attempts or self._job.max_attempts
+        if tried and (
+            final := final_error(stage, error, tried, 1 if self._options["inline"] else max_attempts)
+        ):
             raise final from self._executor.failure
 
     # -- the end ---------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import UsageError
-from mapreduce.outputs.result import Result
+from mapreduce.report.result import Result
 from mapreduce.shuffle.run_format import read_payloads
 from mapreduce.values.columns import short_repr
 

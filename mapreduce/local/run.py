@@ -27,8 +27,8 @@ from mapreduce.local.notebook import shown_in_notebook
 from mapreduce.local.results import LocalResult
 from mapreduce.machine import MIN_MEMORY_BYTES, room_for_tasks, usable_cores
 from mapreduce.outputs.places import place_of
-from mapreduce.outputs.result import Result
 from mapreduce.report.job_report import check_reports, is_page, write_report
+from mapreduce.report.result import Result
 from mapreduce.specs.configuring import configured
 from mapreduce.specs.options import (
     SWARM_ONLY,

@@ -3,9 +3,9 @@
 After `provide()`, importing `mrjob` in this process gives this package.  `ringreduce mrjob` and the task
 processes call it; tests can too:
 
-    from mapreduce.mrjobs import provide
+    from ringreduce import provide_mrjob
 
-    provide()
+    provide_mrjob()
 
 Jobs import `job`, `step`, `protocol`, `util`, `compat`, `conf`, `parse` and `py2`.  `runner` turns all steps
 into one `Job`, whose functions are in `tasks`.  `stages` calls the job's methods, and `wire` encodes pairs
@@ -20,7 +20,7 @@ import importlib
 import sys
 from importlib.machinery import PathFinder
 
-__all__ = ["provide"]
+__all__ = ["provide", "provide_mrjob"]
 
 __version__ = "0.7.4"  # the release of mrjob that this package follows
 
@@ -39,3 +39,6 @@ def provide() -> None:
     sys.modules["mrjob"] = sys.modules[__name__]
     for name in _MODULES:
         sys.modules[f"mrjob.{name}"] = importlib.import_module(f"{__name__}.{name}")
+
+
+provide_mrjob = provide  # its name in `ringreduce`

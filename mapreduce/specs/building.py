@@ -138,6 +138,8 @@ def _step(
         partitions=wanted,
         sample_keys=sample_keys,
         skip_limit=step.skip_limit,
+        max_attempts=step.max_attempts or 0,
+        task_timeout_s=step.task_timeout_s,
         splits=tuple(map(InputSplit.of, splits)),
         samples=tuple(map(InputSplit.of, samples)),
     )

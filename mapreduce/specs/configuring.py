@@ -5,6 +5,7 @@ Shell: packs jobs.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass, replace
 from typing import TYPE_CHECKING, Any
@@ -14,7 +15,7 @@ from mapreduce.inputs.planning import paths_of
 from mapreduce.job import Job, Step
 from mapreduce.loading.code import Code, pack, repack
 from mapreduce.loading.parameters import check_param_names
-from mapreduce.outputs.result import Result
+from mapreduce.spelling import closest
 
 if TYPE_CHECKING:
     from mapreduce.specs.options import JobOptions
@@ -22,23 +23,43 @@ if TYPE_CHECKING:
 __all__ = ["check_call", "configured", "for_swarm"]
 
 
-def check_call(job: Job, inputs: Any, params: object) -> list[str]:
+def check_call(job: Job, inputs: Any, options: Mapping[str, Any]) -> list[str]:
     """Check the inputs and parameters that a program has passed, and return the inputs' paths.
 
     Raises:
         TypeError: the inputs are no paths.
-        JobDefinitionError: the job declares parameters, and not one of these.
+        JobDefinitionError: a parameter is a misspelling of one that the job declares.
     """
-    if isinstance(inputs, Result):
+    if hasattr(inputs, "counters") and hasattr(inputs, "output"):  # a Result
         remedy = "records=result" if inputs.output is None else "result.output, and reader=Pairs()"
         raise TypeError(f"inputs: expected paths, got the result of a job; to read its pairs, pass {remedy}")
     try:
         paths = paths_of(inputs)
     except TypeError as error:
         raise TypeError(f"{error}; for values from memory, pass records=[…] or lines=[…]") from None
-    if isinstance(params, Mapping):  # anything else is refused with the other options
-        check_param_names(job, params)
+    params, tell = options.get("params"), options.get("on_message")
+    if job.params and isinstance(params, Mapping):  # another type is refused with the other options
+        for warning in _undeclared(job, params):
+            if callable(tell):
+                tell(warning)
+            else:
+                print(warning, file=sys.stderr)
     return paths
+
+
+def _undeclared(job: Job, params: Mapping[str, Any]) -> list[str]:
+    """Refuse a likely misspelling, and return warnings for other names: tasks may read those all the same."""
+    unknown = [name for name in params if name not in job.params]
+    left_at_default = [str(name) for name in job.params if name not in params]
+    check_param_names(
+        job, [name for name in unknown if closest(str(name).lower(), map(str.lower, left_at_default))]
+    )
+    declared = ", ".join(sorted(map(str, job.params)))
+    return [
+        f"warning: the job declares no parameter {name!r}, only {declared}: correct the name, or declare "
+        "it in Job(params=…)"
+        for name in unknown
+    ]
 
 
 def configured(job: Job, options: JobOptions) -> tuple[Job, Code | None]:
@@ -61,6 +82,8 @@ def configured(job: Job, options: JobOptions) -> tuple[Job, Code | None]:
         code = code and repack(job, code)
     # Engines read the time limits from this copy of the job, so the code stays as it is.
     limits = _given(max_runtime_s=options["max_runtime_s"], task_timeout_s=options["task_timeout_s"])
+    if "task_timeout_s" in limits:
+        limits["steps"] = {name: replace(step, task_timeout_s=None) for name, step in job.steps.items()}
     return replace(job, **limits) if limits else job, code
 
 

@@ -164,6 +164,8 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
         skip_limit: how many bad records the step may leave out in all.
         splits: of the job's inputs, for a step that reads them.
         samples: which splits its sampling looks at, for a `TotalOrder` step that reads the inputs.
+        max_attempts, task_timeout_s: of this step; 0 and None: the plan's. The pickled `Step` has them too,
+            so a peer that would ignore them refuses the job.
     """
 
     name: Text
@@ -174,8 +176,12 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
     skip_limit: UInt = 0
     splits: Most[InputSplit] = ()
     samples: Annotated[tuple[InputSplit, ...], Meta(max_length=1_024)] = ()
+    max_attempts: UInt = 0
+    task_timeout_s: Finite | None = None
 
     def __post_init__(self) -> None:
+        _check(0 <= self.max_attempts <= MAX_ATTEMPTS, f"{self.max_attempts} attempts a task")
+        _check(self.task_timeout_s is None or self.task_timeout_s > 0, "a time limit must be greater than 0")
         _check(0 <= self.partitions <= MAX_PARTITIONS, f"{self.partitions} partitions")
         _check(len(self.splits) <= MAX_TASKS, f"{len(self.splits):,} splits")
         _check(self.sample_keys >= 0 and self.skip_limit >= 0, "a negative number of keys or records")

@@ -39,6 +39,7 @@ class StepSetup:
         reports_imports: tasks report the installed modules that they import, for a template to preload.
         omits_empty_parts: nobody opens a part without pairs, so its file need not be made.
         map_tasks: how many the step has; 0: unknown.
+        task_timeout_s: of this step, if it has a limit of its own; only the embedded engine sets it.
     """
 
     step: str
@@ -55,6 +56,7 @@ class StepSetup:
     reports_imports: bool = False
     omits_empty_parts: bool = False
     map_tasks: int = 0
+    task_timeout_s: float | None = None
 
 
 class InPlaceFiles(NamedTuple):

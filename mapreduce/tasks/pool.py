@@ -122,9 +122,8 @@ class Executor:
 
     def begin_step(self, setup: StepSetup) -> None:
         """Make all further orders belong to this step; no order may be outstanding."""
-        self._load = Load(
-            self._code, pickle.dumps(setup), setup.work_dir, self._task_timeout_s, self._is_fresh
-        )
+        timeout_s = setup.task_timeout_s or self._task_timeout_s
+        self._load = Load(self._code, pickle.dumps(setup), setup.work_dir, timeout_s, self._is_fresh)
 
     def child_with_room(self, waiting: int, among: Sequence[Child] | None = None) -> Child | None:
         """Return the child that should have the next order, starting one if that helps; None if all are full.

@@ -20,7 +20,7 @@ from p2p.client.jobs import ID_CHARS, JobClient, JobEvent, JobHandle
 from p2p.errors import PeerError
 
 if TYPE_CHECKING:
-    from mapreduce.outputs.result import Result
+    from mapreduce.report.result import Result
     from mapreduce.traces.trace import JobTrace
     from p2p.client.results import SwarmResult
     from p2p.messages.jobs import JobView

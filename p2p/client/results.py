@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import xxhash
 
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError
-from mapreduce.outputs.result import Result
 from mapreduce.outputs.styles import CSV_HEADER, PARQUET, Style, style_of
+from mapreduce.report.result import Result
 from p2p.client.connection import RENEW_S, SILENCE_S, Client
 from p2p.errors import NoPeerReached
 from p2p.messages import jobs as q

@@ -49,7 +49,7 @@ from p2p.transport.key_source import KeySource
 from p2p.transport.keys import KeySet
 
 if TYPE_CHECKING:
-    from mapreduce.outputs.result import Result
+    from mapreduce.report.result import Result
     from mapreduce.traces.trace import JobSummary
     from p2p.client.files import FileClient
     from p2p.messages.files import FileRow
@@ -117,7 +117,7 @@ class Swarm:
         """
         if not isinstance(job, Job):
             raise TypeError(f"job: expected a Job, got {job!r}; 'ringreduce submit' takes the name of a file")
-        paths = check_call(job, inputs, options.get("params")) + check_call(job, more_inputs, None)
+        paths = check_call(job, inputs, options) + check_call(job, more_inputs, {})
         complete = checked(options, SubmitOptions)
         return self._submit(job, paths, complete, complete["on_message"] or _only_warnings(print_message))
 

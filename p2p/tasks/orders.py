@@ -138,9 +138,8 @@ class TaskOrders:
             map_tasks=len(opened.plan.steps[setup.step].splits),
         )
         plan = opened.plan
-        load = Load(
-            opened.code, pickle.dumps(step), work_dir, plan.task_timeout_s, plan.fresh, setup.partitions
-        )
+        timeout_s = plan.steps[setup.step].task_timeout_s or plan.task_timeout_s
+        load = Load(opened.code, pickle.dumps(step), work_dir, timeout_s, plan.fresh, setup.partitions)
         self._loads[setup.job, setup.stage] = (setup, load)
         return load
 

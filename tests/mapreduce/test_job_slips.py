@@ -14,6 +14,8 @@ from mapreduce.errors import JobDefinitionError, TaskFailed
 from mapreduce.job import Job, batch
 from mapreduce.loading.code import replace_job
 from mapreduce.loading.finding import load
+from mapreduce.specs.configuring import configured
+from mapreduce.specs.options import checked
 from mapreduce.traces.head import HEAD, pack_head, unpack_head
 from mapreduce.traces.redaction import redacted
 
@@ -34,6 +36,8 @@ def same(key: Any, value: Any) -> Any:
         Job(lambda line: ((line, 1), (2, 3))),
         Job(ones, lambda key, values: ((key, key), (1, 2))),
         Job(ones, same, combiner=lambda key, values: ((key, 1), (key, 2))),
+        Job(lambda line: (tuple(line + line), tuple(line + line))),
+        Job(lambda line: max([(tuple(line + line), (1, 2))])),
         Job(batch(lambda lines: ((1, 2), (3, 4)))),
         Job(ones, batch("partition")(lambda groups: ((1, 2), (3, 4)))),
     ],
@@ -56,19 +60,38 @@ def test_other_collections_of_pairs_are_taken(pairs: Any) -> None:
     assert list(Job(lambda line: pairs).run(lines=["a"], inline=True)) == list(pairs)
 
 
+def test_a_tuple_that_collects_pairs_may_hold_two() -> None:
+    def mapper(line: str) -> Any:
+        if not line:
+            return ()
+        return tuple((word, 1) for word in line.split())
+
+    assert list(Job(mapper).run(lines=["a b", "", "c"], inline=True)) == [("a", 1), ("b", 1), ("c", 1)]
+
+
 def test_the_samples_cover_every_setting_of_a_job() -> None:
     assert {one.name for one in fields(Job)} == {*SETTINGS, "steps", "name", "params", "side_files"}
 
 
-@pytest.mark.parametrize(("name", "value"), SETTINGS.items())
-def test_then_keeps_a_setting_of_either_job(name: str, value: Any) -> None:
-    for first, second in ({name: value}, {}), ({}, {name: value}), ({name: value}, {name: value}):
-        assert getattr(Job(ones, **first).then(Job(same, **second)), name) == value
+def settings_of(job: Job, step: str) -> dict[str, Any]:
+    return {name: getattr(job.steps[step], name, None) or getattr(job, name) for name in SETTINGS}
 
 
-def test_then_refuses_limits_that_contradict_each_other() -> None:
-    with pytest.raises(JobDefinitionError, match="both jobs set setting 'max_attempts': 5 and 1"):
-        Job(ones, max_attempts=5).then(Job(same, max_attempts=1))
+def test_then_keeps_the_settings_of_either_job() -> None:
+    assert settings_of(Job(ones, **SETTINGS).then(Job(same)), "main") == SETTINGS
+    assert settings_of(Job(ones).then(Job(same, **SETTINGS)), "main-2") == SETTINGS
+    assert settings_of(Job(ones).then(Job(same).then(Job(same, **SETTINGS))), "main-2-2") == SETTINGS
+
+
+def test_limits_of_tasks_stay_with_their_steps_and_the_shorter_runtime_holds() -> None:
+    first = {**SETTINGS, "max_attempts": 5, "task_timeout_s": 60.0}
+    chain = Job(ones, **{**first, "max_runtime_s": 90}).then(Job(same, **SETTINGS))
+    assert (settings_of(chain, "main"), settings_of(chain, "main-2")) == (first, SETTINGS)
+
+
+def test_the_option_replaces_the_time_limits_of_all_steps() -> None:
+    job, _ = configured(Job(ones).then(Job(same, task_timeout_s=1)), checked({"task_timeout_s": 9}))
+    assert settings_of(job, "main-2")["task_timeout_s"] == 9
 
 
 @pytest.mark.parametrize("wrap", [lambda array: array, lambda array: {"layers": [array]}])

@@ -8,15 +8,19 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from itertools import chain
-from types import GeneratorType
-from typing import Any
+from functools import cache
+from itertools import chain, pairwise
+from types import CodeType, GeneratorType
+from typing import TYPE_CHECKING, Any
 
 from mapreduce.context import MAX_COUNTER_CHARS, MAX_COUNTERS, can_name_a_counter
 from mapreduce.errors import BadKey, BadValue, JobDefinitionError
 from mapreduce.job import PARTITION, Step, batch_kind
 from mapreduce.values.columns import short_repr
 from mapreduce.values.keys import Pair, normal_key, order_key
+
+if TYPE_CHECKING:
+    from dis import Instruction
 
 # What most functions return needs no closer look, which would cost as much as the call.
 _SURELY_PAIRS = frozenset({list, GeneratorType, zip, map, type({}.items())})
@@ -48,6 +52,8 @@ def iterable_results(function: Callable[..., Any]) -> Callable[..., Iterable[Pai
 def _check_returned(function: Callable[..., Any], result: Any, takes_dict: bool) -> None:
     """Refuse what is no collection of pairs, also where its parts could be taken for pairs."""
     if isinstance(result, tuple) and len(result) == 2:
+        if _collects_in_tuple(getattr(function, "__code__", None)):
+            return
         remedy = (
             "a tuple of two may be one pair or two: yield the pair, or return a list, as in [(key, value)]"
         )
@@ -59,6 +65,33 @@ def _check_returned(function: Callable[..., Any], result: Any, takes_dict: bool)
         return
     name = getattr(function, "__name__", repr(function))
     raise JobDefinitionError(f"{name} returned {short_repr(result)} (a {type(result).__name__}); {remedy}")
+
+
+@cache
+def _collects_in_tuple(code: CodeType | None) -> bool:
+    """Whether each result that a function returns is written as `tuple(…)`, `()` or None.
+
+    Such a tuple is a collection of pairs that happens to hold two. Of `(a, b), (c, d)` that cannot be known.
+    """
+    if code is None or "tuple" not in code.co_names:
+        return False
+    import dis
+
+    instructions = list(dis.get_instructions(code))
+    # The place in the source of each use of the name; a call of it begins at the same place.
+    starts = {_start(one) for one in instructions if one.opname == "LOAD_GLOBAL" and one.argval == "tuple"}
+    for before, one in pairwise(instructions):
+        made = one if one.opname == "RETURN_CONST" else before
+        if one.opname in ("RETURN_VALUE", "RETURN_CONST"):
+            is_nothing = "CONST" in made.opname and made.argval in (None, ())
+            has_other_paths = one.is_jump_target and one.opname == "RETURN_VALUE"
+            if has_other_paths or not (is_nothing or (made.opname == "CALL" and _start(made) in starts)):
+                return False
+    return True
+
+
+def _start(instruction: Instruction) -> object:
+    return instruction.positions and (instruction.positions.lineno, instruction.positions.col_offset)
 
 
 def items_of(pairs: Any) -> Iterable[Pair]:

@@ -145,6 +145,13 @@ def test_bad_records_are_listed(on: Any, place: Place) -> None:
     assert there.read_text() == here.read_text() != ""
 
 
+def test_the_time_limit_of_a_step_stops_its_task(on: Any, place: Place) -> None:
+    job = Job(lambda line: [(line, 1)]).then(
+        Job(lambda key, value: time.sleep(60), task_timeout_s=0.2, max_attempts=1)
+    )
+    assert "longer than 0.2 s" in str(place.failure(job, place.lines("a"), on=on))
+
+
 def test_time_limits_stop_an_endless_task(on: Any, place: Place) -> None:
     def mapper(line: str) -> Any:
         signal.pause()

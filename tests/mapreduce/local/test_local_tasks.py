@@ -71,7 +71,8 @@ def test_parameters_are_the_jobs_defaults_overlaid_by_what_is_given(place: Place
     )
     path = place.lines("once")
     assert place.run(job, path).pairs == [("k", 1), ("n", 2)]
-    assert place.run(job, path, params={"n": [3]}).pairs == [("k", 1), ("n", [3])]
+    given = {"n": [3], "more": None}
+    assert place.run(job, path, params=given).pairs == [("k", 1), ("more", None), ("n", [3])]
 
 
 def test_side_files_are_found_by_name(place: Place) -> None:

@@ -167,6 +167,14 @@ def test_a_misspelt_parameter_is_refused_if_the_job_declares_any(swarm: Swarm) -
         assert arrived(call, "in.txt", params={"any": 2})["params"] == {"any": 2}
 
 
+def test_another_undeclared_parameter_is_passed_on_with_a_warning(swarm: Swarm) -> None:
+    for call in entrances(swarm, Job(lambda line: [], params={"rate": 1})):
+        for params in {"seed": 2}, {"rate": 2, "rates": 3}:
+            told: list[str] = []
+            assert arrived(call, "in.txt", params=params, on_message=told.append)["params"] == params
+            assert f"declares no parameter {max(params)!r}, only rate" in told[0]
+
+
 def test_values_in_the_place_of_inputs_are_pointed_to_records(swarm: Swarm) -> None:
     for call in entrances(swarm):
         with pytest.raises(TypeError, match=r"expected paths, got 1; .* records="):

@@ -87,6 +87,7 @@ def test_reports_bad_records_and_prints_come_back(swarm: LocalSwarm, tmp_path: P
         result = job.run(lines=["1", "x"], on=on, on_bad_record="skip:1", on_message=told.append, **files)
         assert list(result) == [(1, 1)]
         assert result.trace().summary.state == "COMMITTED"
+        assert result.report()["job_id"] in result.report_html()
         assert json.loads(files["report"].read_text())["counters"] == result.counters == {"bad_records": 1}
         assert "'x'" in files["bad_records"].read_text()
         assert "saw x" in "\n".join(told)
@@ -127,6 +128,14 @@ def test_submit_prints_warnings_about_inputs(swarm: LocalSwarm, numbers: Path, c
     (numbers / "_sent.txt").write_text("1\n")
     swarm.submit(COUNT, numbers).wait()
     assert "_sent.txt" in capsys.readouterr().err
+
+
+def test_the_limits_of_a_second_job_hold_for_its_steps_alone(swarm: LocalSwarm) -> None:
+    first = Job(lambda line: time.sleep(0.3) or [(line, 1)])
+    chain = first.then(Job(lambda key, value: time.sleep(60), task_timeout_s=0.2, max_attempts=1))
+    for on in (None, swarm):
+        with pytest.raises(TaskFailed, match=r"step 'main-2', .* attempt 1 of 1 .* longer than 0.2 s"):
+            chain.run(lines=["a"], on=on)
 
 
 def test_a_result_as_input_is_pointed_to_records(swarm: LocalSwarm) -> None:

@@ -1,4 +1,7 @@
-"""What a finished job gives to a program, wherever it ran."""
+"""What a finished job gives to a program, wherever it ran.
+
+Shell: builds the report page.
+"""
 
 from __future__ import annotations
 
@@ -45,6 +48,12 @@ class Result(ABC):
     @abstractmethod
     def report(self) -> dict[str, Any]:
         """Return what the job did and cost, as `--report` writes it."""
+
+    def report_html(self) -> str:
+        """Return the job's report as a self-contained page, as `--report FILE.html` writes it."""
+        from mapreduce.report.page import report_html
+
+        return report_html(self.trace())
 
     @abstractmethod
     def trace(self) -> JobTrace:
