@@ -20,7 +20,8 @@ To begin is to stand for the job's election (`membership.consensus.election`), a
 time, not safety.  A job leaves the queue of a member when its vote shows a leadership, or a leader is heard.
 
 The first living member also replaces members that have died or leave (`p2p.jobs.groups`), as a leader does
-for the jobs that run, so that a queued job survives any number of losses one after another.
+for the jobs that run, so that a queued job survives any number of losses one after another. A new member
+fetches the spec at once, since the peers that have it may be gone before the job begins.
 
 Reads votes and plans of the peer, begins elections, seals groups.
 """
@@ -34,6 +35,7 @@ from typing import Final
 from mapreduce.copies.placement import can_work
 from mapreduce.specs.job_sizes import is_small
 from membership.view import NodeId
+from p2p.engine.arrivals import JobArrivals
 from p2p.engine.context import Context
 from p2p.engine.part import JobPart
 from p2p.engine.registers import JobRegisters
@@ -56,6 +58,8 @@ MIN_GROUP: Final = 3
 MAX_HEALED: Final = 32
 """So many groups of queued jobs are replaced at a time."""
 
+SPEC_FETCH_S: Final = 2.0
+"""A leaving peer stays so long after it has changed a group, for the new members to fetch the spec."""
 SHOWN_AFTER_S: Final = 0.5
 """Until then a job is about to begin, and nobody need be told that it waits."""
 
@@ -67,6 +71,7 @@ class _Waiting:
     group: tuple[NodeId, ...]
     since: float
     is_small: bool | None = None  # None: its spec has not come
+    is_fetching: bool = False
 
 
 class JobAdmission(JobPart):
@@ -77,15 +82,23 @@ class JobAdmission(JobPart):
         table: its jobs.
         registers: its votes, and the elections of jobs that begin.
         leading: knows how many jobs this peer leads.
+        arrivals: brings specs here.
     """
 
     def __init__(
-        self, context: Context, table: JobTable, registers: JobRegisters, leading: JobLeading
+        self,
+        context: Context,
+        table: JobTable,
+        registers: JobRegisters,
+        leading: JobLeading,
+        arrivals: JobArrivals,
     ) -> None:
         self._context = context
         self._table = table
         self._registers = registers
         self._leading = leading
+        self._arrivals = arrivals
+        self._sealed_at = -inf
         self._waiting: dict[str, _Waiting] = {}  # the oldest first
         self._standing: dict[str, tuple[bool, float]] = {}  # {job: (is it small, until when a place is kept)}
         self._look_at = inf
@@ -113,6 +126,7 @@ class JobAdmission(JobPart):
             waiting.group = group
             waiting.since = now  # somebody may have asked for a promise: it is about to lead the job
             self._look_at = now
+            self._fetch_spec(job, waiting, now)
 
     def is_led(self, job: str) -> None:
         """Somebody leads the job, or it is over."""
@@ -147,6 +161,7 @@ class JobAdmission(JobPart):
         staying = frozenset(member.id for member in self._context.view.ring_members if can_work(member))
         count = 0
         for job, waiting in list(self._waiting.items()):
+            self._fetch_spec(job, waiting, now)
             if _is_whole(waiting.group, staying) or self._rank(waiting.group, able):
                 continue
             key, plan = JOB_KEY + job, self._table.plan(job)
@@ -158,9 +173,28 @@ class JobAdmission(JobPart):
             members = next_members(job, group, replicas, self._context.view)
             if members is not None:
                 self._registers.seal(key, members, now)
+                self._sealed_at = now
                 count += 1
                 if count == MAX_HEALED:
                     return
+
+    def has_handed_over(self, now: float) -> bool:
+        """Whether the peers that this one has added to groups have had time to fetch the specs."""
+        return now - self._sealed_at >= SPEC_FETCH_S
+
+    def _fetch_spec(self, job: str, waiting: _Waiting, now: float) -> None:
+        if waiting.is_fetching or self._table.plan(job) is not None:
+            return
+
+        def ended(_reason: str, _now: float) -> None:
+            waiting.is_fetching = False  # `heal` tries again if it is still missing
+
+        others = sorted(
+            self._context.here() - {self._context.me}, key=lambda node: (node not in waiting.group, node)
+        )
+        if others:
+            waiting.is_fetching = True
+            self._arrivals.want_spec(job, others, ended, now)
 
     # ---- time ----------------------------------------------------------------------------------------------
 

@@ -37,6 +37,7 @@ class Handover:
             return True  # nobody is left to take it, as where all peers leave at once
         has_blocks_elsewhere = parts.ring_files.has_handed_over(now)
         is_free = parts.worker.may_leave and has_blocks_elsewhere and parts.results.has_handed_over()
+        is_free = is_free and parts.admission.has_handed_over(now)
         return is_free and not is_needed(
             parts.context, parts.table, parts.registers, parts.lifetimes, now - self._began_at, now
         )

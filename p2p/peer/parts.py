@@ -183,7 +183,7 @@ class EngineParts:
             begun=lambda job, record, now: self.locks.lead(job, record, now),
             proposing=lambda job, now: self.traces.share(job, now),
         )
-        self.admission = JobAdmission(context, table, registers, self.leading)
+        self.admission = JobAdmission(context, table, registers, self.leading, self.arrivals)
         records = ResultRecords(store, self._highest_ballot)
         self.finals = FinalRecords(table, registers, worker, self.leading, records)
         self.lifetimes = JobLifetimes(

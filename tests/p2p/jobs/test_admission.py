@@ -9,14 +9,16 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.protocol.record import born
-from mapreduce.specs.spec import InputSplit, JobPlan, StepPlan
+from mapreduce.specs.spec import InputSplit, JobCode, JobPlan, JobSpec, StepPlan
 from membership.consensus.register import Record
 from p2p.jobs import admission as job_turns
 from p2p.jobs.groups import acceptors
 from p2p.messages import jobs as q
-from p2p.messages.keys import JOB_KEY
+from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT
 from p2p.messages.leader_worker import pack_record
+from p2p.messages.specs import pack_spec
 from p2p.reasons import Condition
+from p2p.storage.segments import SPEC_STAGE
 from tests.p2p.jobs.test_job_groups import PLAN
 from tests.p2p.memory_swarm import WALL_S, Asker, MemorySwarm
 
@@ -113,6 +115,22 @@ def test_a_queued_job_survives_losses_one_after_another(swarm: MemorySwarm) -> N
         groups = [node.engine.parts.registers.job_group(job) for node in swarm.nodes.values()]
         latest = max((group for group in groups if group is not None), key=lambda group: group.place)
         assert {member.node for member in latest.members} == set("cde")
+
+
+@pytest.mark.slow
+def test_the_new_keepers_of_a_queued_job_get_its_spec(
+    swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(job_turns, "PLACES", 0)
+    (job,) = submit(swarm, 1)
+    spec = pack_spec(JobSpec(plan=SMALL, code=JobCode(job=b"", files={}, file=None, digest="")))
+    for node in swarm.nodes.values():
+        node.engine.parts.store.put(job, SPEC_STAGE, 0, SPEC_ATTEMPT, spec)
+    last = swarm.add("d", join=[swarm.nodes["a"].peer.swim.me.address])
+    assert swarm.run(20.0, swarm.agreed)
+    for name in "abc":
+        swarm.leave(name)
+    assert last.engine.parts.table.plan(job) == SMALL
 
 
 def test_a_peer_that_starts_again_knows_what_waits(swarm: MemorySwarm) -> None:

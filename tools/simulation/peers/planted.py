@@ -19,6 +19,7 @@ from p2p.files.service import RingFiles
 from p2p.files.voter_file import VoterFile
 from p2p.files.voters import Remembered
 from p2p.jobs import groups, pair_rules
+from p2p.jobs.admission import JobAdmission
 from p2p.jobs.result_keeper import ResultKeeper
 from p2p.jobs.result_records import ResultRecords
 from p2p.peer import handover
@@ -147,6 +148,12 @@ _OF_RESULTS = (
         "a peer leaves without handing over its results",
         _answers(ResultKeeper, "_hand_over", None),
         "shrink",
+    ),
+    Plant(
+        "specs-not-fetched",
+        "the new keepers of a queued job lack its spec",
+        _answers(JobAdmission, "_fetch_spec", None),
+        "inputs",
     ),
     Plant(
         "inputs-not-kept",
