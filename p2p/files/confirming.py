@@ -364,6 +364,7 @@ class Confirming:
         ours = [report.parting.dropped_at_s for report in reports if report.parting is not None]
         voters.returned_s = max([voters.returned_s, *ours])
         voters.adopt(found or before, [parting for answer in answers for parting in answer.partings])
+        self._rumoured.clear()
         self._shared_at_s.update(dict.fromkeys(lists, time_s))
         if self._leaves_at == inf:
             self._follow_ring(lists, time_s, is_sole=is_sole)
@@ -390,9 +391,6 @@ class Confirming:
             for node in gone
         ]
         self.voters.change(nodes.difference(gone) | {self._context.me}, partings)
-        for node in gone:
-            self._shared_at_s.pop(node, None)
-            self._heard_at_s.pop(node, None)
 
     def _may_shrink(self, lists: dict[NodeId, VoterList]) -> bool:
         if self._leaves_at < inf:
@@ -469,6 +467,9 @@ class Confirming:
             self._hung_up.update(swim.closed)
         self._hung_up.intersection_update(swim.closed)
         self._reports = {node: report for node, report in self._reports.items() if node in here}
+        for times in (self._heard_at_s, self._shared_at_s):
+            for node in times.keys() - here - set(self.voters.own.nodes):
+                del times[node]
         if len(here) > 1:
             self._met_at = min(self._met_at, now)
         if self._needs_change() or here - {self._context.me} != self._reports.keys():
