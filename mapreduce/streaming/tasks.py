@@ -43,6 +43,8 @@ __all__ = ["MapTask", "Partitioner", "Program", "ReduceTask", "Shuffle", "TaskSe
 # A mapper's output is combined, or passed to the engine, when it takes about this much memory.
 ROUND_BYTES = 64 << 20
 LINE_OVERHEAD_BYTES = 120
+# A line's text is held before and after the combiner, and by the engine as it sorts and writes.
+TEXT_COPIES = 4
 MAX_LINES = 500_000
 BLOCK_BYTES = 256 << 10
 BLOCK_LINES = 4_096
@@ -221,7 +223,7 @@ class Shuffle:
             lines.pop()
             counts.update(lines if is_default else map(self.cut.encoded, lines))
             new = islice(reversed(counts), len(counts) - known)
-            size_bytes += sum(map(len, new)) + (len(counts) - known) * LINE_OVERHEAD_BYTES
+            size_bytes += TEXT_COPIES * sum(map(len, new)) + (len(counts) - known) * LINE_OVERHEAD_BYTES
             if size_bytes > ROUND_BYTES:
                 break
         return counts
@@ -256,8 +258,8 @@ def _held(pairs: Iterator[Pair]) -> list[Pair]:
     size_bytes = 0
     for some in chunks(islice(pairs, MAX_LINES), BLOCK_LINES):
         held += some
-        # A pair is (line, count), or (sort key, line) with a key that is made of parts of the line.
-        size_bytes += sum(len(key) if type(value) is int else 2 * len(value) for key, value in some)
+        # A pair is (line, count), or (sort key, line).
+        size_bytes += TEXT_COPIES * sum(len(key if type(value) is int else value) for key, value in some)
         if size_bytes >= ROUND_BYTES:
             break
     return held

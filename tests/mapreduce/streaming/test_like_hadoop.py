@@ -17,10 +17,11 @@ from mapreduce.errors import InputError, JobDefinitionError, UsageError
 from mapreduce.streaming import inputs
 from mapreduce.streaming.directories import task_directory, unpack
 from mapreduce.streaming.interpreters import resolve_interpreter
-from mapreduce.streaming.key_fields import partition_of
+from mapreduce.streaming.key_fields import KeyPart, SortKey, partition_of
 from mapreduce.streaming.options import parse
 from mapreduce.streaming.planning import plan_job
 from mapreduce.streaming.process import with_newlines
+from mapreduce.streaming.tasks import Shuffle, joined
 from tests.mapreduce.streaming.test_jobs import run
 
 CAT = ("-mapper", "cat")
@@ -218,3 +219,10 @@ def test_shipped_files_are_found_below_a_relative_work_directory(monkeypatch: py
 def test_a_script_that_may_not_be_executed_is_started_by_its_interpreter() -> None:
     write({"m.sh": b"#!/usr/bin/env -S sh -e\ncat\n"})
     assert resolve_interpreter(["m.sh", "x"], os.defpath, ".") == ["/usr/bin/env", "-S sh -e", "m.sh", "x"]
+
+
+@pytest.mark.parametrize("sort_key", [None, SortKey((KeyPart(),), b"\t")])
+def test_long_lines_are_held_by_their_bytes_not_their_number(sort_key: SortKey | None) -> None:
+    blocks = (b"%d\t%b\n" % (number, b"x" * (1 << 20)) for number in range(40))
+    assert max(len(list(pairs)) for pairs in Shuffle(sort_key=sort_key).rounds(blocks)) <= 20
+    assert max(map(len, joined([b"x" * (1 << 20)] * 40))) < 8 << 20
