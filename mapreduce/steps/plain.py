@@ -12,10 +12,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime, time, timezone
 from decimal import Decimal
-from itertools import chain, compress, groupby, islice
+from itertools import chain, compress, groupby, islice, repeat
 from math import copysign
 from operator import itemgetter
 from typing import Any, Generic, TypeVar
+
+from xxhash import xxh3_64_intdigest
 
 from mapreduce.columns.rows import Names, Row, check_columns
 from mapreduce.errors import BadValue
@@ -85,12 +87,12 @@ class PlainForm(ABC, Generic[T]):
             self._see(side, some)
         grouped = self.operation.grouped(tuple(self._seen[side]))
         for name in dict.fromkeys((*grouped, *self.operation.numeric)):
-            kinds = {type(row.get(name)) for row in rows}
+            kinds = set(map(type, map(dict.get, rows, repeat(name))))
             if name in grouped and any(issubclass(kind, float) for kind in kinds):
                 rows = _replaced(rows, name, float, _one_zero)
             if any(issubclass(kind, datetime) for kind in kinds):
                 rows = _replaced(rows, name, datetime, _unambiguous)
-        columns = [[row.get(name) for row in rows] for name in self.operation.key]
+        columns = [map(dict.get, rows, repeat(name)) for name in self.operation.key]
         return self._pairs(list(zip(*columns, strict=True)) if columns else [()] * len(rows), rows, side)
 
     def check(self, row: Row) -> None:
@@ -306,13 +308,15 @@ class _Distinct(PlainForm[Distinct]):
 class _DistinctByName(_Distinct):
     """A key holds a row's values in its own order, and the pair's value names their columns.
 
+    That value is a digest of the names if the task announces them, as it does for its first two layouts.
+
     If all rows have the same columns, they arrive grouped and sorted. Otherwise the reducer arranges the rows
     of its partition in memory.
     """
 
     def __init__(self, operation: Distinct, partitions: int, is_typed: bool) -> None:
         super().__init__(operation, partitions, is_typed)
-        self._layouts: dict[Names, None] = {}  # two are enough to tell that rows differ
+        self._layouts: dict[Names, int] = {}  # with their digests
         (self._null,) = self._partitions.of([None])
 
     def partitioner(self, key: Any, _: int) -> int:
@@ -323,14 +327,19 @@ class _DistinctByName(_Distinct):
 
     def _see(self, side: int, names: Names) -> None:
         PlainForm._see(self, side, names)
-        if len(self._layouts) < 2:
-            self._layouts[tuple(names)] = None
+        if len(self._layouts) < 2:  # enough to tell that rows differ
+            self._layouts[tuple(names)] = _digest(names)
+
+    def _hear(self, announcements: list[Any]) -> None:
+        super()._hear(announcements)
+        self._layouts = {names: _digest(names) for _, names in announcements}
 
     def _announced(self) -> list[tuple[Any, ...]]:
         return [*super()._announced(), *((LEFT, names) for names in self._layouts)]
 
     def _pairs(self, keys: list[Cells], rows: list[Row], _: int) -> Iterable[Pair]:  # noqa: ARG002  # no key
-        return [(tuple(row.values()), tuple(row)) for row in rows]
+        layouts = list(map(tuple, rows))
+        return zip(map(tuple, map(dict.values, rows)), map(self._layouts.get, layouts, layouts), strict=True)
 
     def _combined(self, values: Iterable[Any]) -> Iterable[Any]:
         return dict.fromkeys(values)
@@ -339,11 +348,17 @@ class _DistinctByName(_Distinct):
         if len(self._layouts) < 2:
             return groups
         found: dict[Any, Cells] = {}
+        announced = {digest: names for names, digest in self._layouts.items()}
         for key, layouts in groups:
-            for names in self._combined(layouts):
+            for layout in self._combined(layouts):
+                names = announced.get(layout, layout)
                 cells = tuple(map(dict(zip(names, key, strict=True)).get, self.names))
                 found.setdefault(order_key(cells), cells)
         return ((found[place], ()) for place in sorted(found))
+
+
+def _digest(names: Names) -> int:
+    return int(xxh3_64_intdigest(ascii(tuple(names)).encode())) >> 1
 
 
 class _Top(PlainForm[Top]):
