@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import struct
 import sys
 from datetime import date, datetime
 from decimal import Decimal
@@ -12,6 +13,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from zmq.utils import z85
 
 from mapreduce import Csv, Job, JobError, JsonLines, Parquet, steps
 from mapreduce.inputs.remarks import Remark, Remarks
@@ -139,6 +141,11 @@ def test_parts_without_a_common_schema_leave_no_output(tmp_path: Path) -> None:
 def delta_table(root: Path, features: Any = (), configuration: Any = None, **added: Any) -> Path:
     """Write a table whose second version replaces the value 10 by 11."""
     fields = [{"name": name, "type": "long", "nullable": True, "metadata": {}} for name in ("v", "p")]
+    for number, field in enumerate(fields if configuration else ()):
+        field["metadata"] = {
+            "delta.columnMapping.id": number,
+            "delta.columnMapping.physicalName": field["name"],
+        }
     protocol = {"minReaderVersion": 3, "minWriterVersion": 7}
     metadata = {
         "id": "0",
@@ -184,16 +191,20 @@ def test_a_named_file_of_a_table_is_read_with_a_warning(tmp_path: Path) -> None:
 
 
 def test_tables_whose_files_give_wrong_rows_are_refused(tmp_path: Path, monkeypatch: Any) -> None:
+    # The magic number, one bucket with the key 0, and a roaring bitmap of the row 0; padded for Z85.
+    bitmap = struct.pack("<IQIIIHHIH2x", 1681511377, 1, 0, 12346, 1, 0, 0, 16, 0)
     vector = {
-        "storageType": "u",
-        "pathOrInlineDv": "0" * 20,
-        "offset": 1,
+        "storageType": "i",
+        "pathOrInlineDv": z85.encode(bitmap).decode(),
         "sizeInBytes": 34,
         "cardinality": 1,
     }
-    with pytest.raises(JobError, match="is a Delta table"):
-        rows(TOTAL, delta_table(tmp_path / "vectors", ["deletionVectors"], deletionVector=vector))
-    with pytest.raises(JobError, match="is a Delta table"):
+    table = delta_table(
+        tmp_path / "vectors", ["deletionVectors"], deletionVector=vector, stats='{"numRecords": 1}'
+    )
+    with pytest.raises(JobError, match="is a Delta table with deletion vectors"):
+        rows(TOTAL, table)
+    with pytest.raises(JobError, match="is a Delta table with column mapping"):
         rows(TOTAL, delta_table(tmp_path / "mapped", ["columnMapping"], {"delta.columnMapping.mode": "name"}))
     (delta_table(tmp_path / "damaged") / "p=1/n ew").unlink()
     with pytest.raises(JobError, match="lacks its file"):
