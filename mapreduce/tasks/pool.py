@@ -353,7 +353,7 @@ class Executor:
         died = ChildDied(
             order=running,
             unbegun=tuple(orders),
-            reason=child.killed_for or how_it_ended(child.process.returncode),
+            reason=child.killed_for or how_it_ended(child.process.returncode or 0),
             output="\n".join([*child.output.last_lines(), *child.last_frames()]),
         )
         yield child, died

@@ -384,7 +384,8 @@ class TaskRunner:
         if child is None:
             opened = self._files.get(run.job)
             try:
-                child = self._executor.start(opened and self._preloading.fork(opened, time.monotonic()))
+                forked = self._preloading.fork(opened, time.monotonic()) if opened else None
+                child = self._executor.start(forked)
             except OSError as error:
                 kind, order = EnvironmentFailed.__name__, run.order
                 self._failed(run, TaskError(order.task, order.attempt, kind, told(error)))

@@ -154,11 +154,11 @@ def _fork_on_request(control: socket.socket) -> None:
     children: set[int] = set()
     try:
         while True:
-            ready = select.select([control, woken], [], [])[0]
+            ready = select.select([control.fileno(), woken], [], [])[0]
             if woken in ready:
                 os.read(woken, 1 << 12)
                 _report_exits(control, children)
-            if control in ready:
+            if control.fileno() in ready:
                 if not control.recv(1):
                     _end(children)
                 try:

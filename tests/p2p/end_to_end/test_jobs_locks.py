@@ -104,17 +104,25 @@ def appears(path: str) -> None:
         time.sleep(0.01)
 
 
+def peer_pid() -> int:
+    """Return the pid of the task's peer: its parent, or the parent of the template that has forked it."""
+    parent = Path(f"/proc/{os.getppid()}")
+    if parent.exists() and b"starting.template" in (parent / "cmdline").read_bytes():
+        return int((parent / "stat").read_text().rpartition(")")[2].split()[1])
+    return os.getppid()
+
+
 def holding(line: str) -> Iterator[tuple[str, int]]:
     """The first holder keeps the lock until it is told to go; it is no task of the leader's peer."""
     name, directory = line.split()
     appears(f"{directory}/leader")
-    if Path(directory, "leader").read_text() == str(os.getppid()):
+    if Path(directory, "leader").read_text() == str(peer_pid()):
         appears(f"{directory}/go")
     with task.lock(name) as token:
-        note(f"{directory}/history", f"in {token} {task.task_id} {os.getppid()}")
+        note(f"{directory}/history", f"in {token} {task.task_id} {peer_pid()}")
         if token == 1:
             appears(f"{directory}/go")
-        note(f"{directory}/history", f"out {token} {task.task_id} {os.getppid()}")
+        note(f"{directory}/history", f"out {token} {task.task_id} {peer_pid()}")
     yield name, token
 
 

@@ -12,6 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 from typing import Any
 
 from mapreduce import Job, task
@@ -136,11 +137,19 @@ class Rude:
         raise SystemExit("asked for a description")
 
 
+def _peer_pid() -> int:
+    """Return the pid of the task's peer: its parent, or the parent of the template that has forked it."""
+    parent = Path(f"/proc/{os.getppid()}")
+    if parent.exists() and b"starting.template" in (parent / "cmdline").read_bytes():
+        return int((parent / "stat").read_text().rpartition(")")[2].split()[1])
+    return os.getppid()
+
+
 def mapper(line: str) -> Iterator[tuple[Any, Any]]:
     """Count words; where the word `hostile` stands, do the worst."""
     if line == "hostile":
         with open(task.params["log"], "a") as file:
-            file.write(f"{os.getppid()}\n")
+            file.write(f"{_peer_pid()}\n")
         how = task.params["how"]
         WAYS[how]()
         if how == "unpicklable-result":
