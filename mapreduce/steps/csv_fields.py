@@ -30,7 +30,9 @@ from mapreduce.values.columns import short_repr
 # Python's `re` and Arrow's RE2 both read these patterns.
 BLANK = r"[ \t]*"
 NUMBER = rf"{BLANK}[+-]?(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?|nan|NaN|inf|Infinity){BLANK}"
-_is_blank, _is_number = re.compile(BLANK).fullmatch, re.compile(NUMBER).fullmatch
+# Also with separators, a currency or a percent sign: as text, "9,000" would be greater than "10,000".
+FORMATTED = rf"{BLANK}-?([$€£¥] ?)?-?[0-9]+(\.[0-9]{{3}})*(,[0-9]+)*(\.[0-9]+)?( ?[%$€£¥])?{BLANK}"
+_is_blank, _is_number, _is_formatted = (re.compile(one).fullmatch for one in (BLANK, NUMBER, FORMATTED))
 
 
 class CsvFields:
@@ -89,12 +91,22 @@ class CsvFields:
         is_number = bool(_is_number(text))
         if not is_number and _is_blank(text):
             return None
+        if not is_number and _is_formatted(text):
+            raise formatted(column, text)
         if (column, is_number) not in self._examples:
             self.see(column, text, is_number=is_number)
         try:
             return exact_float(text) if is_number else text
         except Rounded:
             raise rounded(column, text) from None
+
+
+def formatted(column: str, text: str) -> BadValue:
+    """Return the error for a field that matches `FORMATTED` but not `NUMBER`."""
+    return BadValue(
+        f"column {column!r} holds formatted numbers, such as {short_repr(text)}; read them with "
+        f"Csv(thousands=…, decimal=…) or a mapper, or declare text with types={{{column!r}: str}}"
+    )
 
 
 def _readers_of(step: Step) -> tuple[Any, ...]:
