@@ -43,7 +43,7 @@ def test_a_planted_mistake_breaks_a_promise(plant: str, seed: int) -> None:
 
 @pytest.mark.slow
 def test_a_seed_gives_the_same_history_in_every_process() -> None:
-    code = "from tools.simulation.peers.seeds import run_seed; print(run_seed(2).digest)"
+    code = "from tools.simulation.peers.seeds import run_seed; print(run_seed(908, story='storm').digest)"
     other = subprocess.run(
         [sys.executable, "-c", code],
         cwd=ROOT,
@@ -52,7 +52,7 @@ def test_a_seed_gives_the_same_history_in_every_process() -> None:
         text=True,
         check=True,
     )
-    assert run_seed(2).digest == other.stdout.strip()
+    assert run_seed(908, story=STORM).digest == other.stdout.strip()
 
 
 def disk_with(tmp_path: Path) -> tuple[Disk, Disks]:

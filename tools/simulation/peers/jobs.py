@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pickle
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from functools import cache
 
 from mapreduce import Job, Step, TotalOrder, identity
@@ -22,6 +23,7 @@ from tools.simulation.jobs.workloads import (
     split_words,
     words_with_place,
 )
+from tools.simulation.peers.interception import WALL_S
 
 __all__ = ["HELD", "NAMES", "RINGS", "Task", "inputs_on_ring", "task"]
 
@@ -98,6 +100,9 @@ def task(name: str) -> Task:
             " ".join(random.choices(words, k=random.randint(3, 8))) for _ in range(random.randint(10, 20))
         ]
         files.pipe(f"/{name}-{number}.txt", "\n".join([*lines, ""]).encode())
+        # The time of a file is part of its version, and so of the job's id.
+        stored = files.store[f"/{name}-{number}.txt"]
+        stored.created = stored.modified = datetime.fromtimestamp(WALL_S, UTC)
         inputs.append(f"memory://{name}-{number}.txt")
     job, partitions = _JOBS[name]
     output = os.path.join(scratch(), f"expected-{name}")
