@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from hashlib import blake2b
 
+from membership.view import Status
 from tools.simulation.chance import child_random
 from tools.simulation.peers import promises
 from tools.simulation.peers.children import Children
@@ -221,11 +222,17 @@ class PeersWorld:
                 # Who leaves before it must has handed on all that it held.
                 was_parted = self.kernel.now - self.network.parted_until < DRAIN_LIMIT_S
                 is_empty = machine.left_after_s < DRAIN_LIMIT_S - 1.0 and not was_parted
+                is_empty = is_empty and not self._has_missed_most(machine)
                 if machine.leaves_for_good and is_empty:
                     self.retire(machine)
                 else:
                     self.start_later(machine, 1.0)
                 machine.left_after_s = None
+
+    def _has_missed_most(self, machine: Machine) -> bool:
+        """Whether a peer took half of the ring for dead when it left: to it, pauses look like a partition."""
+        dead = {member.id for member in machine.swim.view if member.status is Status.DEAD}
+        return 2 * sum(one.node in dead for one in self.present()) >= len(self.present())
 
     def raise_if_broken(self) -> None:
         """Raise the first promise that was broken, if any was.
