@@ -31,7 +31,7 @@ from mapreduce.values.columns import short_repr
 BLANK = r"[ \t]*"
 NUMBER = rf"{BLANK}[+-]?(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?|nan|NaN|inf|Infinity){BLANK}"
 # Also with separators, a currency or a percent sign: as text, "9,000" would be greater than "10,000".
-FORMATTED = rf"{BLANK}-?([$€£¥] ?)?-?[0-9]+(\.[0-9]{{3}})*(,[0-9]+)*(\.[0-9]+)?( ?[%$€£¥])?{BLANK}"
+FORMATTED = rf"{BLANK}-?([$€£¥] ?)?-?[0-9]+((\.[0-9]+)*(,[0-9]+)+)?(\.[0-9]+)?( ?[%$€£¥])?{BLANK}"
 _is_blank, _is_number, _is_formatted = (re.compile(one).fullmatch for one in (BLANK, NUMBER, FORMATTED))
 
 

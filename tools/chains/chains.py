@@ -14,6 +14,8 @@ from tools.chains.tables import DIGITS, FLOAT, INT, KEY, KINDS, MONEY, UNIQUE, W
 
 # DuckDB may round a mean differently, so it is never a key or a term of a sum.
 MEAN = Kind(None, "double", (), ())
+# CSV has the most rules.
+_FORMS = (*KINDS, "csv", "csv")
 _ADDABLE = (INT, FLOAT, MONEY, DIGITS)
 
 
@@ -97,7 +99,7 @@ class Chain:
         return name
 
     def _first_step(self) -> Rows:
-        form = self.random.choice(list(KINDS))
+        form = self.random.choice(_FORMS)
         options: dict[str, Any] = {}
         if self.random.random() < 0.25:
             options["mapper"] = same_row if form == "json" else self.random.choice((same_row, same_table))
@@ -108,7 +110,7 @@ class Chain:
         )
 
     def _joined_tables(self) -> Rows:
-        forms = self.random.choices(list(KINDS), k=2)
+        forms = self.random.choices(_FORMS, k=2)
         key = self.random.choice([kind for kind in KINDS[forms[0]] if kind in KINDS[forms[1]]])
         tables = [
             write_table(self.random, self.directory / name, form, key, is_mapped=False)
@@ -149,7 +151,8 @@ class Chain:
     def _comparable(self, rows: Rows, options: dict[str, Any]) -> list[str]:
         """Return the columns for `min`, `max` and `top`. A first step needs a declaration to take text."""
         is_direct = not rows.step and "mapper" not in options
-        return [name for name, kind in rows.columns.items() if not (is_direct and kind is WORDS)]
+        names = [name for name, kind in rows.columns.items() if not (is_direct and kind is WORDS)]
+        return names + [name for name in names if rows.columns[name] is DIGITS] * 5
 
     def _aggregate(self, rows: Rows, by: list[str], spare: Iterable[str] = (), **options: Any) -> Rows:
         choices = [("count", name) for name in rows.columns]

@@ -22,4 +22,4 @@ def test_peers_agree_with_duckdb() -> None:
 @pytest.mark.slow
 def test_numbers_that_are_compared_as_text_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mapreduce.steps.csv_fields._is_untyped", lambda *_: False)
-    assert any(disagreements(seed, None) for seed in range(200))
+    assert any(disagreements(seed, None) for seed in range(60))

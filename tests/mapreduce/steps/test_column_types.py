@@ -61,7 +61,7 @@ def test_declared_strings_and_real_text_compare_as_text(plain: bool) -> None:
     assert largest(JsonLines(), '{"v": "9"}\n{"v": "100"}') == "9"
     with pytest.raises(JobError, match=r"numbers, such as '9', and other text, such as 'NA'.*types="):
         largest(Csv(), "v\n9\nNA")
-    assert largest(Csv(), "v\n10.0.0.1") == "10.0.0.1"
+    assert largest(Csv(), "v\n192.168.100.1") == "192.168.100.1"
     for number in ("9,000.5", "1.000,5", "$9", "-9 €", "9.5%"):
         with pytest.raises(JobError, match="formatted numbers"):
             largest(Csv(";"), f"v\n{number}")
