@@ -87,8 +87,9 @@ def put(
     Of several files, each appears by itself.  If the command is interrupted, repeat it: files that are on the
     ring with the same content are skipped.
     """
-    from mapreduce.cli.console import INTERRUPTED, interruptible
+    from mapreduce.cli.console import interruptible
     from mapreduce.inputs.remarks import Remarks
+    from mapreduce.interrupts import INTERRUPTED
     from p2p.cli.file_progress import FileProgress
     from p2p.client.local_files import named_sources
     from p2p.client.many_files import ToPut
