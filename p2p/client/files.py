@@ -232,7 +232,9 @@ class FileClient(JobClient):
         below = f"{name}/"
         if (
             len(below) <= MAX_NAME_CHARS
-            and self._ask_current(f.AskFiles(number=0, prefix=below, after=""), f.FilesAre).rows
+            and self._ask_current(
+                f.AskFiles(number=0, prefix=below, after="", may_be_stale=True), f.FilesAre
+            ).rows
         ):
             raise FileRefused(f"{name}: files exist below {below} on the ring: choose another name")
         parent = name

@@ -145,18 +145,19 @@ class Confirming:
         )
         self._context.say(sender, answer)
 
-    def on_checked(self, message: f.NamesChecked, sender: NodeId, now: float) -> None:
-        """Take an answer to one of our checks."""
+    def on_checked(self, message: f.NamesChecked, sender: NodeId, now: float) -> bool:
+        """Take an answer to one of our checks; return False if nothing waits for it."""
         self._take_report(message.report, sender, now)
         self._rumoured.update({parting.node: parting for parting in message.partings})
         check = self._checks.get(message.number)
         if check is None or sender in check.answers:
-            return
+            return False
         check.answers[sender] = message
         has_parted = self._is_new(message.report.parting) and message.report.state != self._catalogue.state
         if message.has_more or has_parted:
             check.to_compare.add(sender)
         self._compare(check, now)
+        return True
 
     def deciding(self, check: Check, now: float) -> VoterList | None:
         """Return the voters whose majority a check has reached, None while it has not."""

@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any, Final, assert_never
 
-from membership.features import supports
 from membership.view import NodeId
 from p2p.engine.context import Context
 from p2p.files.catalogue import INPUTS
@@ -53,6 +52,7 @@ class HeldQuestions:
         context: this peer.
         catching_up, confirming: know whether it is behind.
         answer: answers a question; it gets the voters for a put, none if the ring has none.
+        has_voters: tells whether all members follow the list of voters.
         disk_error: returns why this peer cannot store entries, "" if it can.
     """
 
@@ -62,8 +62,10 @@ class HeldQuestions:
         catching_up: CatchingUp,
         confirming: Confirming,
         answer: Callable[[Question, Connection, tuple[NodeId, ...], float], None],
+        has_voters: Callable[[], bool],
         disk_error: Callable[[], str],
     ) -> None:
+        self._has_voters = has_voters
         self._disk_error = disk_error
         self._context = context
         self._catching_up = catching_up
@@ -79,6 +81,15 @@ class HeldQuestions:
             self._refuse(held)
         elif not self._try(held, now):
             self._held.append(held)
+
+    def on_checked(self, number: int, now: float) -> bool:
+        """Answer the question that waits for a check, if it has passed; return whether there is one."""
+        for at, held in enumerate(self._held):
+            if held.check is not None and held.check.number == number:
+                if self._try(held, now):
+                    del self._held[at]
+                return True
+        return False
 
     def tick(self, now: float) -> None:
         """Answer the questions whose checks have passed or whose time is over."""
@@ -103,7 +114,7 @@ class HeldQuestions:
     def _voters_for(self, held: _Held, now: float) -> tuple[NodeId, ...] | None:
         """Return None while a question must wait. Otherwise, for a naming, the voters that decide it."""
         question, view = held.question, self._context.view
-        if not supports(view, "names"):
+        if not self._has_voters():
             return () if self._catching_up.is_done else None
         name = _subject(question)
         if f"{name}/".startswith(INPUTS):

@@ -135,7 +135,12 @@ class RingFiles(JobPart):
             context, self.catalogue, self._comparisons, voter_file, lambda: self._catching_up.is_done, now
         )
         self._questions = HeldQuestions(
-            context, self._catching_up, self.confirming, self._answer, lambda: self._writing.error
+            context,
+            self._catching_up,
+            self.confirming,
+            self._answer,
+            self._votes,
+            lambda: self._writing.error,
         )
         self._inputs = JobInputs(context, table, store, self.catalogue, is_over)
         keeps_unnamed = names is not None and bool(names.unknown)
@@ -159,8 +164,8 @@ class RingFiles(JobPart):
         self._probe_disk_at = now
         self._is_draining = False
         self._ticked_at = self._out_of_touch_at = now
-        self._has_voters = supports(context.view, "names")
-        self._features_version = context.swim.version
+        self._has_voters = False
+        self._features_version = -1
 
     @property
     def has_names(self) -> bool:
@@ -186,6 +191,8 @@ class RingFiles(JobPart):
         match question:
             case f.BeginPut() if self.confirming.is_in_touch(now) and not self._begun(question).reason:
                 self._context.answer(connection, f.PutBegun(number=number))  # the naming is checked
+            case f.AskFiles(may_be_stale=True) if self.confirming.is_in_touch(now):
+                self._context.answer(connection, self._list(question, now))
             case f.BeginPut() | f.NameFile() | f.AskFiles() | f.AskFile():
                 self._questions.take(question, connection, now)
             case f.ForgetAbsent():
@@ -233,8 +240,9 @@ class RingFiles(JobPart):
             case f.CheckNames():
                 self.confirming.on_check(message, sender, now)
             case f.NamesChecked():
-                self.confirming.on_checked(message, sender, now)
-                self._go_on(now)
+                is_awaited = self.confirming.on_checked(message, sender, now)
+                if is_awaited and not self._questions.on_checked(message.number, now):
+                    self._go_on(now)
             case f.FilesInUse():
                 if self._inputs.hear(message, sender, now):
                     self.blocks.names_changed()

@@ -227,12 +227,16 @@ class FileNamed(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class AskFiles(Struct, frozen=True, kw_only=True, array_like=True):
-    """Ask for the names that have a prefix and sort after `after`."""
+    """Ask for the names that have a prefix and sort after `after`.
+
+    With `may_be_stale`, a peer that has been in touch with the voters lately answers without asking them.
+    """
 
     number: UInt
     prefix: FileName
     after: FileName
     patience_s: Finite = 0.0
+    may_be_stale: bool = False
 
 
 class FilesAre(Struct, frozen=True, kw_only=True, array_like=True):
