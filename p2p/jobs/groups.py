@@ -29,7 +29,7 @@ from p2p.engine.context import Context
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
 from p2p.jobs.lifetimes import JobLifetimes
-from p2p.jobs.pair_rules import counted_peers, forms_pairs, waits_when_alone
+from p2p.jobs.pair_rules import counted_peers, forms_pairs, is_present, waits_when_alone
 from p2p.messages.keys import DISK_META
 
 __all__ = ["acceptors", "first_group", "is_needed", "next_members", "shortfall", "tell_leavers"]
@@ -75,6 +75,9 @@ def next_members(job: str, group: Group, replicas: int, view: View) -> tuple[Acc
     chosen = next_group(group.members, alive, 2 * replicas - 1)
     if chosen is None and len(alive) == 2 and forms_pairs(view, replicas) and not _misses_one(group, view):
         chosen = tuple(sorted(alive, key=lambda acceptor: acceptor not in group.members))
+    is_whole_pair = len(group.members) == 2 and all(is_present(member, view) for member in group.members)
+    if is_whole_pair and len(alive) == 1:
+        chosen = tuple(alive)  # the other's disk is nearly full, and the pair would stop with its votes
     if chosen is None and _would_lose_its_quorum(group, alive, view):
         # Too few are left for a group that survives a loss.  One that does not is better than none.
         staying = [member for member in group.members if member in alive]

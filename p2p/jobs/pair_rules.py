@@ -16,7 +16,7 @@ vote       event                                                       next
 =========  ==========================================================  ===========================
 one        a second peer is in the ring of two                         pair, by a new epoch
 three      the third member has left gracefully                        pair, by a new epoch
-pair       a third peer joins, or the partner drains                   three or one, new epoch
+pair       a third peer joins; the partner drains or is full           three or one, new epoch
 pair       the partner is gone, and `obstacle` finds none              branch, by a new generation
 pair       the partner is gone, and there is an obstacle               pair: the job waits
 branch     a task asks for a lock                                      branch: the task waits

@@ -7,12 +7,13 @@ from random import Random
 
 import pytest
 
+from mapreduce.copies.placement import FULL
 from mapreduce.protocol.generations import LEAST_LEAP, is_another_generation
 from mapreduce.protocol.record import JobStatus, born
 from membership.consensus.register import AcceptorId, Group, Place, Record
 from membership.features import said_of_us
 from membership.view import Member, NodeId, Status, View
-from p2p.jobs.groups import first_group, shortfall
+from p2p.jobs.groups import first_group, next_members, shortfall
 from p2p.jobs.pair_rules import Move, Standing, generation_after, may_replace, obstacle, on_meeting
 from p2p.messages.keys import DISK_META, JOB_KEY
 
@@ -65,6 +66,12 @@ def test_a_survivor_waits_if_other_peers_may_have_continued(
     vote = Record(generation=0, epoch=0, members=(A, B), sealed_to=sealed_to)
     view = View.of([member("a"), member("b", Status.DEAD), *others])
     assert (not obstacle(vote, born(JOB, "00", 0.0), member("a"), view)) == may_continue
+
+
+def test_a_pair_does_not_depend_on_the_votes_of_a_peer_whose_disk_fills_up() -> None:
+    pair = Group(key=JOB_KEY + JOB, place=Place(0, 0), members=(A, B))
+    assert next_members(JOB, pair, 2, View.of([member("a"), member("b", **{FULL: "1"})])) == (A,)
+    assert next_members(JOB, pair, 2, View.of([member("a"), member("b", Status.DEAD)])) is None
 
 
 def test_the_two_sides_never_number_their_attempts_alike() -> None:

@@ -181,6 +181,19 @@ def test_the_only_peer_that_comes_back_after_a_power_cut_continues(swarm: Memory
     assert swarm.run(15.0, lambda: leads(survivor))
 
 
+def test_a_queued_job_stays_queued_on_the_survivor_until_its_turn(
+    swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("p2p.jobs.admission.PLACES", 0)
+    monkeypatch.setattr("tests.p2p.jobs.test_job_groups.leader", lambda swarm: swarm.nodes["a"])
+    a, b = begin(swarm)
+    lose(swarm, [b.id])
+    swarm.run(3.0)
+    assert (keepers(a), view(swarm, a).condition) == ({a.id}, Condition.QUEUED)
+    monkeypatch.setattr("p2p.jobs.admission.PLACES", 1)
+    assert swarm.run(5.0, lambda: leads(a))
+
+
 def test_a_job_submitted_to_one_peer_survives_it_once_the_other_is_back(swarm: MemorySwarm) -> None:
     (first,) = begin(swarm, "a")
     second = join(swarm, "b", first)
