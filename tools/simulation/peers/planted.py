@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from p2p.engine.ring_clock import RingClock
 from p2p.files import history
@@ -20,6 +21,7 @@ from p2p.files.voter_file import VoterFile
 from p2p.files.voters import Remembered
 from p2p.jobs import groups, pair_rules
 from p2p.jobs.admission import JobAdmission
+from p2p.jobs.pairs import JobPairs
 from p2p.jobs.result_keeper import ResultKeeper
 from p2p.jobs.result_records import ResultRecords
 from p2p.peer import handover
@@ -65,6 +67,18 @@ def _first_batch_only(method: str, queue: str) -> Callable[[Interception], None]
         getattr(self, queue).clear()
 
     return lambda interception: interception.replace(ResultKeeper, method, once)
+
+
+def _locks_go_on_alone(interception: Interception) -> None:
+    real = JobPairs._found
+
+    def found(
+        self: JobPairs, record: Any, members: Any, other: Any, _absent: Any, *more: Any, **options: Any
+    ) -> None:
+        real(self, record, members, other, (), *more, **options)
+
+    interception.replace(JobPairs, "_found", found)
+    _answers(pair_rules, "obstacle", "")(interception)
 
 
 _OF_NAMES = (
@@ -176,7 +190,7 @@ _OF_PAIRS = (
     Plant(
         "locks-go-on-alone",
         "a job that holds a lock continues on both sides of a cut",
-        _answers(pair_rules, "obstacle", ""),
+        _locks_go_on_alone,
         "pair-lock",
     ),
     Plant(

@@ -147,7 +147,7 @@ def repeat(ring: Ring, users: Users) -> None:
     users.finish(users.put("name", must=True))
     ring.heal()
     before = _known(others[0])
-    is_removal = random.random() < 0.3
+    is_removal = random.random() < 0.2
     at = [first, *others]
     call = users.remove("name", at) if is_removal else users.put("name", at, force=True)
     ring.wait(30.0, lambda: call.is_over or any(_known(one) != before for one in others))

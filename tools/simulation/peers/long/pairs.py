@@ -126,11 +126,16 @@ def pair_lock(ring: Ring, users: Users) -> None:
     ring.wait(random.choice((0.0, 20.0)))
     TASKS.gate = inf
     ring.wait(random.choice((10.0, 45.0)))
+    _check_lock(ring, job)
     _meet(ring, users)
     users.read_everything()
+    _check_lock(ring, job)
+
+
+def _check_lock(ring: Ring, job: JobCall) -> None:
     tokens = [token for token, _ in TASKS.grants]
     if any(others for _, others in TASKS.grants) or tokens != sorted(set(tokens)):
-        world.fail(f"the lock of job {job.id[:12]} had two holders: {TASKS.grants}")
+        ring.world.fail(f"the lock of job {job.id[:12]} had two holders: {TASKS.grants}")
 
 
 def minority(ring: Ring, users: Users) -> None:

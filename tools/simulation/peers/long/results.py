@@ -22,11 +22,11 @@ def succession(ring: Ring, users: Users) -> None:
     """Jobs end. Then every peer that saw them is replaced, one after another."""
     random = ring.random
     first = ring.found(random.choice((1, 2, 3, 3)))
-    are_many = random.random() < 0.4
+    are_many = random.random() < 0.6
     if are_many:
         ring.interception.replace(result_keeper, "MAX_RESULTS", 2)
     _finish_jobs(ring, users, 5 if are_many else 1)
-    gracefully = random.random() < 0.4
+    gracefully = random.random() < 0.3
     for machine in random.sample(first, len(first)):
         ring.replace(machine, gracefully=gracefully)
         users.result(random.choice(users.jobs))
@@ -39,7 +39,7 @@ def shrink(ring: Ring, users: Users) -> None:
     random = ring.random
     ring.found(random.randint(1, 3))
     ring.interception.replace(result_keeper, "MAX_RESULTS", 2)
-    _finish_jobs(ring, users, random.choice((1, 5)))
+    _finish_jobs(ring, users, random.choice((1, 6, 6)))
     for _ in range(random.randint(1, MAX_PEERS - len(ring.peers))):
         last = ring.add()
     ring.settle()
@@ -82,6 +82,7 @@ def inputs(ring: Ring, users: Users) -> None:
     names = ("logs/a", "logs/b")
     for name in names:
         users.put(name, ttl_s=200.0 if fate == "expired" else inf, must=True)
+    users.needed = list(users.writes)
     users.finish()
     TASKS.gate = 0
     places = admission.PLACES
@@ -106,9 +107,10 @@ def inputs(ring: Ring, users: Users) -> None:
     else:
         ring.settle()
         gracefully = random.random() < 0.5
-        for machine in first[:2]:
+        for machine in first[: random.randint(2, 3)]:
             ring.replace(machine, gracefully=gracefully)
             ring.heal()
+    users.needed = []
     TASKS.gate = inf
     ring.interception.replace(admission, "PLACES", places)
     users.read_everything()

@@ -139,11 +139,16 @@ class Ring:
         self.world.retire(machine)
 
     def dismiss(self, machines: Sequence[Machine]) -> None:
-        """Shut peers down at once, and take those away that have handed everything over."""
+        """Shut peers down at once, and take each away when its process has ended."""
         self.world.count(Fault.SHRINK, ", ".join(machine.name for machine in machines))
         for machine in machines:
             machine.terminate(for_good=True)
-        self.until(lambda: "a peer does not leave" if any(one.is_leaving for one in machines) else "")
+        while left := [machine for machine in machines if not machine.is_retired]:
+            self.wait(LOOK_EVERY_S)  # the world limits how long a peer may take
+            for machine in left:
+                if not machine.is_leaving and not machine.is_retired:
+                    machine.kill()
+                    self.world.retire(machine)
 
     def switch_off(self, machine: Machine, *, gracefully: bool = False) -> None:
         """Stop a peer until `switch_on`, by a shutdown or else by a power cut."""

@@ -125,6 +125,7 @@ class Users:
     """Everybody who uses the ring of a long story.
 
     Attributes:
+        needed: puts whose files an unfinished job reads, so that they must keep their copies without a name.
         unchecked: names that both sides of a cut may write, so that their history has no single order.
     """
 
@@ -134,6 +135,7 @@ class Users:
         self.writes: list[Write] = []
         self.reads: list[Read] = []
         self.jobs: list[JobCall] = []
+        self.needed: list[Write] = []
         self.unchecked: set[str] = set()
         self._running: list[Process] = []
         self._is_checked = True
@@ -242,7 +244,9 @@ class Users:
         return self.call(f"{write.name}: {write}", main, at, must=must)
 
     def _stands(self, write: Write) -> bool:
-        """Whether a put's file certainly has its name still."""
+        """Whether a put's file is needed, or certainly has its name still."""
+        if write in self.needed:
+            return True
         rivals = (one for one in self.writes if one.name == write.name and one is not write)
         is_replaced = any(one.outcome is not Done.NO and one.ended_at >= write.began_at for one in rivals)
         return write.ttl_s == inf and not is_replaced and write.name not in self.unchecked
