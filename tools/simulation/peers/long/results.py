@@ -24,8 +24,8 @@ def succession(ring: Ring, users: Users) -> None:
     first = ring.found(random.choice((1, 2, 3, 3)))
     are_many = random.random() < 0.6
     if are_many:
-        ring.interception.replace(result_keeper, "MAX_RESULTS", 2)
-    _finish_jobs(ring, users, 5 if are_many else 1)
+        ring.interception.replace(result_keeper, "MAX_RESULTS", 1)
+    _finish_jobs(ring, users, 6 if are_many else 1)
     gracefully = random.random() < 0.3
     for machine in random.sample(first, len(first)):
         ring.replace(machine, gracefully=gracefully)
@@ -38,7 +38,7 @@ def shrink(ring: Ring, users: Users) -> None:
     """Jobs end. Then all peers but one leave, at once or in turn, and the last one restarts."""
     random = ring.random
     ring.found(random.randint(1, 3))
-    ring.interception.replace(result_keeper, "MAX_RESULTS", 2)
+    ring.interception.replace(result_keeper, "MAX_RESULTS", 1)
     _finish_jobs(ring, users, random.choice((1, 6, 6)))
     for _ in range(random.randint(1, MAX_PEERS - len(ring.peers))):
         last = ring.add()
@@ -77,7 +77,7 @@ def changes(ring: Ring, users: Users) -> None:
 def inputs(ring: Ring, users: Users) -> None:
     """The inputs of a queued or running job lose their names. Time passes, or peers are replaced."""
     random = ring.random
-    first = ring.found(random.choice((1, 2, 3, 4, 5)))
+    first = ring.found(random.choice((1, 1, 2, 3)))
     fate = random.choice(("replaced", "removed", "expired"))
     names = ("logs/a", "logs/b")
     for name in names:
@@ -98,16 +98,19 @@ def inputs(ring: Ring, users: Users) -> None:
             users.put(name, force=True, must=True)
     users.finish()
     ring.skip(240.0 if fate == "expired" else 0.0)
-    if random.random() < 0.3:
-        if random.random() < 0.5:
-            ring.restart(first)
+    if random.random() < 0.5:
+        while len(ring.peers) < MAX_PEERS:  # blocks move to peers that have never heard of the job
+            ring.add()
+        ring.heal()
+        if random.random() < 0.3:
+            ring.restart(ring.peers)
             ring.settle()
         for _ in range(2):  # blocks without a name are deleted within ten minutes
             ring.skip(700.0)
     else:
         ring.settle()
         gracefully = random.random() < 0.5
-        for machine in first[: random.randint(2, 3)]:
+        for machine in first:
             ring.replace(machine, gracefully=gracefully)
             ring.heal()
     users.needed = []
