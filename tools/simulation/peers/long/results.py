@@ -86,11 +86,17 @@ def inputs(ring: Ring, users: Users) -> None:
     users.finish()
     TASKS.gate = 0
     places = admission.PLACES
-    if random.random() < 0.6:  # the job stays queued, as if other jobs had all places
+    if random.random() < 0.75:  # the job stays queued, as if other jobs had all places
         ring.interception.replace(admission, "PLACES", 0)
     # One split holds both files, or each file has several.
     users.submit("logs/", split_bytes=random.choice((2 * LINE_BYTES, 1 << 20)))
     ring.wait(random.choice((0.0, 3.0)))
+    grows = random.random() < 0.4
+    if grows:  # blocks move to peers that have never heard of the job
+        while len(ring.peers) < MAX_PEERS:
+            ring.add()
+        ring.heal()
+        ring.wait(10.0)
     for name in names if fate != "expired" else ():
         if fate == "removed":
             users.remove(name, must=True)
@@ -98,10 +104,7 @@ def inputs(ring: Ring, users: Users) -> None:
             users.put(name, force=True, must=True)
     users.finish()
     ring.skip(240.0 if fate == "expired" else 0.0)
-    if random.random() < 0.5:
-        while len(ring.peers) < MAX_PEERS:  # blocks move to peers that have never heard of the job
-            ring.add()
-        ring.heal()
+    if grows:
         if random.random() < 0.3:
             ring.restart(ring.peers)
             ring.settle()
