@@ -83,6 +83,7 @@ def absence(ring: Ring, users: Users) -> None:
         _all_off_for(ring, days)
     else:
         ring.pass_days(days)
+        ring.wait_for_deletions()
     for name in ("given again", "expired"):
         users.put(name, force=True, must=True)
     users.finish()
@@ -91,8 +92,9 @@ def absence(ring: Ring, users: Users) -> None:
         ring.wait(pause_s)
         users.get(random.choice(names), [away])
     users.read_everything()
-    ring.skip(700.0)  # blocks without a name are deleted within ten minutes
-    users.read_everything()
+    if random.random() < 0.3:
+        ring.wait_for_deletions()
+        users.read_everything()
 
 
 def _all_off_for(ring: Ring, days: int) -> None:
@@ -228,7 +230,7 @@ def conflict(ring: Ring, users: Users) -> None:
     ring.mend()
     ring.settle()
     ring.wait(6.0)
-    ring.skip(700.0)  # blocks without a name are deleted within ten minutes
+    ring.wait_for_deletions()
     users.finish(users.call("get of all files", lambda addresses: _find(ring, addresses, done), must=True))
     if len(done) > 1 and not any("conflict" in line for one in peers for line in one.log):
         ring.world.fail("two files were given one name, and no peer has logged a conflict")

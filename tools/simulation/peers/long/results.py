@@ -103,13 +103,13 @@ def inputs(ring: Ring, users: Users) -> None:
         else:
             users.put(name, force=True, must=True)
     users.finish()
-    ring.skip(240.0 if fate == "expired" else 0.0)
+    if fate == "expired":
+        ring.skip(240.0)
     if grows:
         if random.random() < 0.3:
             ring.restart(ring.peers)
             ring.settle()
-        for _ in range(2):  # blocks without a name are deleted within ten minutes
-            ring.skip(700.0)
+        ring.wait_for_deletions()
     else:
         ring.settle()
         gracefully = random.random() < 0.5

@@ -6,6 +6,8 @@ import os
 import shutil
 from collections.abc import Callable, Sequence
 
+from p2p.files.replication import UNNAMED_S
+from p2p.files.service import FORGETS_AFTER_S
 from tools.simulation.chance import child_random
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.kinds import Fault
@@ -102,6 +104,11 @@ class Ring:
         """Let all clocks jump ahead, and give the peers time for what is due then."""
         self.world.kernel.skip(seconds)
         self.wait(6.0)
+
+    def wait_for_deletions(self) -> None:
+        """Let the time pass after which peers delete blocks without a name, and forget old removals."""
+        self.skip(2 * UNNAMED_S)
+        self.wait(FORGETS_AFTER_S + 6.0)
 
     # ---- machines ------------------------------------------------------------------------------------------
 
