@@ -17,7 +17,10 @@ moment it is made.
 `clients`         what users do meanwhile, and what they were told
 `misfortunes`     which faults a seed has, and when they strike
 `promises`        what must hold during the run
-`world`           a seed from start to verdict
+`world`           the machines of a seed, and who watches them
+`story`           the storm: many faults at once, on a fixed ring
+`long`            stories of rings that grow, shrink and live for weeks
+`seeds`           a seed from start to verdict
 ================  ======================================================================================
 
 One seed decides everything. `greenlet` is used because a kill must end a process in the middle of a call, and

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from p2p.client import many_files
 from p2p.engine.ring_clock import RingClock
 from p2p.files import history
 from p2p.files import service as ring_files
@@ -117,6 +118,12 @@ _OF_NAMES = (
         "a repeated put or rm is taken for a new one",
         _answers(history, "has_replaced", False),
         "repeat",
+    ),
+    Plant(
+        "puts-not-resumed",
+        "an interrupted put of a directory cannot be repeated",
+        _answers(many_files, "_is_there", None),
+        "directory",
     ),
     Plant(
         "losers-dropped",

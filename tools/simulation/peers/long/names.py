@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import Sequence
 from functools import partial
 
+from p2p.client import many_files
+from p2p.client.many_files import ToPut
 from p2p.messages import files as file_messages
 from tools.simulation.peers.clients import Done
 from tools.simulation.peers.kinds import Fault
+from tools.simulation.peers.long.name_history import Write
 from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import Users, content, file_client
 from tools.simulation.peers.machines import Machine
 
-__all__ = ["absence", "behind", "conflict", "outage", "repeat", "traffic"]
+__all__ = ["absence", "behind", "conflict", "directory", "outage", "repeat", "traffic"]
 
 LOGS = tuple(f"logs/{number}" for number in range(6))
 
@@ -136,10 +140,24 @@ def outage(ring: Ring, users: Users) -> None:
         users.get("new")
         users.get("old")
     ring.wait(random.choice((1.0, 20.0)))
+    if random.random() < 0.2:
+        _override(users)
     for machine in random.sample(others, len(others)):
         ring.switch_on(machine)
         ring.wait(random.choice((0.0, 3.0)))
     users.read_everything()
+
+
+def _override(users: Users) -> None:
+    """An operator lets the first peer go on alone. Its new file must stay when the others return."""
+
+    def forget(addresses: list[str]) -> tuple[str, ...]:
+        with file_client(addresses) as client:
+            return client.forget_absent()
+
+    users.finish()
+    users.finish(users.call("forget-absent", forget, must=True))
+    users.finish(users.put("alone", must=True))
 
 
 def repeat(ring: Ring, users: Users) -> None:
@@ -169,6 +187,37 @@ def repeat(ring: Ring, users: Users) -> None:
 def _known(machine: Machine) -> str:
     entry = machine.engine.parts.ring_files.catalogue.known("name")
     return "" if entry is None else str(entry.file)
+
+
+def directory(ring: Ring, users: Users) -> None:
+    """The client of a put of several files is killed. Repeating the put must complete it."""
+    random, kernel = ring.random, ring.world.kernel
+    ring.interception.replace(many_files, "SMALL_BYTES", 0)  # one file at a time, without threads
+    ring.found(random.randint(1, 4))
+    sizes = {name: users.fresh_size() for name in LOGS}
+    files = [ToPut(partial(io.BytesIO, content(size)), name, size) for name, size in sizes.items()]
+    writes = [Write(name, size, ring.now) for name, size in sizes.items()]
+    users.writes += writes
+    done: list[str] = []
+
+    def put(addresses: list[str]) -> int:
+        with file_client(addresses) as client:
+            return len(list(many_files.put_all(client, files, resumes=True, on_done=done.append)))
+
+    first = users.call("put of a directory", put)
+    count = random.randrange(len(files))
+    ring.wait(30.0, lambda: len(done) >= count)
+    ring.wait(random.random() * 0.03)
+    kernel.kill(first)
+    if random.random() < 0.3:
+        ring.restart([ring.some()])
+        ring.settle()
+    ring.wait(random.choice((0.0, 2.0, 12.0)))
+    users.finish(users.call("the same put again", put, must=True))
+    for write in writes:
+        write.outcome, write.ended_at = Done.YES, ring.now
+    users.submit("logs/")
+    users.read_everything()
 
 
 def traffic(ring: Ring, users: Users) -> None:

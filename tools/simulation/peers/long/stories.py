@@ -33,9 +33,10 @@ _LONG: dict[str, Callable[[Ring, Users], None]] = {
     "apart": pairs.apart,
     "pair-lock": pairs.pair_lock,
     "minority": pairs.minority,
+    "directory": names.directory,
 }
 NAMES = (STORM, *_LONG)
-_ROTA = (*_LONG, *[STORM] * 10)
+_ROTA = (*_LONG, *[STORM] * 9)
 _WEATHER = (Fault.LOST, Fault.DELAYED, Fault.DOUBLED, Fault.REORDERED, Fault.FORMER)
 
 

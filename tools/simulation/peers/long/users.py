@@ -195,6 +195,11 @@ class Users:
 
     # ---- names ---------------------------------------------------------------------------------------------
 
+    def fresh_size(self) -> int:
+        """Return a size that no other file has."""
+        self._next_size += 1
+        return self._next_size
+
     def put(
         self,
         name: str,
@@ -205,7 +210,7 @@ class Users:
         must: bool = False,
     ) -> Process:
         """Put a new file, of about one block for each line."""
-        size = self._next_size = self._next_size + 1
+        size = self.fresh_size()
         write = Write(name, size, self._ring.now, force, ttl_s)
 
         def act(client: FileClient) -> None:
