@@ -64,6 +64,7 @@ TABLES = frozenset(
         "rm",
         "run",
         "scrub",
+        "forget-absent",
         "status",
         "streaming",
         "submit",

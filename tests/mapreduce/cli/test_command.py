@@ -356,7 +356,7 @@ def test_parts_are_copied_in_the_order_of_their_numbers(
 ) -> None:
     for number in (10_000, 10_001, 100_000):
         (tmp_path / part_name(number)).write_text(f"{number}\n")
-    _copy_parts(str(tmp_path))
+    _copy_parts(str(tmp_path), "text", "")
     assert capfdbinary.readouterr().out == b"10000\n10001\n100000\n"
 
 
