@@ -57,6 +57,9 @@ class Process:
             self._main()
         except Killed:
             pass
+        except KeyboardInterrupt:  # meant for the simulator
+            self.is_over = True
+            raise
         except BaseException as raised:  # it is for `on_end` to judge
             error = raised
         self.is_over = True
