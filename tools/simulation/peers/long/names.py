@@ -47,7 +47,9 @@ def behind(ring: Ring, users: Users) -> None:
     match random.choice(("fast", "cut", "slow")):
         case "cut":  # the network comes up after the peer
             ring.cut([late])
-            ring.world.kernel.after(random.choice((2.0, 5.0, 15.0)), ring.mend)
+            seconds = random.choice((2.0, 5.0, 15.0))
+            # A new peer whose seeds stay silent for 10 s founds a ring of its own, which has no names.
+            ring.world.kernel.after(min(seconds, 5.0) if is_new else seconds, ring.mend)
         case "slow":  # its comparison of catalogues takes longer than any fixed wait
             ring.slow_down(late, delay_s=0.2, seconds=20.0)
     for pause_s in (0.0, random.random(), 3.0, 8.0):
