@@ -319,6 +319,13 @@ class Catalogue:
         for name, claim in self._claims.items():
             yield name, claim.put if claim.until > now else "", claim.version
 
+    def undecided(self, since: float) -> Iterator[str]:
+        """Yield the names that were claimed at `since` or later, by puts whose entries have not come."""
+        for name, claim in self._claims.items():
+            known = self._entries.get(name)
+            if claim.until > since and (known is None or known.version <= claim.version):
+                yield name
+
     def drop_claims(self, now: float) -> None:
         """Drop each expired claim once an entry with a version above the claim's is known."""
         for name, claim in list(self._claims.items()):

@@ -16,8 +16,10 @@ reads only: the other of two voters is silent             we had to accept every
 reads only: all other voters were killed or have left     none can write, and we were in touch until then
 ========================================================  ===================================================
 
-The last row keeps files readable on the last peer that runs. It can miss a put that was acknowledged in the
-seconds before the others were killed, if it also lost that put's messages.
+The last row keeps files readable on the last peer that runs. Each put first claims its name at all members,
+so the row excludes names with an open claim, and a peer whose disk has refused an entry. The peer can still
+miss a put if it was cut off shortly before the others were killed, or if they return out of its reach. After
+a pause, both rows for reads wait `AWAKE_S` for the others to be found.
 
 The peer checks by itself every `CHECK_EVERY_S`, and when members or their lists change. If its own list needs
 a change, that check is a *whole* one, of all names, and `p2p.files.voters` says what follows.
@@ -38,7 +40,7 @@ from p2p.engine.context import Context
 from p2p.files.catalogue import REMOVAL_KEPT_S, Catalogue, supersedes
 from p2p.files.comparing import Comparisons
 from p2p.files.voter_file import VoterFile
-from p2p.files.voters import Voters, covers, latest
+from p2p.files.voters import Voters, covers, has_majority, latest
 from p2p.messages import files as f
 from p2p.messages.entries import Entry, NameRow, Parting, VoterList
 from p2p.messages.keys import ALONE_META
@@ -51,6 +53,7 @@ ASK_AGAIN_S: Final = 0.5
 SILENT_S: Final = 1.0  # a check waits this long for members that it may not need
 IN_TOUCH_S: Final = CHECK_EVERY_S + 2.0
 PAUSED_S: Final = 2.0  # the service is ticked every second
+AWAKE_S: Final = 3.0  # peers look for a lost one every two seconds
 HAND_OVER_S: Final = 3.0
 CLOCK_MARGIN_S: Final = 3600.0
 NO_FILE: Final = "0" * 40
@@ -68,6 +71,10 @@ class Check:
     asked_at: dict[NodeId, float] = field(default_factory=dict)
     answers: dict[NodeId, f.NamesChecked] = field(default_factory=dict)
     to_compare: set[NodeId] = field(default_factory=set)
+
+    def is_about(self, name: str) -> bool:
+        """Return whether the check includes a name."""
+        return name == self.row.name if self.row is not None else name.startswith(self.prefix or "")
 
 
 class Confirming:
@@ -106,7 +113,7 @@ class Confirming:
         self._heard_at_s: dict[NodeId, float] = {}
         self._shared_at_s: dict[NodeId, float] = {}
         self._hung_up: set[NodeId] = set()  # while we were in touch
-        self._ticked_at = self._woke_at = now
+        self._ticked_at, self._woke_at = now, -inf
         self._seen: tuple[int, frozenset[NodeId]] = (-1, frozenset())
         self._save_error = ""
 
@@ -172,13 +179,14 @@ class Confirming:
         is_founding = found is not None and not found.nodes
         return None if (is_alone or is_founding) and not self._has_waited() else found
 
-    def may_read(self, check: Check, now: float) -> bool:
+    def may_read(self, check: Check, now: float, *, can_store: bool) -> bool:
         """Return whether this peer has every acknowledged entry that a check asks about."""
         if self.deciding(check, now) is not None:
             return True
         lists, own = self._counting(check), self.voters.own
         if (
             not self.voters.is_settled
+            or self._has_just_woken(now)
             or latest(lists.values()) != own
             or not self._has_all_answers(check, now)
         ):
@@ -187,21 +195,31 @@ class Confirming:
         if len(own.nodes) == 2 and self._context.me in own.nodes:
             return missing.isdisjoint(member.id for member in self._context.view.alive)
         killed = {node for node in self._hung_up if self._context.swim.closed.get(node)}
-        return missing <= killed | self._left()
+        is_undecided = any(map(check.is_about, self._catalogue.undecided(self._passed_at - CHECK_EVERY_S)))
+        return missing <= killed | self._left() and can_store and not is_undecided
 
     def absent(self) -> list[NodeId]:
         """Return the voters of the latest known list that are not in the ring."""
         return sorted(set(self._latest_known().nodes) - self._context.here())
 
-    def is_hopeless(self) -> bool:
+    def is_hopeless(self, now: float) -> bool:
         """Return whether no check can pass until a peer returns or an operator steps in."""
-        nodes, absent = self._latest_known().nodes, self.absent()
-        is_shrinking = self._may_shrink(dict.fromkeys(self._context.here(), self.voters.own))
-        return bool(absent) and 2 * len(absent) >= len(nodes) and not is_shrinking
+        here, newest = self._context.here(), self._latest_known()
+        if not self.absent() or self._has_just_woken(now):
+            return False
+        lists = {node: self._reports[node].voters if node in self._reports else newest for node in here}
+        has_most = has_majority(newest.nodes, {**lists, self._context.me: self.voters.own})
+        # Peers from backups have no lists, and found one when most of their former voters are here.
+        if not newest.epoch:
+            has_most = 2 * len(self.absent()) < len(newest.nodes)
+        return not has_most and not self._may_shrink(dict.fromkeys(here, self.voters.own))
 
     def is_in_touch(self, now: float) -> bool:
         """Return whether this peer's own check has passed lately."""
         return self.voters.is_settled and now - self._passed_at <= IN_TOUCH_S
+
+    def _has_just_woken(self, now: float) -> bool:
+        return now - self._ticked_at > PAUSED_S or now - self._woke_at < AWAKE_S
 
     def _ask(self, check: Check, now: float) -> None:
         for node in sorted(self._context.here() - {self._context.me} - check.answers.keys()):

@@ -78,7 +78,7 @@ class HeldQuestions:
         patience_s = question.patience_s or (LONGEST_S if isinstance(question, f.NameFile) else UNSTATED_S)
         held = _Held(question, connection, now + min(patience_s, LONGEST_S))
         if len(self._held) >= MAX_HELD:
-            self._refuse(held)
+            self._refuse(held, now)
         elif not self._try(held, now):
             self._held.append(held)
 
@@ -106,7 +106,7 @@ class HeldQuestions:
         if held.check is not None:
             self._confirming.end(held.check)
         if voters is None:
-            self._refuse(held)
+            self._refuse(held, now)
         else:
             self._answer(held.question, held.connection, voters, now)
         return True
@@ -124,13 +124,15 @@ class HeldQuestions:
             is_listing = isinstance(question, f.AskFiles)
             held.check = self._confirming.begin(now, **{"prefix" if is_listing else "name": name})
         if isinstance(question, f.AskFile | f.AskFiles):
-            return () if self._confirming.may_read(held.check, now) else None
+            return (
+                () if self._confirming.may_read(held.check, now, can_store=not self._disk_error()) else None
+            )
         found = self._confirming.deciding(held.check, now)
         return found.nodes if found is not None and found.nodes else None
 
-    def _refuse(self, held: _Held) -> None:
+    def _refuse(self, held: _Held, now: float) -> None:
         question = held.question
-        is_final = self._catching_up.is_done and self._confirming.is_hopeless()
+        is_final = self._catching_up.is_done and self._confirming.is_hopeless(now)
         text = "this peer has not yet caught up with the names on the ring: try again"
         if is_final:
             absent = ", ".join(node[:8] for node in self._confirming.absent())

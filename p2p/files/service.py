@@ -319,7 +319,9 @@ class RingFiles(JobPart):
         # The peer sets the times, since the client's clock may be wrong.
         wall_s = self._context.clock.at(now)
         lasts_s = entry.expires_at_s - entry.made_at_s
-        entry = replace(entry, made_at_s=wall_s, expires_at_s=wall_s + lasts_s if entry.expires_at_s else 0.0)
+        made_at_s = self.confirming.voters.time_of_put(wall_s)
+        expires_at_s = wall_s + lasts_s if entry.expires_at_s else 0.0
+        entry = replace(entry, made_at_s=made_at_s, expires_at_s=expires_at_s)
         least = self._least_version(now) if voters and not is_repeat else 0
         self._perform(
             self._namings.begin(
@@ -450,7 +452,8 @@ class RingFiles(JobPart):
         """Whether all members follow the list of voters."""
         if self._features_version != self._context.swim.version:
             self._features_version = self._context.swim.version
-            self._has_voters = supports(self._context.view, "names")
+            if self._context.here():  # the last peer to leave sees no member, and must keep its list
+                self._has_voters = supports(self._context.view, "names")
         return self._has_voters
 
     def _takes_names(self, now: float) -> bool:

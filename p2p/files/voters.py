@@ -144,10 +144,18 @@ class Voters:
             left: voters that have left gracefully.
             dead: those that one of two may do without.
         """
-        if not self.is_settled or self._me not in self.own.nodes or latest(lists.values()) != self.own:
-            return False
         staying = [node for node in self.own.nodes if node not in left]
+        if not self.is_settled or self._me not in staying or latest(lists.values()) != self.own:
+            return False
         return has_majority(staying, lists) or (len(staying) == 2 and any(node in dead for node in staying))
+
+    def time_of_put(self, time_s: float) -> float:
+        """Return the time for a new entry. That of a sole voter follows its partings, even on a slow clock.
+
+        The parted peers would take an earlier entry for one that they have removed (`covers`).
+        """
+        partings = self.partings.values() if self.own.nodes == (self._me,) else ()
+        return max([time_s, *(parting.dropped_at_s for parting in partings)])
 
     def adopt(self, voters: VoterList, partings: Iterable[Parting]) -> None:
         """Take a list after a whole check, with the partings that the answering peers know."""

@@ -83,6 +83,14 @@ def cut_off(ring: MemorySwarm, one: str) -> None:
         ring.network.cut(ring.nodes[one].end.address, ring.nodes[other].end.address)
 
 
+def kill_in_sight_of(ring: MemorySwarm, survivor: str) -> None:
+    swim = ring.nodes[survivor].peer.swim
+    for node in [node for node in ring.nodes.values() if node.id != survivor]:
+        ring.crash(node.id)
+        swim.hung_up(node.id, ring.now)
+        swim.refused(node.end.address, ring.now)
+
+
 def weeks_pass(ring: MemorySwarm) -> None:
     """All peers are off meanwhile. Afterwards those that ran have forgotten all removals."""
     up = "".join(ring.nodes)
@@ -143,12 +151,47 @@ def test_the_last_peer_serves_reads_if_it_saw_the_others_being_killed(
     assert name(ring, "a", "1") == ""
     ring.run(0.5)
     ring.now += paused_s
-    swim = ring.nodes["c"].peer.swim
-    for node in [ring.nodes[one] for one in "ab"]:
-        ring.crash(node.id)
-        swim.hung_up(node.id, ring.now)
-        swim.refused(node.end.address, ring.now)
+    kill_in_sight_of(ring, "c")
     assert (read(ring, "c"), name(ring, "c", "2")) == (found, "quorum")
+
+
+def test_the_last_peer_does_not_serve_a_name_whose_put_it_saw_begin_but_not_end(
+    ring: MemorySwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start(ring, "abc")
+    assert name(ring, "a", "1") == name(ring, "a", "2", "y") == ""
+    ring.run(0.5)
+    monkeypatch.setattr(ring.nodes["c"].engine.parts.ring_files, "_on_entry", lambda *_: None)
+    assert name(ring, "a", "3") == ""
+    kill_in_sight_of(ring, "c")
+    assert (read(ring, "c", "y"), read(ring, "c")) == ("2", "quorum")
+    assert ask(ring, "c", f.AskFiles(number=1, prefix="", after="", patience_s=2.0)).reason == "quorum"
+
+
+def test_the_last_peer_serves_nothing_if_its_disk_has_refused_a_name(
+    ring: MemorySwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start(ring, "abc")
+    assert name(ring, "a", "1") == ""
+    ring.run(0.5)
+    full = OSError(errno.ENOSPC, "No space left on device")
+    names = ring.nodes["c"].engine.parts.ring_files._writing._names
+    monkeypatch.setattr(names, "save_all", lambda entries: {entry.name: full for entry in entries})
+    assert name(ring, "a", "2") == ""
+    ring.run(20)
+    kill_in_sight_of(ring, "c")
+    assert read(ring, "c") == "quorum"
+
+
+def test_the_last_peer_looks_for_the_others_after_a_pause_before_it_serves_reads(ring: MemorySwarm) -> None:
+    start(ring, "abc")
+    assert name(ring, "a", "1") == ""
+    ring.run(0.5)
+    kill_in_sight_of(ring, "c")
+    ring.run(20)
+    ring.now += 60.0  # in which the others may have returned
+    assert Asker(ring).ask(ring.nodes["c"], f.AskFile(number=1, name="x", patience_s=2.0)).is_behind
+    assert read(ring, "c") == "1"
 
 
 def test_a_peer_that_cannot_store_what_it_missed_says_so(
@@ -195,6 +238,22 @@ def test_a_ring_shrinks_to_one_peer_which_the_others_wait_for_when_they_return(
     assert read(ring, "a") == "2"
 
 
+def test_the_last_peer_to_shut_down_keeps_its_list_of_voters(ring: MemorySwarm) -> None:
+    start(ring, "abc")
+    last = ring.nodes["c"]
+    voters = last.engine.parts.ring_files.confirming.voters
+    before = voters.own
+    for one in "ab":
+        ring.crash(one)
+    ring.run(30)
+    last.peer.swim.leave(ring.now)
+    last.engine.parts.ring_files.tick(ring.now)
+    assert voters.own == before
+    ring.crash("c")
+    restart(ring, "c")
+    assert read(ring, "c") == "quorum"
+
+
 def test_most_peers_may_leave_at_once(ring: MemorySwarm) -> None:
     start(ring, "abc")
     peers = [ring.nodes[one].peer for one in "ab"]
@@ -214,7 +273,7 @@ def test_a_voter_from_a_backup_makes_no_majority(ring: MemorySwarm, meta: dict[s
     restart(ring, "a")
     meta[DISK_META] = "0" * 16
     restart(ring, "b")
-    assert Asker(ring).ask(ring.nodes["a"], f.AskFile(number=1, name="x", patience_s=8.0)).reason
+    assert "(absent: c)" in ask(ring, "a", f.AskFile(number=1, name="x", patience_s=2.0)).text
     del meta[DISK_META]
     restart(ring, "c")
     assert read(ring, "b") == ""
@@ -275,6 +334,27 @@ def test_after_weeks_apart_two_peers_keep_what_each_has_put_and_removed(ring: Me
     settle(ring)
     ring.run(11)
     assert listed(ring, "a") == listed(ring, "b") == ["kept", "of a", "of b"]
+
+
+def test_a_peer_that_goes_on_alone_with_a_slow_clock_keeps_what_it_puts(ring: MemorySwarm) -> None:
+    ring.clock_errors_s = dict.fromkeys("ab", 3600.0)
+    start(ring, "ab")
+    assert name(ring, "a", "1") == ""
+    cut_off(ring, "b")
+    ring.run(20)
+    for one in "ab":
+        ring.crash(one)
+    ring.clock_errors_s = {}
+    ring.add("b")
+    assert name(ring, "b", "2", "of b") == ""
+    ring.crash("b")
+    ring.clock_errors_s = dict.fromkeys("ab", WEEKS_S)
+    ring.add("a")
+    ring.run(40)
+    restart(ring, "b")
+    settle(ring)
+    ring.run(11)
+    assert listed(ring, "a") == listed(ring, "b") == ["of b", "x"]
 
 
 # -- repeats and conflicts ------------------------------------------------------------------------------
