@@ -64,9 +64,47 @@ def test_a_tuple_that_collects_pairs_may_hold_two() -> None:
     def mapper(line: str) -> Any:
         if not line:
             return ()
+    return None
         return tuple((word, 1) for word in line.split())
 
     assert list(Job(mapper).run(lines=["a b", "", "c"], inline=True)) == [("a", 1), ("b", 1), ("c", 1)]
+
+
+def collects_either_way(line: str) -> Any:
+    return tuple((word, 1) for word in line.split()) if line else []
+
+
+def collects_in_a_loop(line: str) -> Any:
+    for text in [line]:
+        try:
+            return tuple(zip(text.split(), (1, 1), strict=True))
+        except ValueError:
+            return ()
+    return None
+
+
+@pytest.mark.parametrize("mapper", [collects_either_way, collects_in_a_loop])
+def test_a_tuple_of_pairs_may_be_one_of_several_results(mapper: Any) -> None:
+    assert list(Job(mapper).run(lines=["a b", ""], inline=True)) == [("a", 1), ("b", 1)]
+
+
+def slips_in_a_loop(line: str) -> Any:
+    for text in [line]:
+        return ((text, 1), (2, 3)) if text else tuple(text)
+    return None
+
+
+@pytest.mark.parametrize(
+    "mapper",
+    [
+        slips_in_a_loop,
+        lambda line: ((line, 1), (2, 3)) if line else tuple(line),
+        lambda line: {"a": ((line, 1), (2, 3))}.get(line) or tuple(line),
+    ],
+)
+def test_a_pair_is_refused_although_another_branch_collects_pairs(mapper: Any) -> None:
+    with pytest.raises(JobDefinitionError, match="yield the pair"):
+        Job(mapper).run(lines=["a"], inline=True)
 
 
 def test_the_samples_cover_every_setting_of_a_job() -> None:

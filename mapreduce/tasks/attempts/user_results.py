@@ -1,7 +1,7 @@
-"""What the functions of a job give, and what is made of it.
+"""Checks what the functions of a job return, and turns it into pairs.
 
-They may return a list, a generator, nothing, or for a batch a dict; what is none of these is refused with a
-message that shows it.
+They may return a list, a generator, nothing, or for a batch a dict. Anything else is refused with a message
+that shows the value.
 """
 
 from __future__ import annotations
@@ -24,6 +24,10 @@ if TYPE_CHECKING:
 
 # What most functions return needs no closer look, which would cost as much as the call.
 _SURELY_PAIRS = frozenset({list, GeneratorType, zip, map, type({}.items())})
+# Opcodes between a result and its `return` inside a loop or an `except`.
+_LEAVES_A_BLOCK = ("SWAP", "POP_TOP", "POP_ITER", "POP_EXCEPT")
+# Python 3.14 compiles `tuple(… for …)` to a loop and an intrinsic.
+_ENDS_A_CALL = ("CALL", "CALL_INTRINSIC_1")
 
 
 def iterable_results(function: Callable[..., Any]) -> Callable[..., Iterable[Pair]]:
@@ -69,7 +73,7 @@ def _check_returned(function: Callable[..., Any], result: Any, takes_dict: bool)
 
 @cache
 def _collects_in_tuple(code: CodeType | None) -> bool:
-    """Whether each result that a function returns is written as `tuple(…)`, `()` or None.
+    """Whether each result that a function returns is written as `tuple(…)`, `()`, `[…]` or None.
 
     Such a tuple is a collection of pairs that happens to hold two. Of `(a, b), (c, d)` that cannot be known.
     """
@@ -77,17 +81,23 @@ def _collects_in_tuple(code: CodeType | None) -> bool:
         return False
     import dis
 
-    instructions = list(dis.get_instructions(code))
+    instructions = [
+        one for one in dis.get_instructions(code) if one.is_jump_target or one.opname not in _LEAVES_A_BLOCK
+    ]
     # The place in the source of each use of the name; a call of it begins at the same place.
     starts = {_start(one) for one in instructions if one.opname == "LOAD_GLOBAL" and one.argval == "tuple"}
-    for before, one in pairwise(instructions):
-        made = one if one.opname == "RETURN_CONST" else before
-        if one.opname in ("RETURN_VALUE", "RETURN_CONST"):
-            is_nothing = "CONST" in made.opname and made.argval in (None, ())
-            has_other_paths = one.is_jump_target and one.opname == "RETURN_VALUE"
-            if has_other_paths or not (is_nothing or (made.opname == "CALL" and _start(made) in starts)):
-                return False
-    return True
+    returns = {one.offset for one in instructions if one.opname == "RETURN_VALUE"}
+    results = [one for one in instructions if one.opname == "RETURN_CONST"] + [
+        before
+        for before, one in pairwise(instructions)
+        if one.offset in returns or (one.opcode in dis.hasjrel and one.argval in returns)
+    ]
+    return all(
+        one.opname == "BUILD_LIST"
+        or ("CONST" in one.opname and one.argval in (None, ()))
+        or (one.opname in _ENDS_A_CALL and _start(one) in starts)
+        for one in results
+    )
 
 
 def _start(instruction: Instruction) -> object:
