@@ -72,7 +72,10 @@ def connect(engine: str, target: Any) -> Backend:
 def _parse(text: str) -> tuple[str, Any]:
     if text == "ray":
         return "ray", None
-    malformed = UsageError(f"--on {text!r}: expected dask://HOST:PORT, ray://HOST:PORT or ray")
+    malformed = UsageError(
+        f"--on {text!r}: expected dask://HOST:PORT, ray://HOST:PORT or ray; for peers, use 'ringreduce "
+        "submit', or in Python on=Swarm(ADDRESS)"
+    )
     try:
         url = urlsplit(text)
         port = url.port
@@ -95,4 +98,6 @@ def _classify(on: object) -> tuple[str, Any]:
         return "dask", on
     if "ray" in packages or getattr(on, "__name__", None) == "ray":
         return "ray", None
-    raise TypeError(f"on={on!r}: expected a Dask client, 'ray', or an address such as 'dask://HOST:PORT'")
+    raise TypeError(
+        f"on={on!r}: expected a Swarm, a Dask client, 'ray', or an address such as 'dask://HOST:PORT'"
+    )

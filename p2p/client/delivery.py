@@ -14,6 +14,7 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
+from mapreduce.inputs.streams import is_url
 from mapreduce.report.job_report import check_reports, is_page, write_bad_records, write_report
 from mapreduce.specs.options import JobOptions, output_style
 from p2p.client.jobs import ID_CHARS, JobClient, JobEvent, JobHandle
@@ -48,6 +49,7 @@ class DeliveringHandle(JobHandle):
         # Without the input from memory, which may be large.
         self._options: JobOptions = {**options, "lines": None, "records": None, "code": None}
         self._is_delivered = False
+        self._directory = _current_directory()
         named = [str(path) for path in (options["output"], options["report"], options["bad_records"]) if path]
         self._warn_unwritten = weakref.finalize(
             self,
@@ -83,8 +85,15 @@ class DeliveringHandle(JobHandle):
         """See `JobHandle.result`."""
         result = super().result(timeout_s)
         if self._options["output"] is not None:
-            result.output = os.fspath(self._options["output"])
+            result.output = self._as_submitted(self._options["output"])
         return result
+
+    def _as_submitted(self, path: str | os.PathLike[str]) -> str:
+        """Keep the meaning of a relative path if the program has changed its directory since."""
+        path = os.fspath(path)
+        if is_url(path) or _current_directory() == self._directory:
+            return path
+        return os.path.join(self._directory, path)
 
     def _deliver_once(self) -> None:
         if self._is_delivered:
@@ -109,13 +118,21 @@ class DeliveringHandle(JobHandle):
         if options["on_trace"] is not None:
             options["on_trace"](self.trace())
         if (path := options["report"]) is not None:
-            write_report(path, self.trace() if is_page(path) else self.report(), has_failed=has_failed)
+            report = self.trace() if is_page(path) else self.report()
+            write_report(self._as_submitted(path), report, has_failed=has_failed)
         if (path := options["bad_records"]) is not None:
-            count = view.counters.get("bad_records", 0)
+            path, count = self._as_submitted(path), view.counters.get("bad_records", 0)
             if incomplete := write_bad_records(path, view.left_out, count, has_failed=has_failed):
                 (tell or print_message)(f"warning: {incomplete}")
         if options["output"] is not None and not has_failed:
-            self.result().save(options["output"], overwrite=options["overwrite"])
+            self.result().save(self._as_submitted(options["output"]), overwrite=options["overwrite"])
+
+
+def _current_directory() -> str:
+    try:
+        return os.getcwd()
+    except OSError:  # it was removed
+        return ""
 
 
 def print_message(text: str) -> None:

@@ -124,6 +124,22 @@ def test_an_output_that_nobody_waits_for_gives_a_warning(swarm: LocalSwarm, tmp_
     assert f"{tmp_path / 'out'} not written" in told[-1]
 
 
+def test_relative_paths_mean_the_directory_of_the_submission(
+    swarm: LocalSwarm, numbers: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    handle = swarm.submit(COUNT, lines=["1"], output="out", report="job.json", bad_records="bad.txt")
+    monkeypatch.chdir(numbers)
+    assert handle.result().output == str(tmp_path / "out")
+    assert {path.name for path in tmp_path.iterdir()} == {"in", "out", "job.json", "bad.txt"}
+    assert len(list(numbers.iterdir())) == 3
+
+
+def test_the_address_of_a_peer_as_engine_is_pointed_to_swarm() -> None:
+    with pytest.raises(UsageError, match=r"ringreduce submit.*on=Swarm"):
+        COUNT.run(lines=["1"], on="127.0.0.1:7700")
+
+
 def test_submit_prints_warnings_about_inputs(swarm: LocalSwarm, numbers: Path, capsys: Any) -> None:
     (numbers / "_sent.txt").write_text("1\n")
     swarm.submit(COUNT, numbers).wait()
