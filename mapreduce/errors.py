@@ -72,7 +72,7 @@ class RanTooLong(TaskFailed):
 
 
 class EnvironmentFailed(JobError):
-    """The machine said no: a full disk, no memory, no more processes.  Another attempt may go better."""
+    """The machine ran out of disk space, memory or processes.  Another attempt may succeed."""
 
     may_retry = True
 
@@ -89,13 +89,13 @@ _TOO_MANY_PROCESSES = (errno.EAGAIN, errno.ENOMEM)
 
 
 def told(error: OSError) -> str:
-    """Say in one line what the machine refused, of which file, and what may help."""
+    """Describe an error of the operating system in one line: the cause, the file and a remedy."""
     where = f" ({error.filename})" if error.filename else ""
     remedy = ""
     if error.errno in _FULL:
         remedy = ": free some space or choose another place (run: --temp-dir or -o; a peer: --data)"
     elif error.errno in _TOO_MANY_FILES:
-        where = ""  # which one was the last straw tells nothing
+        where = ""  # the file that reached the limit is irrelevant
         remedy = ": allow more open files (ulimit -n), or use fewer workers (-j)"
     elif error.errno in _TOO_MANY_PROCESSES:
         remedy = ": use fewer workers (-j)"

@@ -60,8 +60,8 @@ def batch(mapper: F | str) -> F | Callable[[F], F]:
     MiB of one split, never a whole split, so a batch mapper has bounded memory too.
 
     `@batch("split")` is called once for each split, with an iterator over its records, which are read while
-    it is used.  What it gathers (in a dict, say) it gathers over a whole split, so it gives fewer pairs; what
-    it holds is its own affair.
+    it is used.  What it gathers (in a dict, say) it gathers over a whole split, so it gives fewer pairs; it
+    must bound its own memory.
 
     `@batch("partition")` is for a reducer. It is called once for each partition, with an iterator over its
     `(key, values)` in key order.
@@ -313,7 +313,7 @@ class Job:
     def check_inputs(self) -> None:
         """Check that the steps which read the job's inputs take what their readers give.
 
-        A job that is meant to stand behind another may have a mapper of (key, value) where this one reads
+        A job that follows another may have a mapper of (key, value) where this one reads
         lines; so this is checked when a job is run, before anything else is done.
 
         Raises:

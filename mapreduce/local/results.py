@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 __all__ = ["LocalResult"]
 
-# Of a result, so many pairs stand in its repr.
+# The number of pairs that a result's repr shows.
 SHOWN_PAIRS = 5
 
 
@@ -32,7 +32,7 @@ class LocalResult(Result):
     Args:
         report: of the job.
         parts: paths of the runs that hold its pairs.
-        work: where they lie; removed with the result.
+        work: their directory; removed with the result.
         output: the output directory, if the parts were written to one instead.
         trace: returns the job's trace.
     """

@@ -174,7 +174,7 @@ class RunOptions(SubmitOptions, total=False):
     """The keyword arguments of `Job.run`: the options of `ringreduce run`, and those of a swarm."""
 
     workers: Annotated[int | None, Option(
-        "number", "-j --workers", "Worker processes.  [default: one a core]",
+        "number", "-j --workers", "Worker processes.  [default: one per core]",
         least=1, most=1024, refusal="{} workers")]
     memory_bytes: Annotated[int | None, Option(
         "size", "--memory", "Limit of each task, at least 256MiB; beyond it, spill.  [default: a fair share "

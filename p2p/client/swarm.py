@@ -1,4 +1,4 @@
-"""A swarm from Python: hand in a job, watch it, take its result.
+"""A swarm from Python: submit a job, follow it, fetch its result.
 
     swarm = Swarm("127.0.0.1:7700")
     handle = swarm.submit(job, ["books/"])
@@ -205,10 +205,10 @@ class Swarm:
         """Put a file, or a directory with all its files, on the ring.
 
         Args:
-            path: of this machine.
-            name: what it shall be called; of a directory, what its files' names begin with.
+            path: a file or directory on this machine.
+            name: the name on the ring; for a directory, the prefix of its files' names.
             replicas: how many peers hold each block.
-            replaces: it may take the place of a file that there is.
+            replaces: an existing file of that name may be replaced.
             ttl_s: how long to keep it; None: until it is removed.
 
         Raises:
@@ -233,7 +233,7 @@ class Swarm:
         """Fetch a file from the ring, or with a name that ends in "/" all files below it.
 
         Args:
-            name: the file's.
+            name: the name on the ring.
             path: where to write it, a directory for several; None: it is returned.
 
         Raises:
@@ -259,7 +259,7 @@ class Swarm:
             return b"".join(chunks)
 
     def ls(self, prefix: str = "") -> list[FileRow]:
-        """Return the files of the ring whose names begin so, in order of their names."""
+        """Return the files of the ring whose names begin with `prefix`, sorted by name."""
         from p2p.client.local_files import ring_name
 
         with self._files() as client:
@@ -284,10 +284,10 @@ class Swarm:
         return FileClient(self._keys, self.peers)
 
     def job(self, prefix: str) -> JobHandle:
-        """Return a handle of a job by any beginning of its id.
+        """Return a handle of a job by a prefix of its id.
 
         Raises:
-            JobUnknown: it fits none, or several.
+            JobUnknown: the prefix matches no job, or several.
         """
         client = self.client()
         try:
@@ -297,7 +297,7 @@ class Swarm:
             raise
 
     def jobs(self) -> list[q.JobRow]:
-        """Return the jobs that the swarm knows, youngest first."""
+        """Return the jobs that the swarm knows, newest first."""
         with self.client() as client:
             return list(client.jobs().jobs)
 
@@ -316,7 +316,7 @@ class Swarm:
         return f"<{type(self).__name__} {', '.join(self.peers)}>"
 
     def close(self) -> None:
-        """Hang up all handles that are still open; their jobs go on."""
+        """Close all handles that are still open; their jobs continue."""
         for handle in list(self._handles):
             handle.close()
 
