@@ -18,8 +18,9 @@ from mapreduce.readers.batches import Batch, ListBatch
 from mapreduce.readers.lines import MAX_RECORD_BYTES, check_positive, codec_name, not_decodable
 from mapreduce.stored_by_name import stored_by_name
 from mapreduce.values.keeping import ATOMS, own_record
+from mapreduce.values.sizes import large_bytes
 
-# A reader function's batch ends after so many records, or `batch_bytes` of its file.
+# A reader function's batch ends after so many records, or `batch_bytes` of its file or of large records.
 FUNCTION_BATCH_RECORDS = 1_000
 
 
@@ -275,7 +276,7 @@ class FunctionReader:
     def _gathered(
         self, records: Iterator[Any], file: BinaryIO, split: Split, batch_bytes: int, name: str
     ) -> Iterator[Batch]:
-        begun, number, some = 0, 0, []
+        begun, number, some, held_bytes = 0, 0, [], 0
         for record in records:
             if self.gives_pairs and not (isinstance(record, (tuple, list)) and len(record) == 2):
                 raise JobDefinitionError(
@@ -285,9 +286,10 @@ class FunctionReader:
             # The function may fill the same object again for the next record.
             some.append(record if type(record) in ATOMS else own_record(record))
             position = _position(file, begun)
-            if len(some) >= FUNCTION_BATCH_RECORDS or position - begun >= batch_bytes:
+            held_bytes += large_bytes([record])
+            if len(some) >= FUNCTION_BATCH_RECORDS or max(position - begun, held_bytes) >= batch_bytes:
                 yield _function_batch(split, some, position - begun, number)
-                begun, number, some = position, number + len(some), []
+                begun, number, some, held_bytes = position, number + len(some), [], 0
         if some:
             yield _function_batch(split, some, max(0, _position(file, begun) - begun), number)
 
