@@ -90,12 +90,12 @@ class RegisterConfig:
             (
                 self.retransmit_s < self.quorum_patience_s,
                 f"quorum_patience_s ({self.quorum_patience_s}) must be longer than retransmit_s "
-                f"({self.retransmit_s}): one lost message is no lost quorum",
+                f"({self.retransmit_s}): the timeout must outlast one lost message",
             ),
             (
                 2 * self.heartbeat_s < self.silence_s,
-                f"silence_s ({self.silence_s}) must be longer than two heartbeat_s ({self.heartbeat_s}): one "
-                "lost heartbeat is no silence",
+                f"silence_s ({self.silence_s}) must be longer than two heartbeat_s ({self.heartbeat_s}): the "
+                "timeout must outlast one lost heartbeat",
             ),
             (
                 self.silence_s <= self.desertion_s,

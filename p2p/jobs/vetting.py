@@ -199,7 +199,7 @@ class JobVetting(JobPart):
             return True
 
     def _expect_birth(self, job: str, now: float) -> None:
-        """Keep what lies here of a job that may never be born no longer than that may take."""
+        """Expire the spec unless the job's record is created in time."""
         if job not in self._table.heard and self._registers.group(JOB_KEY + job) is None:
             self._lifetimes.expires(job, now + UNBORN_S + self._extra_s.get(job, 0.0))
 
