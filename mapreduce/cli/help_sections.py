@@ -14,7 +14,7 @@ COMMAND_SECTIONS = {
     "Run jobs": ("run", "submit", "streaming", "mrjob", "new", "demo"),
     "Manage jobs": ("jobs", "status", "attach", "result", "cancel", "restart"),
     "Inspect jobs": ("logs", "tasks", "history", "report", "dashboard"),
-    "Files": ("put", "get", "ls", "rm"),
+    "Files": ("put", "get", "ls", "rm", "forget-absent"),
     "Ring": ("peer", "swarm", "members", "health", "drain", "where", "why", "monitor", "scrub"),
     "Keys": ("init", "token", "keys"),
 }
