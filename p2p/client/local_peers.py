@@ -119,6 +119,11 @@ class LocalPeers:
         """
         if len(self.peers) + count > MAX_PEERS:
             raise PeerStartFailed(f"a local swarm has at most {MAX_PEERS} peers")
+        if self._data is not None and not self._started and (self._data / f"peer-{count}").is_dir():
+            from p2p.files.smaller_swarm import release_voters
+
+            directories = (self._data / f"peer-{number}" for number in range(MAX_PEERS))
+            release_voters([one for one in directories if one.is_dir()], count)
         here = len(self.peers) + count
         made: dict[int, PeerProcess] = {}
         under_way: list[_Beginning] = []

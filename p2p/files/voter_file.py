@@ -42,20 +42,20 @@ class VoterFile:
         self._disk = disk
         self._stored = Remembered()
 
+    @classmethod
+    def as_written(cls, directory: str) -> VoterFile:
+        """Return the file of a stopped peer, under the disk id that it states; raises `OSError`."""
+        content = _read(os.path.join(directory, FILE))
+        return cls(directory, content.disk) if content is not None else cls(None, "")
+
     def load(self) -> Remembered:
         """Return what was saved.
 
         Raises:
             OSError: the file is there and cannot be read.
         """
-        if self._path is None:
-            return self._stored
-        try:
-            with open(self._path, "rb") as file:
-                content = json.decode(file.read(), type=_Content)
-        except (FileNotFoundError, MsgspecError, UnicodeError, RecursionError):
-            return self._stored
-        if content.format == FORMAT:
+        content = None if self._path is None else _read(self._path)
+        if content is not None:
             found = content.remembered
             is_ours = content.disk == self._disk
             self._stored = found if is_ours else Remembered(former=found.voters.nodes or found.former)
@@ -70,3 +70,12 @@ class VoterFile:
         if self._path is not None and remembered != self._stored:
             write_durably(self._path, json.encode(_Content(FORMAT, self._disk, remembered)).decode() + "\n")
         self._stored = remembered
+
+
+def _read(path: str) -> _Content | None:
+    try:
+        with open(path, "rb") as file:
+            content = json.decode(file.read(), type=_Content)
+    except (FileNotFoundError, MsgspecError, UnicodeError, RecursionError):
+        return None
+    return content if content.format == FORMAT else None
