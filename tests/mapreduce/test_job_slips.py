@@ -64,7 +64,6 @@ def test_a_tuple_that_collects_pairs_may_hold_two() -> None:
     def mapper(line: str) -> Any:
         if not line:
             return ()
-    return None
         return tuple((word, 1) for word in line.split())
 
     assert list(Job(mapper).run(lines=["a b", "", "c"], inline=True)) == [("a", 1), ("b", 1), ("c", 1)]
