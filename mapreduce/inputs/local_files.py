@@ -7,7 +7,7 @@ read under its own name: so a link to the newest log, or back to a directory abo
 told apart by device and inode.  Names that begin with "." or "_" are left out unless they are asked for, and
 so are pipes, sockets and devices.  Whatever is left out is counted (`mapreduce.inputs.remarks`).
 
-What the user names himself is read as often as he names it, and is an error if it cannot be read.
+What the user names is read as often as it is named, and is an error if it cannot be read.
 
 Shell: lists directories.
 """
@@ -189,8 +189,9 @@ def _globbed(pattern: str, prefix: str, hidden: bool, remarks: Remarks) -> list[
 
     recursive = "**" in pattern
     files: list[LocalFile] = []
+    directories: list[str] = []
     seen: dict[str, str] = {}
-    for path in sorted(glob.glob(pattern, recursive=True)):
+    for path in sorted(set(glob.glob(pattern, recursive=True))):
         if recursive:
             _refuse_circle(os.path.dirname(path), prefix, seen)
         try:
@@ -203,16 +204,31 @@ def _globbed(pattern: str, prefix: str, hidden: bool, remarks: Remarks) -> list[
             remarks.add(Remark.SPECIAL, shown(prefix + path))
         elif not recursive:
             files += _directory(path, prefix, hidden, remarks)
-        elif not pattern.endswith(("/**", "**/*")) and pattern != "**":  # those match its files themselves
-            below = _Walk(path, prefix, hidden, remarks).files()
-            files += [_readable(file, prefix, remarks) for file in sorted(below)]
-    if recursive:  # a file may match, and lie in a directory that matches
-        files = list({file.path: file for file in files}.values())
+        elif not f"/{pattern}".endswith(("/**", "/**/*")):  # those match its files themselves
+            directories.append(path)
+    if directories:
+        files = _with_directories(files, directories, prefix, hidden, remarks)
     if not files:
         raise InputError(
             f"{shown(prefix + pattern)}: no file matches the pattern{_brackets(pattern, prefix)}"
         )
     return files
+
+
+def _with_directories(
+    matched: list[LocalFile], directories: list[str], prefix: str, hidden: bool, remarks: Remarks
+) -> list[LocalFile]:
+    """Add the files of the directories that `**` matches; they may be nested, or hold files that match."""
+    files = {file.path: file for file in matched}
+    places = {file.place for file in matched}
+    for directory in directories:
+        for file in sorted(_Walk(directory, prefix, hidden, remarks).files()):
+            if file.place not in places:
+                places.add(file.place)
+                files[file.path] = _readable(file, prefix, remarks)
+            elif file.path not in files:
+                remarks.add(Remark.SAME_FILE, shown(prefix + file.path))
+    return sorted(files.values())
 
 
 def _brackets(pattern: str, prefix: str) -> str:

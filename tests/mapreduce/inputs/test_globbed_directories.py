@@ -28,3 +28,18 @@ def test_on_this_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, patter
 def test_on_the_ring(pattern: str) -> None:
     client: Any = SimpleNamespace(files=lambda _: [SimpleNamespace(name=name) for name in NAMES], file=str)
     assert expand_ring(client, f"ring:{pattern}") == READ
+
+
+def test_a_recursive_glob_reads_each_file_once_in_the_order_of_paths(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    names = ["d/x.log-old.log", "d/x.log/a.log", "d/x.log/b"]
+    Path("d/x.log").mkdir(parents=True)
+    for name in names:
+        Path(name).touch()
+    Path("d/x.log/latest").symlink_to("../x.log-old.log")
+    assert [source.name for source in expand(["**/*.log"])] == names
+    Path("d/x.log/latest").unlink()
+    for pattern in ("d/**", "d/**/", "d/**/*", "**/*/*", "**/**", "d**/*"):
+        assert [source.name for source in expand([pattern])] == names, pattern
