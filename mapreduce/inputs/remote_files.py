@@ -81,9 +81,11 @@ def matching_urls(url: str) -> list[str]:
     try:
         with reading(url):
             system, path = _connect(url)
+            if not _WILDCARD.search(path):
+                return [url] if with_retries(lambda: _exists(system, path)) else []
             if with_retries(lambda: system.exists(path)):
                 return [url]
-            found = with_retries(lambda: _matches(system, path)) if _WILDCARD.search(path) else []
+            found = with_retries(lambda: _matches(system, path))
             return sorted({_url_of(url, system, path, info["name"]) for info in found})
     except EnvironmentFailed as error:
         raise InputError(str(error)) from error
@@ -101,6 +103,15 @@ def _connect(url: str) -> tuple[Any, str]:
         raise InputError(f"{shown(url)}: a package is missing: {one_line(error)}") from None
     system.invalidate_cache()
     return system, path
+
+
+def _exists(system: Any, path: str) -> bool:
+    """Tell whether a path exists; fsspec's own `exists` says no after any error."""
+    try:
+        system.info(path)
+    except FileNotFoundError:
+        return False
+    return True
 
 
 def _web_file(url: str, remarks: Remarks) -> RemoteFile:

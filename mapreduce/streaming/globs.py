@@ -43,7 +43,8 @@ def inputs_of(path: str, *, hidden: bool = False) -> list[str]:
         return (
             patterns if hidden else [re.sub(r"(?<=[:/])\*(?=(\.[^/]*)?$)", "[!_.]*", one) for one in patterns]
         )
-    if len(patterns) == 1 and (not glob.has_magic(patterns[0]) or is_web(path)):
+    # On a web server, a missing alternative is an error: fsspec cannot tell it from a failed request.
+    if is_web(path) or (len(patterns) == 1 and not glob.has_magic(patterns[0])):
         return patterns
     inputs: list[str] = []
     has_matches = False
@@ -79,12 +80,12 @@ def _matches(pattern: str, hidden: bool) -> tuple[list[str], list[str]]:
     """Return what the engine would match, and what Hadoop would read."""
     is_recursive = "**" in pattern  # Hadoop has no such wildcard; here it has the engine's meaning
     if is_url(pattern):
-        from mapreduce.inputs.remote_files import matching_urls
+        from mapreduce.inputs.remote_files import matching_urls, remote_files
 
         matches = candidates = matching_urls(pattern)
-        if is_recursive:
-            return matches, matches
-        if not hidden and not is_hidden(_parts(pattern)[-1]):  # naming each file would cost a request each
+        if is_recursive and matches:
+            matches = candidates = [file.url for file in remote_files(pattern, hidden, Remarks())]
+        elif not hidden and not is_hidden(_parts(pattern)[-1]):  # naming each file would cost a request each
             matches = [url for url in matches if not is_bookkeeping(_parts(url)[-1])] or matches
     elif is_recursive:
         found = local_files(pattern, "", hidden, Remarks()) if glob.glob(pattern, recursive=True) else []

@@ -202,14 +202,16 @@ def plan_job(
         compress=_compression(properties),
         split_bytes=split_bytes,
         without_effect=properties.unused(),
-        differences=_differences(texts, properties, mapper, reader),
+        differences=_differences(command_line, properties, mapper, reader),
     )
 
 
 def _differences(
-    texts: Mapping[str, str], properties: _Properties, mapper: Program, reader: Any
+    command_line: CommandLine, properties: _Properties, mapper: Program, reader: Any
 ) -> list[str]:
-    found = []
+    texts, found = command_line.texts, []
+    if any("**" in text and not os.path.exists(text) for text in command_line.inputs):
+        found.append("-input: ** matches any number of directories; Hadoop reads it as *")
     if _form(properties) == "rawbytes":
         found.append(
             "-io rawbytes: the mapper gets an empty key and the bare line, not Hadoop's serialised forms"

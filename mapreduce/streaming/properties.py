@@ -123,7 +123,7 @@ def expanded(properties: Mapping[str, str], environment: Mapping[str, str]) -> d
     """Replace `${name}`, `${env.NAME}` and `${env.NAME:-default}` in all values; unknown names stay.
 
     Raises:
-        UsageError: a property refers to itself, or references are nested too deeply.
+        UsageError: references form a circle of several properties, or are nested too deeply.
     """
 
     def resolved(reference: re.Match[str]) -> str:
@@ -137,6 +137,8 @@ def expanded(properties: Mapping[str, str], environment: Mapping[str, str]) -> d
 
     def value_of(name: str) -> str:
         text = properties[name]
+        if name in map(new_name, _REFERENCE.findall(text)):  # Hadoop leaves such a value as it is
+            return text
         for _ in range(MAX_DEPTH):
             before, text = text, _REFERENCE.sub(resolved, text)
             if text == before or len(text) > MAX_VALUE_CHARS:

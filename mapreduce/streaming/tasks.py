@@ -31,14 +31,33 @@ from mapreduce.streaming.inputs import SplitInfo
 from mapreduce.streaming.interpreters import resolve_interpreter
 from mapreduce.streaming.key_fields import SortKey
 from mapreduce.streaming.key_sample import sampled
-from mapreduce.streaming.lines import KeyValue, decoded, encoded, key_of, pinned, pinned_partition, unpinned
+from mapreduce.streaming.lines import (
+    KeyOnly,
+    KeyValue,
+    decoded,
+    encoded,
+    key_of,
+    pinned,
+    pinned_partition,
+    unpinned,
+)
 from mapreduce.streaming.process import CommandFailed, Reporter, run_process, whole_lines, with_newlines
 from mapreduce.streaming.properties import as_environment
 from mapreduce.streaming.words import PIPE
 from mapreduce.values.keys import Pair
 from mapreduce.values.sizes import chunks
 
-__all__ = ["MapTask", "Partitioner", "Program", "ReduceTask", "Shuffle", "TaskSetup", "joined"]
+__all__ = [
+    "WITHOUT_TAB",
+    "WITHOUT_TAB_WARNING",
+    "MapTask",
+    "Partitioner",
+    "Program",
+    "ReduceTask",
+    "Shuffle",
+    "TaskSetup",
+    "joined",
+]
 
 # A mapper's output is combined, or passed to the engine, when it takes about this much memory.
 ROUND_BYTES = 64 << 20
@@ -50,6 +69,15 @@ BLOCK_BYTES = 256 << 10
 BLOCK_LINES = 4_096
 
 DEFAULT_CUT = KeyValue()
+
+# The counter by which the command learns that it should warn.
+WITHOUT_TAB = "reducers that read lines without a tab"
+WITHOUT_TAB_WARNING = (
+    "warning: a reducer has read lines without a tab, where Hadoop would append one; if the reducer expects "
+    "it, print it in the mapper"
+)
+# For these reducers Hadoop's final tab changes at most the final tab of the output.
+_INDIFFERENT_TO_TAB = frozenset({("cat",), ("sort",), ("uniq",), ("uniq", "-c"), ("wc", "-l")})
 
 # A command's words, or a function from lines to lines.
 Program = tuple[str, ...] | Callable[[Iterable[bytes]], Iterable[bytes]]
@@ -472,7 +500,23 @@ class ReduceTask:
             for _ in written:
                 pass
             return
-        yield from self.output.pairs(written)
+        misses_tab = self._misses_final_tab(first)
+        if misses_tab:
+            task.counters[WITHOUT_TAB] += 1
+        try:
+            yield from self.output.pairs(written)
+        except CommandFailed as error:
+            if misses_tab:  # a failed attempt's counters are dropped
+                error.args = (f"{error} ({WITHOUT_TAB_WARNING})",)
+            raise
+
+    def _misses_final_tab(self, block: bytes) -> bool:
+        """Tell whether Hadoop would end one of these lines with a separator that may matter."""
+        if not isinstance(self.program, tuple) or isinstance(self.shuffle.cut, KeyOnly):
+            return False
+        if (os.path.basename(self.program[0]), *self.program[1:]) in _INDIFFERENT_TO_TAB:
+            return False
+        return any(self.shuffle.separator not in line for line in block.split(b"\n")[:-1])
 
 
 @dataclass(frozen=True)

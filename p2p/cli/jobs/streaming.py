@@ -129,6 +129,7 @@ def _streaming(command_line: Any, **given: Any) -> int:
 def _plan_and_run(command_line: Any, given: dict[str, Any], downloads: str) -> int:
     from mapreduce.plan import DEFAULT_SPLIT_BYTES
     from mapreduce.streaming.planning import plan_job
+    from mapreduce.streaming.tasks import WITHOUT_TAB, WITHOUT_TAB_WARNING
 
     plan = plan_job(
         command_line, remote=given["peer"] is not None, downloads=downloads, hidden=given["hidden"]
@@ -144,7 +145,18 @@ def _plan_and_run(command_line: Any, given: dict[str, Any], downloads: str) -> i
     given["detach"] = given["detach"] or "background" in command_line.flags
     if given["split_size"] == DEFAULT_SPLIT_BYTES:
         given["split_size"] = plan.split_bytes
-    code = run_job(plan.job, plan.inputs, given, label=plan.label, output=plan.output, compress=plan.compress)
+    counters: dict[str, int] = {}
+    code = run_job(
+        plan.job,
+        plan.inputs,
+        given,
+        label=plan.label,
+        output=plan.output,
+        compress=plan.compress,
+        on_report=lambda report: counters.update(report["counters"]),
+    )
+    if counters.get(WITHOUT_TAB) and not given["quiet"]:
+        click.echo(WITHOUT_TAB_WARNING, err=True)
     if "lazyOutput" in command_line.flags and plan.output is not None and os.path.isdir(plan.output):
         _remove_empty_parts(plan.output)
     return code

@@ -13,16 +13,19 @@ from pathlib import Path
 import pytest
 
 from mapreduce.context import task
-from mapreduce.errors import InputError, JobDefinitionError, UsageError
+from mapreduce.errors import InputError, JobDefinitionError, JobError, UsageError
 from mapreduce.streaming import inputs
 from mapreduce.streaming.directories import task_directory, unpack
+from mapreduce.streaming.globs import inputs_of
 from mapreduce.streaming.interpreters import resolve_interpreter
 from mapreduce.streaming.key_fields import KeyPart, SortKey, partition_of
 from mapreduce.streaming.options import parse
 from mapreduce.streaming.planning import plan_job
 from mapreduce.streaming.process import with_newlines
 from mapreduce.streaming.tasks import Shuffle, joined
+from p2p.cli.jobs.streaming import streaming
 from tests.mapreduce.streaming.test_jobs import run
+from tests.mapreduce.web_server import Web, web_server
 
 CAT = ("-mapper", "cat")
 SUM = """awk -F\\t '{ n[$1] += $2 } END { for (w in n) print w "\\t" n[w] | "sort" }'"""
@@ -116,9 +119,32 @@ def test_globs_in_urls_and_on_the_ring_match_as_hadoops_do() -> None:
     fsspec.filesystem("memory").pipe({f"/globs/{name}": name.encode() for name in ("a", "b/x", "_logs/x")})
     assert run("-input", "memory://globs/*", *CAT) == [b"a\nb/x\n"]
     assert run("-input", "memory://globs/{missing,[^b]}", *CAT) == [b"a\n"]
+    assert run("-input", "memory://globs/**", *CAT) == [b"a\nb/x\n"]
     fsspec.filesystem("memory").rm("/globs", recursive=True)
     plan = plan_job(parse(["-input", "ring:out/*,ring:[^a]1"]), remote=True)
     assert plan.inputs == ["ring:out/[!_.]*", "ring:[!a]1"]
+
+
+def test_an_alternative_on_a_web_server_is_never_dropped() -> None:
+    with web_server(Web(files={"/a": b"a\n", "/b": b"b\n"}, busy=1)) as web:
+        assert inputs_of(f"{web.url}/{{a,b}}") == [f"{web.url}/a", f"{web.url}/b"]
+
+
+def test_an_alternative_that_cannot_be_looked_up_is_not_taken_for_missing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    from fsspec import AbstractFileSystem
+    from fsspec.implementations.memory import MemoryFileSystem
+
+    def info(_: object, path: str) -> dict[str, object]:
+        if path.endswith("b"):
+            raise PermissionError(path)
+        return {"name": path, "type": "file", "size": 1}
+
+    monkeypatch.setattr(MemoryFileSystem, "info", info)
+    monkeypatch.setattr(MemoryFileSystem, "exists", AbstractFileSystem.exists)  # as for FTP and SFTP
+    with pytest.raises(InputError, match="b: no permission"):
+        inputs_of("memory://d/{a,b}")
 
 
 @pytest.mark.parametrize("name", ["part.deflate", "part.gz.1", "part"])
@@ -170,8 +196,9 @@ def test_properties_are_trimmed_expanded_and_complete(monkeypatch: pytest.Monkey
     given = ("-D", " mapred.reduce.tasks = ${n}", "-D", "n=2", "-D", "x=${env.WHO} ${env.NO:-or} ${unknown}")
     parts = run(*given, "-mapper", "sh -c 'echo $x $mapreduce_job_maps'")
     assert sorted(parts) == [b"", b"me or ${unknown} 2\n" * 2]
+    assert run("-D", "x=${x}:${n}", "-D", "n=2", "-mapper", "sh -c 'echo $x'") == [b"${x}:${n}\n" * 2]
     with pytest.raises(UsageError, match="refer to itself"):
-        run("-D", "x=${x}")
+        run("-D", "x=${y}", "-D", "y=${x}")
 
 
 def test_differences_that_a_job_meets_are_reported() -> None:
@@ -181,6 +208,26 @@ def test_differences_that_a_job_meets_are_reported() -> None:
     assert differences(*CAT) == ""
     assert "offset" in differences("-reducer", "cat")
     assert "rawbytes" in differences(*CAT, "-io", "rawbytes")
+    assert "**" in differences(*CAT, "-input", "logs/**/a")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("data", "reducer", "warns"),
+    [(b"a\t1\nb\n", "cut -f2", True), (b"a\t1\nb\t\n", "cut -f2", False), (b"a\n", "uniq -c", False)],
+)
+def test_a_job_warns_if_its_reducer_may_miss_hadoops_final_tab(
+    data: bytes, reducer: str, warns: bool, capfd: pytest.CaptureFixture[str]
+) -> None:
+    write({"in": data})
+    streaming.main(["-input", "in", *CAT, "-reducer", reducer, "--workers", "1"], standalone_mode=False)
+    assert ("warning: a reducer has read lines without a tab" in capfd.readouterr().err) == warns
+
+
+def test_a_reducer_that_fails_on_lines_without_a_tab_is_told_of_the_difference() -> None:
+    write({"in": b"a\n"})
+    with pytest.raises(JobError, match="Hadoop would append one"):
+        run(*CAT, "-reducer", "false")
 
 
 def tar_of(path: str, members: dict[str, str | bytes]) -> None:
