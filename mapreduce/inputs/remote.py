@@ -233,7 +233,7 @@ class _Remote(io.RawIOBase):
                 file.seek(position)
                 data = bytes(file.read(size_bytes))
                 # S3 checks the version with each request.  Other servers must be asked.
-                if position and "IfMatch" not in getattr(file, "read_kw", ()):
+                if position and "IfMatch" not in getattr(file, "read_kw", getattr(file, "req_kw", ())):
                     self._system.invalidate_cache()
                     self._check_version(self._system.info(self._path))
                 return data

@@ -4,7 +4,7 @@ Theory of operation
 -------------------
 A file is one request, from where the reader stands to the end.  If the connection is lost, the next request
 asks for the rest (`Range`); a server that does not know ranges sends everything, and what was read is passed
-over.  A file that has changed in between is an error: its `ETag`, or else its date and length, tell.
+over.  A file that has changed in between is an error: its `ETag`, or its date and length, tell.
 
 A task that reads one split of a file knows the version that was planned, and expects it in every response.
 Its requests end with the split (`mapreduce.inputs.read_ahead`).
@@ -31,6 +31,7 @@ import tempfile
 import urllib.error
 import urllib.request
 from dataclasses import dataclass
+from email.utils import mktime_tz, parsedate_tz
 from functools import cache
 from typing import Any, BinaryIO
 from urllib.parse import quote, unquote, urlsplit, urlunsplit
@@ -46,6 +47,10 @@ __all__ = ["WebFile", "WebInfo", "codec_of_encoding", "probe"]
 
 SILENT_LIMIT_S = 60.0
 MAX_VERSION_CHARS = 256
+# A date this much older than the response identifies a version (RFC 7232, section 2.2.2).
+SETTLED_S = 60
+# Reproducible builds give all files a fixed date, in 1970 or 1980.
+FIRST_REAL_YEAR = 1981
 # Shorter jumps forward are read over: that is quicker than another request.
 SKIPPED_BYTES = 256 << 10
 _CODECS = {"gzip": "gzip", "x-gzip": "gzip", "deflate": "zlib", "zstd": "zstd"}
@@ -105,9 +110,26 @@ def _file_bytes(status: int, headers: Any) -> int | None:
 
 
 def _version(headers: Any, size_bytes: int | None) -> str:
-    if tag := headers.get("ETag"):
-        return str(tag).removeprefix("W/")[:MAX_VERSION_CHARS]
-    return f"{size_bytes} {headers.get('Last-Modified')}"[:MAX_VERSION_CHARS]
+    """Return a file's version, as "SIZE DATE|ETAG"; either half may be empty."""
+    tag = str(headers.get("ETag") or "").removeprefix("W/")
+    stamp = f"{size_bytes} {headers.get('Last-Modified')}"
+    if tag and (size_bytes is None or not _has_settled_date(headers)):
+        stamp = ""
+    return f"{stamp}|{tag}"[:MAX_VERSION_CHARS]
+
+
+def _has_settled_date(headers: Any) -> bool:
+    """Tell whether a later change must change `Last-Modified` too, which counts whole seconds."""
+    sent, modified = (parsedate_tz(headers.get(name, "")) for name in ("Date", "Last-Modified"))
+    if sent is None or modified is None or modified[0] < FIRST_REAL_YEAR:
+        return False
+    return mktime_tz(sent) - mktime_tz(modified) >= SETTLED_S
+
+
+def _is_same(version: str, other: str) -> bool:
+    """Tell whether two versions agree in either half: mirrors may give one file different ETags."""
+    (stamp, _, tag), (other_stamp, _, other_tag) = version.partition("|"), other.partition("|")
+    return bool((tag and tag == other_tag) or (stamp and stamp == other_stamp))
 
 
 class WebFile(io.RawIOBase):
@@ -250,9 +272,9 @@ class WebFile(io.RawIOBase):
             last = _number(headers.get("Content-Range", "").partition("-")[2].partition("/")[0])
             self._left = length if last is None else last + 1 - self._at
         version = _version(headers, size)
-        if self._version not in ("", version):
+        if self._version and not _is_same(self._version, version):
             raise file_changed(self._name)
-        self._version = version
+        self._version = self._version or version
         if size is not None:
             self._size = size
 

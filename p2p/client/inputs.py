@@ -26,11 +26,12 @@ from msgspec import structs
 
 from mapreduce.errors import InputError
 from mapreduce.inputs.pieces import Piece, pieces_path
+from mapreduce.inputs.planned import reading_split
 from mapreduce.inputs.planning import Source
 from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
 from mapreduce.inputs.streams import codec_of, is_url, open_stored, shown
 from mapreduce.plain_text import size_text
-from mapreduce.plan import SAMPLE_SPLIT_BYTES
+from mapreduce.plan import SAMPLE_SPLIT_BYTES, Split
 from mapreduce.specs.building import SubmitOptions
 from mapreduce.specs.spec import InputFile, InputSplit, JobSpec
 from mapreduce.work_directory import WorkDirectory
@@ -253,7 +254,10 @@ def _last_part(source: Source) -> str:
 @contextlib.contextmanager
 def _stored(source: Source) -> Iterator[BinaryIO]:
     """Open an input as it is stored, compressed or not, so that it can seek."""
-    with open_stored(source.path, source.name) as file:
+    planned = Split(source.path, source.name, size_bytes=source.size_bytes, version=source.version)
+    with reading_split(planned):
+        file = open_stored(source.path, source.name)
+    with file:
         if not is_url(source.path):
             yield file
             return

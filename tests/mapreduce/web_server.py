@@ -23,6 +23,7 @@ class Web:
         cuts: after how many bytes the next answers end, one after another.
         pace_s: how long it waits before each piece that it sends chunked.
         password: the `Authorization` that it asks for.
+        headers: sent with each file, in place of the server's own.
         asked: the requests, as (path, Range).
     """
 
@@ -34,6 +35,7 @@ class Web:
     cuts: list[int] = field(default_factory=list)
     pace_s: float = 0.0
     password: str = ""
+    headers: dict[str, str] = field(default_factory=dict)
     asked: list[tuple[str, str | None]] = field(default_factory=list)
     url: str = ""
 
@@ -82,6 +84,7 @@ def _answer(request: BaseHTTPRequestHandler, web: Web) -> None:
     headers = {
         "ETag": f'"{hash(data)}"',
         "Content-Type": "text/html" if request.path.endswith("/") else "x/y",
+        **web.headers,
     }
     if web.packs:
         data = gzip.compress(data, mtime=0)

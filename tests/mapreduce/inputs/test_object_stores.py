@@ -7,6 +7,7 @@ import random
 import tarfile
 import zipfile
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ from mapreduce.inputs.planned import reading_split
 from mapreduce.inputs.planning import expand, plan_splits
 from mapreduce.inputs.read_ahead import ReadAhead
 from mapreduce.plan import Split
+from p2p.client.inputs import _stored
 from tests.mapreduce.inputs.s3_server import Store
 from tests.mapreduce.inputs.test_remote_kinds import bucket as bucket  # noqa: PLC0414 - a fixture
 from tests.mapreduce.web_server import Web, web_server
@@ -113,6 +115,34 @@ def test_a_file_that_is_replaced_between_tasks_is_an_error(bucket: Store, new: b
                 with pytest.raises(InputError, match="has changed on its server"):
                     read([split])
             assert read(splits_of(url, 100)) == new.decode().split()
+
+
+@pytest.mark.parametrize(
+    ("planned", "later", "is_same"),
+    [("2020", "2020", True), ("2020", "2021", False), ("2999", "2999", False), ("1970", "1970", False)],
+)
+def test_mirrors_may_differ_in_etags_if_size_and_a_settled_date_agree(
+    planned: str, later: str, is_same: bool
+) -> None:
+    def headers(tag: str, year: str) -> dict[str, str]:
+        return {"ETag": tag, "Last-Modified": f"Wed, 01 Jan {year} 00:00:00 GMT"}
+
+    with web_server(Web(files={"/a": b"a\n" * 100}, headers=headers('"one"', planned))) as web:
+        splits = splits_of(f"{web.url}/a", 50)
+        web.headers = headers('"two"', later)
+        with nullcontext() if is_same else pytest.raises(InputError, match="has changed"):
+            assert read(splits) == ["a"] * 100
+
+
+def test_a_url_is_copied_to_the_ring_only_in_its_planned_version() -> None:
+    with web_server(Web(files={"/a": b"old\n"})) as web:
+        (source,) = expand([f"{web.url}/a"])
+        with _stored(source) as copy:
+            copy.seek(0)
+            assert copy.read() == b"old\n"
+        web.files["/a"] = b"new\n"
+        with pytest.raises(InputError, match="has changed"), _stored(source):
+            pass
 
 
 def test_an_archive_that_is_replaced_after_planning_is_an_error(tmp_path: Path) -> None:
