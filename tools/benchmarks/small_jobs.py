@@ -3,7 +3,7 @@
     python -m tools.benchmarks.small_jobs
     python -m tools.benchmarks.small_jobs --against ../other/.venv/bin/python
 
-Each installation runs this file as a driver with its own two peers.  Bytecode is cached, and an uncounted
+Each installation runs this file as a driver with its own peers.  Bytecode is cached, and an uncounted
 round warms the peers.  CPU time is that of the command and its children, without the peers.  "In a row"
 is the mean of ten jobs through handles without a pause, so it includes what peers do between jobs.
 """
@@ -41,14 +41,14 @@ if __name__ == "__main__":
 """
 
 
-def drive() -> None:
+def drive(peers: int) -> None:
     """Run the job in each way that standard input names, and print its wall and CPU milliseconds."""
     from p2p import LocalSwarm
 
     sys.path.insert(0, os.getcwd())
     job = importlib.import_module("count").job
     command = str(Path(sys.executable).with_name("ringreduce"))
-    with LocalSwarm(peers=2) as swarm:
+    with LocalSwarm(peers=peers) as swarm:
         ring = ["--peer", swarm.peers[0], "--keys", str(swarm.keys_directory)]
         commands = {"run": [command, "run"], "script": [sys.executable], "submit": [command, "submit", *ring]}
         for way in map(str.strip, sys.stdin):
@@ -68,7 +68,9 @@ def _cpu_s() -> float:
     return time.process_time() + children.ru_utime + children.ru_stime
 
 
-def measure(pythons: dict[str, str], rounds: int) -> dict[tuple[str, str], list[tuple[float, ...]]]:
+def measure(
+    pythons: dict[str, str], rounds: int, peers: int
+) -> dict[tuple[str, str], list[tuple[float, ...]]]:
     """Return the wall and CPU milliseconds of each round, by way and installation."""
     from tools.benchmarks.rounds import in_turns  # a driver has no `tools` of this checkout
 
@@ -79,7 +81,7 @@ def measure(pythons: dict[str, str], rounds: int) -> dict[tuple[str, str], list[
         drivers = {
             side: stack.enter_context(
                 subprocess.Popen(
-                    [python, "-P", __file__, "--drive"],
+                    [python, "-P", __file__, "--drive", str(peers)],
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     cwd=folder,
@@ -108,6 +110,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--against", metavar="PYTHON", help="the interpreter of another installation")
     parser.add_argument("--rounds", type=positive, default=15, help="how often (15)")
+    parser.add_argument("--peers", type=positive, default=2, help="of each installation (2)")
     options = parser.parse_args()
     pythons = {"this": sys.executable}
     if options.against:
@@ -115,14 +118,14 @@ def main() -> None:
             parser.error(f"--against: there is no file {options.against}")
         pythons["other"] = os.path.abspath(options.against)
     print("| way | installation | median | fastest | CPU | target |\n|---|---|--:|--:|--:|--:|")
-    for (way, side), runs in measure(pythons, options.rounds).items():
+    for (way, side), runs in measure(pythons, options.rounds, options.peers).items():
         wall, cpu = zip(*runs, strict=True)
         cells = statistics.median(wall), min(wall), statistics.median(cpu), TARGETS_MS[way]
         print(f"| {way} | {side} |", *(f"{cell:.0f} ms |" for cell in cells))
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] == ["--drive"]:
-        drive()
+    if sys.argv[1:2] == ["--drive"]:
+        drive(int(sys.argv[2]))
     else:
         main()
