@@ -174,85 +174,125 @@ def submit_job(
     Raises:
         JobError, PeerError: what is wrong, in one line.
     """
-    hidden, job_id = options["hidden"], options["job_id"]
+    job_id = options["job_id"]
     if job_id and not _JOB_ID.fullmatch(job_id):
         raise UsageError(
             f"{job_id!r} is not a job id: choose 32 hexadecimal digits, such as uuid.uuid4().hex"
         )
     check_job(job, code, options["params"] or {})
-    ring: RingSources | None = None
     with contextlib.ExitStack() as stack:
-
-        def of_ring() -> RingSources:
-            from p2p.client.inputs import RingSources
-
-            return stack.enter_context(RingSources(client, options, tell, on_progress))
-
-        sources: list[Source] = []
-        remarks = Remarks()
-        for given in inputs:
-            if given.startswith(RING):
-                ring = ring or of_ring()
-                sources += ring.expand(given, hidden, remarks)
-            else:
-                sources += expand([given], stdin_path=stdin_path, hidden=hidden, remarks=remarks)
-        if sources and not files and reads_named_columns(job):
-            from mapreduce.steps.input_checks import checked_sources
-
-            sources = checked_sources(job, sources, inputs, remarks, lambda line: tell(f"warning: {line}"))
-        for line in remarks.lines():
-            tell(f"warning: {line}")
-        on_ring = sum(source.name.startswith(RING) for source in sources)
+        given = _Inputs(client, options, tell, on_progress, stack)
+        given.expand(job, inputs, stdin_path, checks_columns=not files)
         if brings_stdin and stdin_path is not None:
-            ring = ring or of_ring()
-            ring.bring([source for source in sources if source.path == stdin_path])
+            given.bring([source for source in given.sources if source.path == stdin_path])
         if files:
-            ring = ring or of_ring()
-            ring.bring(files)
-            sources += files
-        submit = partial(client.submit, nonce=os.urandom(16).hex(), on_move=on_move, job=job_id)
+            given.bring(files)
+            given.sources += files
         client.submitting = ""
         try:
-            on_the_way = {stdin_path if brings_stdin else None, *(file.path for file in files)}
-            local = InPlace([source for source in sources if source.path not in on_the_way])
-            for rounds_left in reversed(range(MAX_INPUT_ROUNDS + 1)):
-                try:
-                    answer = submit(_packed(local.identified(_spec(job, code, sources, ring, options))))
-                    break
-                except InputsNotThere as error:
-                    lacking, unproven = local.sort_out(error.paths)
-                    if not rounds_left:
-                        raise
-                    ring = ring or of_ring()
-                    if not ring.bring_lacking(sources, lacking, local.plain(str(error))) and not unproven:
-                        raise
-                    local.add_digests(unproven, tell)
+            submit = partial(client.submit, nonce=os.urandom(16).hex(), on_move=on_move, job=job_id)
+            answer = given.submitted(job, code, submit)
         except BaseException:
-            if ring is not None and not client.submitting:  # a job that may exist needs its inputs
-                ring.take_back()
+            if given.ring is not None and not client.submitting:  # a job that may exist needs its inputs
+                given.ring.take_back()
             raise
+        ring = given.ring
         brought = ring.brought if ring is not None else []
         reads_stdin = stdin_path is not None and (ring is None or not ring.has_brought(stdin_path))
-        where = _where(
-            len({source.path for source in sources}) - on_ring - len(brought), on_ring, len(brought)
-        )
+        in_place = len({source.path for source in given.sources}) - given.on_ring - len(brought)
     handle = make_handle(
         client,
         answer.job,
         warnings=answer.warnings,
         began_at=began_at,
         brought=brought,
-        left_out=remarks.report(),
+        left_out=given.remarks.report(),
     )
-    return SubmittedJob(handle, where, reads_stdin)
+    return SubmittedJob(handle, _where(in_place, given.on_ring, len(brought)), reads_stdin)
 
 
-def _spec(
-    job: Job, code: JobCode, sources: Sequence[Source], ring: RingSources | None, options: SubmitOptions
-) -> JobSpec:
-    if ring is None:
-        return spec_of(job, code, sources, options)
-    return ring.anchored(spec_of(job, code, ring.planned(sources), options))
+class _Inputs:
+    """The inputs of one submission.
+
+    Attributes:
+        on_ring: how many of `sources` were given as files of the ring.
+        ring: None until an input lies on the ring, or has to be put there.
+    """
+
+    def __init__(
+        self,
+        client: SubmitClient,
+        options: SubmitOptions,
+        tell: Callable[[str], Any],
+        on_progress: Callable[[int, int], Any],
+        stack: contextlib.ExitStack,
+    ) -> None:
+        self._client = client
+        self._options = options
+        self._tell = tell
+        self._on_progress = on_progress
+        self._stack = stack
+        self._not_in_place: set[str] = set()
+        self.sources: list[Source] = []
+        self.remarks = Remarks()
+        self.on_ring = 0
+        self.ring: RingSources | None = None
+
+    def expand(
+        self, job: Job, inputs: Sequence[str], stdin_path: str | None, *, checks_columns: bool
+    ) -> None:
+        """Find the files that the inputs name, and print the warnings about them."""
+        hidden, remarks = self._options["hidden"], self.remarks
+        for given in inputs:
+            if given.startswith(RING):
+                self.sources += self._opened_ring().expand(given, hidden, remarks)
+            else:
+                self.sources += expand([given], stdin_path=stdin_path, hidden=hidden, remarks=remarks)
+        if self.sources and checks_columns and reads_named_columns(job):
+            from mapreduce.steps.input_checks import checked_sources
+
+            self.sources = checked_sources(job, self.sources, inputs, remarks, self._warn)
+        for line in remarks.lines():
+            self._warn(line)
+        self.on_ring = sum(source.name.startswith(RING) for source in self.sources)
+
+    def bring(self, sources: Sequence[Source]) -> None:
+        """Put files on the ring without asking whether the peers have them."""
+        self._opened_ring().bring(sources)
+        self._not_in_place.update(source.path for source in sources)
+
+    def submitted(self, job: Job, code: JobCode, submit: Callable[[bytes], q.Submitted]) -> q.Submitted:
+        """Submit the job until all peers can read its inputs, adding digests or uploads as they ask."""
+        local = InPlace([source for source in self.sources if source.path not in self._not_in_place])
+        rounds_left = MAX_INPUT_ROUNDS
+        while True:
+            try:
+                return submit(_packed(local.identified(self._spec(job, code))))
+            except InputsNotThere as error:
+                lacking, unproven = local.sort_out(error.paths)
+                if not rounds_left:
+                    raise
+                rounds_left -= 1
+                reason = local.plain(str(error))
+                if not self._opened_ring().bring_lacking(self.sources, lacking, reason) and not unproven:
+                    raise
+                local.add_digests(unproven, self._tell)
+
+    def _spec(self, job: Job, code: JobCode) -> JobSpec:
+        if self.ring is None:
+            return spec_of(job, code, self.sources, self._options)
+        return self.ring.anchored(spec_of(job, code, self.ring.planned(self.sources), self._options))
+
+    def _opened_ring(self) -> RingSources:
+        if self.ring is None:
+            from p2p.client.inputs import RingSources
+
+            ring = RingSources(self._client, self._options, self._tell, self._on_progress)
+            self.ring = self._stack.enter_context(ring)
+        return self.ring
+
+    def _warn(self, line: str) -> None:
+        self._tell(f"warning: {line}")
 
 
 def _packed(spec: JobSpec) -> bytes:
