@@ -4,38 +4,39 @@ Theory
 ------
 Children report the installed modules that they import (`mapreduce.tasks.starting.imports`), and later jobs
 find these preloaded. But an import takes memory and can change the process, so a job must not get a library
-that only other jobs use. Templates are therefore kept by the *libraries* that they serve: the top-level
-packages that a job has imported and that its code names.
+that only other jobs use. Templates are therefore kept by the *libraries* that they serve: the packages
+and submodules that a job has imported and that its code names (`p2p.tasks.job_imports`).
 
 * The base template serves none. It imports only the standard library and this project with its dependencies.
 * A job uses the largest template whose libraries it all names, unless one of its own modules has the name of
   a preloaded package.
 * A job that sets environment variables or the module path uses the base template, as a library may read them
   when it is imported.
+* A job that computes the names of its imports adds nothing to a template of libraries.
 
 A template never changes. When its list grows, a successor starts beside it and replaces it once ready. If the
 successor fails, that list stops growing until it expires. No task fails or waits because of a template:
 without one, a child is a new interpreter.
 
-This module starts processes and reads the source files of jobs.
+This module starts processes.
 """
 
 from __future__ import annotations
 
-import os
-import re
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from math import inf
 
 from mapreduce.loading.code import OUR_PACKAGES
 from mapreduce.tasks.child_process import Child
 from mapreduce.tasks.starting.forking import Template
 from mapreduce.tasks.starting.imports import MAX_MODULES
 from p2p.storage.job_files import OpenedJob
+from p2p.tasks.job_imports import JobImports
 
-__all__ = ["Preloading"]
+__all__ = ["SPARE_DELAY_S", "Preloading"]
 
 # Elsewhere, system libraries may not work after a fork.
 CAN_FORK = sys.platform == "linux"
@@ -43,18 +44,14 @@ CAN_FORK = sys.platform == "linux"
 KEEP_S = 3600.0
 MAX_LIBRARY_SETS = 3
 MAX_NAME_CHARS = 256
-# Larger code is not searched, as that would hold up the peer's loop.
-MAX_CODE_BYTES = 4 << 20
+# A small job is over by then, so it does not compete for the cores with the fork of the next spare child.
+SPARE_DELAY_S = 0.1
 
 _BASE: frozenset[str] = frozenset()
 _DEPENDENCIES = ("cloudpickle", "msgpack", "msgspec", "typing_extensions", "xxhash", "zstandard")
 _IN_BASE = sys.stdlib_module_names.union(OUR_PACKAGES, _DEPENDENCIES) - {"antigravity", "test", "this"}
-_CONFIGURES = re.compile(
-    rb"environ(\[.*\]\s*\+?=[^=]|\s*\|=|\.(update|setdefault|pop|clear))|del os\.environ|putenv|load_dotenv"
-    rb"|sys\.path\.insert"
-)
-_CONFIGURES_IN_BYTECODE = re.compile(rb"environ\b|putenv|load_dotenv")
-_NEEDS_ARROW = re.compile(rb"mapreduce\.steps|\barrow\b|[Pp]arquet")
+# Their submodules change nothing else when imported, and ready-made steps choose among them at run time.
+_SHARED_WHOLE = frozenset({"numpy", "pyarrow"})
 
 
 @dataclass(slots=True)
@@ -69,42 +66,21 @@ class _Line:
     has_failed: bool = False
 
 
-class _JobCode:
-    """What a job's code says about its libraries; nothing if it must import them itself."""
-
-    def __init__(self, opened: OpenedJob) -> None:
-        self._text = b""
-        self.own: set[str] = set()
-        with suppress(OSError):
-            root = opened.private[0]
-            self.own = {name.removesuffix(".py") for name in os.listdir(root)}
-            paths = [os.path.join(folder, name) for folder, _, names in os.walk(root) for name in names]
-            paths = [path for path in paths if path.endswith(".py")]
-            if len(opened.code) + sum(map(os.path.getsize, paths)) <= MAX_CODE_BYTES:
-                self._take(b"\n".join(map(_read, paths)), opened)
-
-    def _take(self, sources: bytes, opened: OpenedJob) -> None:
-        if not (_CONFIGURES.search(sources) or _CONFIGURES_IN_BYTECODE.search(opened.code)):
-            self._text = b"\n".join([sources, opened.code, opened.plan.out_format.encode()])
-            self._text += b" pyarrow" if _NEEDS_ARROW.search(self._text) else b""
-
-    def names(self, package: str) -> bool:
-        """Whether the code contains the name of a package as a word."""
-        word = package.encode(errors="replace")
-        return word in self._text and re.search(rb"\b%b\b" % re.escape(word), self._text) is not None
-
-
 class Preloading:
     """The templates of one peer.
 
     Args:
         memory_bytes: what each child may use.
+
+    Attributes:
+        spares_at: when `tick` replaces the spare children that were taken.
     """
 
     def __init__(self, memory_bytes: int) -> None:
         self._memory_bytes = memory_bytes
         self._lines: dict[frozenset[str], _Line] = {}
         self._retired: list[Template] = []
+        self.spares_at = inf
 
     def warm(self, now: float) -> bool:
         """Start the base template if there is none; return False if children cannot be forked."""
@@ -120,7 +96,7 @@ class Preloading:
         self.tick(now)
         ready = {libraries: line.current for libraries, line in self._lines.items() if line.current}
         if ready.keys() - {_BASE}:
-            code = _JobCode(opened)
+            code = JobImports(opened)
             ready = {
                 libraries: template
                 for libraries, template in ready.items()
@@ -132,6 +108,7 @@ class Preloading:
         libraries = max(ready, key=lambda one: (len(one), len(ready[one].modules)))
         self._lines[libraries].used_at = now
         child = ready[libraries].take()
+        self.spares_at = now + SPARE_DELAY_S
         if child is not None:
             child.modules = ready[libraries].modules
         return child
@@ -141,10 +118,12 @@ class Preloading:
         new = [name for name in names if len(name) <= MAX_NAME_CHARS]
         child.modules = (*child.modules, *new)[:MAX_MODULES]
         libraries = _BASE
-        if foreign := {name for name in _packages(child.modules) if not _is_in_base(name)}:
-            libraries = frozenset(filter(_JobCode(opened).names, foreign))
-        if not CAN_FORK or (foreign and not libraries):
+        if not CAN_FORK:
             return
+        if not all(map(_is_in_base, _packages(child.modules))):
+            code = JobImports(opened)
+            if not code.is_complete or not (libraries := _libraries(child.modules, code)):
+                return
         line = self._lines.setdefault(libraries, _Line(now))
         known = len(line.modules)
         line.modules = dict.fromkeys([*line.modules, *child.modules][: 2 * MAX_MODULES])
@@ -166,6 +145,11 @@ class Preloading:
                 self._drop(libraries)
             else:
                 self._update(line)
+        if now >= self.spares_at:
+            self.spares_at = inf
+            for line in self._lines.values():
+                if line.current is not None:
+                    line.current.ask_for_spare()
         for template in [one for one in self._retired if not one.is_in_use]:
             self._retired.remove(template)
             template.close()
@@ -209,6 +193,10 @@ def _is_in_base(package: str) -> bool:
     return package in _IN_BASE or package.startswith("_sysconfigdata")
 
 
-def _read(path: str) -> bytes:
-    with open(path, "rb") as file:
-        return file.read()
+def _libraries(modules: Sequence[str], code: JobImports) -> frozenset[str]:
+    """Return the modules that a job has asked for by name, beyond those of the base template."""
+    parts = (name.partition(".") for name in modules)
+    names = {
+        top if top in _SHARED_WHOLE else top + dot + rest for top, dot, rest in parts if not _is_in_base(top)
+    }
+    return frozenset(filter(code.names, names))

@@ -71,7 +71,7 @@ from p2p.tasks.damage_checks import CHECK_PAUSE_S, DamageChecks
 from p2p.tasks.job_logs import JobLogs
 from p2p.tasks.orders import CannotBegin, TaskOrders, position
 from p2p.tasks.outputs import TaskOutputs
-from p2p.tasks.preloading import Preloading
+from p2p.tasks.preloading import SPARE_DELAY_S, Preloading
 
 __all__ = [
     "Checked",
@@ -294,6 +294,8 @@ class TaskRunner:
             return 0.0
         if self._unchecked:
             most_s = min(most_s, ANOTHER_CHECKER_S)
+        if self._preloading.spares_at < inf:
+            most_s = min(most_s, SPARE_DELAY_S)
         return self._executor.until_deadline(min(most_s, CHECK_PAUSE_S) if self._checks else most_s)
 
     @property

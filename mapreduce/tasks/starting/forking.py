@@ -1,6 +1,6 @@
 """A peer's end of a template (`mapreduce.tasks.starting.template`), and the children that it forks.
 
-One child is always forked ahead, so a job does not wait for it.
+One spare child is forked ahead, so a job does not wait for it. The caller chooses when it is replaced.
 
 Shell: starts and ends processes.
 """
@@ -92,17 +92,25 @@ class Template:
     def take(self) -> Child | None:
         """Return a new child, or None if there is none within `FORK_LIMIT_S`."""
         self.poll()
-        self._ask_for_spare()
+        is_in_demand = self._spare is None
+        self.ask_for_spare()
         waiting = select.poll()
         waiting.register(self._control, select.POLLIN)
         while self._is_forking and not self.is_dead and waiting.poll(FORK_LIMIT_S * 1000):
             self.poll()
         child, self._spare = self._spare, None
         if child is not None:
-            self._ask_for_spare()
+            if is_in_demand:
+                self.ask_for_spare()
             with suppress(ConnectionError):  # it has died, which its pool will report
                 child.channel.sendall(min(self._memory_limit_bytes, sys.maxsize).to_bytes(LIMIT_BYTES))
         return child
+
+    def ask_for_spare(self) -> None:
+        """Have a child forked ahead, unless there is one."""
+        if self._spare is None and not self._is_forking:
+            self._is_forking = True
+            self._send(b"\0")
 
     def poll(self) -> None:
         """Take the notices of children that have started or ended, without waiting."""
@@ -151,11 +159,6 @@ class Template:
         channel, output = socket.socket(fileno=descriptors[0]), ChildOutput(descriptors[1])
         self._spare = _ForkedChild(process=fork, channel=channel, output=output, template=self)
         self.is_ready, self._is_forking = True, False
-
-    def _ask_for_spare(self) -> None:
-        if self._spare is None and not self._is_forking:
-            self._is_forking = True
-            self._send(b"\0")
 
     def _fork_failed(self) -> None:
         self._is_forking = False  # the next `take` asks again

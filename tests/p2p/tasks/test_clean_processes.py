@@ -134,3 +134,19 @@ def test_a_template_that_is_killed_is_replaced(peer: RealRunner) -> None:
     assert peer.run(peer.open(PLAIN)) == "1"
     peer.settle()
     assert int(peer.run(peer.open(parent))) not in (template, os.getpid())
+
+
+@on_linux
+def test_a_spare_child_is_replaced_only_when_a_small_job_would_be_over(tmp_path: Path) -> None:
+    with real_runner(tmp_path) as peer:
+        peer.settle()
+        templates, opened = peer.runner._preloading, peer.runner._files.get(peer.open(PLAIN))
+        (template,) = (line.current for line in templates._lines.values())
+        assert opened is not None
+        assert template is not None
+        assert (child := templates.fork(opened, 0.0)) is not None
+        child.close()
+        templates.tick(preloading.SPARE_DELAY_S / 2)
+        assert not template._is_forking
+        templates.tick(preloading.SPARE_DELAY_S)
+        assert template._is_forking

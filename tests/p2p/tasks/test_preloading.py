@@ -63,3 +63,31 @@ def test_children_of_one_template_draw_different_random_numbers(peer: RealRunner
 def test_a_library_that_cannot_be_shared_is_imported_by_each_job(peer: RealRunner, trouble: str) -> None:
     teach(peer, LIBRARY + trouble)
     assert peer.run(peer.open(IS_PRELOADED)) == "False"
+
+
+@pytest.mark.parametrize(
+    "importing",
+    [
+        "if True: import library.patch",
+        "from library import (\n    patch,  # a comment\n)",
+        "import library\n__import__('library.patch')",
+        "import importlib, library\nimportlib.import_module('.'.join(['library', 'patch']))",
+    ],
+)
+def test_a_submodule_that_one_job_imports_does_not_reach_another(peer: RealRunner, importing: str) -> None:
+    (package := peer.input.parent / "site/library").mkdir()
+    (package / "__init__.py").write_text("VALUE = 1")
+    (package / "patch.py").write_text("import library\nlibrary.VALUE = 2")
+    look = "\nimport library\ndef look(): return library.VALUE"
+    assert peer.run(peer.open(importing + look)) == "2"
+    peer.settle()
+    assert peer.run(peer.open("patch = None" + look)) == "1"
+
+
+def test_a_job_that_only_mentions_a_library_or_puts_another_path_first_does_not_get_it(
+    peer: RealRunner,
+) -> None:
+    teach(peer, LIBRARY)
+    look = "\ndef look(): return os.environ.get('OF_A_LIBRARY')"
+    assert peer.run(peer.open("library = 'a library'  # do not import library" + look)) == "None"
+    assert peer.run(peer.open("import sys\nsys.path[:0] = ['/nowhere']\n" + IS_PRELOADED)) == "False"
