@@ -29,7 +29,7 @@ def job_bench(count: int = 3) -> Bench:
     bench = Bench(count, is_led=lambda key: key.startswith(JOB))
     bench.found(*range(min(count, 3)), key=JOB)
     for number in range(count):
-        bench.introduce(number, 0, 1, 2, key=JOB)
+        bench.introduce(number, *range(min(count, 3)), key=JOB)
     bench.advance(1.0)
     return bench
 
@@ -250,3 +250,13 @@ def test_a_forgotten_register_wakes_nobody() -> None:
     bench.perform(1, bench[1].forget(JOB))
     assert bench[1].next_deadline() == inf
     assert bench[1].leader(JOB) is None
+
+
+def test_the_leader_of_a_pair_sends_no_heartbeats_once_the_record_is_terminal() -> None:
+    bench = job_bench(2)
+    bench.propose(0, append("END"), JOB)
+    bench.advance(1.0)
+    bench.sent.clear()
+    bench.advance(60.0)
+    assert bench.sent == []
+    assert leaders(bench) == [0]
