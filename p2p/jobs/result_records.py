@@ -10,6 +10,9 @@ checksummed, synced, sent to other peers (`p2p.jobs.result_keeper`) and deleted 
 *Only chosen records are stored.* A record gets here from a read of the register, from a vote that matches
 the leader's announcement (`p2p.jobs.knowledge`), or from a peer that has stored it.
 
+*The peer does not wait for the sync*, which would delay the job's client. Until it has ended, the register's
+votes protect the record against a power cut, and the check after the restart restores the copy.
+
 *Generations.* Each generation of a register chooses at most one final record, and a later generation has
 higher ballots (`mapreduce.protocol.generations`). A record's *number* is derived from its ballot and names
 its segment. As in the register, the later generation wins: a higher number replaces a lower one, and a record
@@ -139,7 +142,7 @@ class ResultRecords:
         if not self._store.holds(record.job, SPEC_STAGE, number):
             # On a full disk the record is served from memory; the next check of the result saves it.
             with contextlib.suppress(OSError):
-                self._store.put(record.job, SPEC_STAGE, 0, number, pack_record(record))
+                self._store.put(record.job, SPEC_STAGE, 0, number, pack_record(record), waits=False)
 
     def _read(self, job: str, number: int) -> JobRecord | None:
         located = self._store.find(job, SPEC_STAGE, number)

@@ -49,7 +49,7 @@ class SegmentWriter:
         syncs: Syncs | None,
     ) -> None:
         self._header = parsed
-        self._path = path
+        self.path = path
         self._disk = onto
         self._admit = admit
         self._file: BinaryIO | None = open(f"{path}.tmp", "wb", buffering=0)  # noqa: SIM115 - see abort
@@ -105,16 +105,16 @@ class SegmentWriter:
             raise DamagedSegment("the body's digest is not the announced one")
         file, self._file = self._file, None
         if self._syncs is not None:
-            self._syncing = Syncing(file, self._path, f"{self._path}.tmp")
+            self._syncing = Syncing(file, self.path, f"{self.path}.tmp")
             self._syncs.begin(self._syncing)
             return self.is_stored()
         file.close()
         try:
-            give_name(f"{self._path}.tmp", self._path)
+            give_name(f"{self.path}.tmp", self.path)
         except OSError as error:
             self._disk.note_refused(self.size, error)
             with contextlib.suppress(OSError):
-                os.unlink(f"{self._path}.tmp")
+                os.unlink(f"{self.path}.tmp")
             raise
         self._stored()
         return True
@@ -144,7 +144,7 @@ class SegmentWriter:
     def _stored(self) -> None:
         self._disk.note_taken(self.size)
         failpoint("store.renamed")
-        self._admit(self._header, self._path)
+        self._admit(self._header, self.path)
 
     def abort(self) -> None:
         """Remove the partial segment. Has no effect once it is stored."""
@@ -157,4 +157,4 @@ class SegmentWriter:
             self._file.close()
             self._file = None
             with contextlib.suppress(FileNotFoundError):
-                os.unlink(f"{self._path}.tmp")
+                os.unlink(f"{self.path}.tmp")

@@ -167,7 +167,13 @@ class Store:
     # -- coming and going ------------------------------------------------------------------------------
 
     def receive(
-        self, header: bytes, *, parsed: Header | None = None, own: bool = False, is_small: bool = False
+        self,
+        header: bytes,
+        *,
+        parsed: Header | None = None,
+        own: bool = False,
+        is_small: bool = False,
+        is_synced: bool = True,
     ) -> SegmentWriter:
         """Start receiving a segment.
 
@@ -176,6 +182,7 @@ class Store:
             parsed: the result of `parse_header`, if already available.
             own: it is this peer's own output, for which the space marks do not count.
             is_small: it is durable when `SegmentWriter.finish` returns.
+            is_synced: False if the caller syncs it.
 
         Raises:
             DamagedSegment: the header is malformed.
@@ -190,7 +197,7 @@ class Store:
         if not is_small:
             self._check_room(parsed)
         try:
-            syncs = self._syncs_of(parsed)
+            syncs = self._syncs_of(parsed) if is_synced else None
             if syncs is not None and is_small:
                 syncs = AT_ONCE
             return SegmentWriter(header, parsed, self._fresh_path(parsed), self._disk, self._admit, syncs)
@@ -298,8 +305,11 @@ class Store:
         self._admit(parsed, path)
         return True
 
-    def put(self, job: str, stage: int, task: int, attempt: int, data: bytes) -> None:
+    def put(self, job: str, stage: int, task: int, attempt: int, data: bytes, *, waits: bool = True) -> None:
         """Store a few bytes as a whole output.
+
+        Args:
+            waits: return when it is synced. Otherwise only a power cut in the next moments may lose it.
 
         Raises:
             OSError: the disk is full or broken.
@@ -308,12 +318,14 @@ class Store:
         rows = [(task, attempt, WHOLE, 0, len(data), 0, 0, 0)]
         covers = Covers(partitions=(), tasks=(task,), attempts=(attempt,))
         header = pack_header(job, stage, len(data), digest, rows, covers)
-        incoming = self.receive(header, own=True, is_small=True)
+        incoming = self.receive(header, own=True, is_small=True, is_synced=waits)
         try:
             incoming.write(data)
             incoming.finish()
         finally:
             incoming.abort()
+        if not waits and self._syncs is not None:
+            self._syncs.begin(Syncing(open(incoming.path, "rb", buffering=0), incoming.path))  # noqa: SIM115
 
     def drop(self, job: str, stages: Iterable[int]) -> None:
         """Remove the segments of some stages. If they are many, their files are left to `sweep`."""

@@ -75,7 +75,7 @@ def test_a_damaged_record_is_not_used(tmp_path: Path) -> None:
 def test_a_record_that_does_not_fit_on_disk_is_served_from_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fail(*_: object) -> None:
+    def fail(*_: object, **_options: object) -> None:
         raise OSError(errno.ENOSPC, "full")
 
     store, records = start(tmp_path)
