@@ -318,6 +318,8 @@ def forget_absent(**given: Any) -> int:
     Use it when 'put', 'get' or 'ls' says that too few peers are here, and the others are lost for good.  What
     only they knew is missing: a name may stand for an older file.  If they do return, their names are merged,
     and a file that loses its name stays below .conflicts/.  Needs a key of role peer.
+
+    If two peers remain, jobs survive the loss of either from then on, as in any ring of two.
     """
     with _client(given) as client:
         nodes = client.forget_absent()

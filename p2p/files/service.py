@@ -103,6 +103,7 @@ class RingFiles(JobPart):
         store: holds the blocks.
         names: entries on disk; None: they are kept in memory only.
         rng: the only source of randomness.
+        give_up_dead: makes jobs stop counting the dead members, and returns them.
     """
 
     handles = frozenset((*_FROM_CLIENTS, *_AMONG_PEERS))
@@ -118,9 +119,11 @@ class RingFiles(JobPart):
         names: NameFiles | None,
         rng: random.Random,
         *,
+        give_up_dead: Callable[[float], list[NodeId]],
         now: float,
     ) -> None:
         self._context = context
+        self._give_up_dead = give_up_dead
         self._store = store
         self._rng = rng
         self.catalogue = Catalogue(names.load() if names is not None else ())
@@ -197,6 +200,7 @@ class RingFiles(JobPart):
                 self._questions.take(question, connection, now)
             case f.ForgetAbsent():
                 absent = self.confirming.forget_absent(now) if self._votes() else []
+                absent = sorted({*absent, *self._give_up_dead(now)})
                 self._context.answer(connection, f.AbsentForgotten(number=number, nodes=tuple(absent)))
             case f.AskPlaces(file=file, first=first):
                 rows = self.blocks.places(file, question.blocks, question.replicas)

@@ -29,7 +29,14 @@ from p2p.engine.context import Context
 from p2p.engine.registers import JobRegisters
 from p2p.engine.table import JobTable
 from p2p.jobs.lifetimes import JobLifetimes
-from p2p.jobs.pair_rules import counted_peers, forms_pairs, is_present, waits_when_alone
+from p2p.jobs.pair_rules import (
+    counted_dead,
+    counted_peers,
+    forms_pairs,
+    given_up,
+    is_present,
+    waits_when_alone,
+)
 from p2p.messages.keys import DISK_META
 
 __all__ = ["acceptors", "first_group", "is_needed", "next_members", "shortfall", "tell_leavers"]
@@ -87,9 +94,9 @@ def next_members(job: str, group: Group, replicas: int, view: View) -> tuple[Acc
 
 
 def _misses_one(group: Group, view: View) -> bool:
-    """Whether a member is dead or unknown, and so may only be cut off."""
-    members = [view.get(member.node) for member in group.members]
-    return any(member is None or member.status is Status.DEAD for member in members)
+    """Whether a member is unknown, or dead and not given up, and so may only be cut off."""
+    members, lost = [view.get(member.node) for member in group.members], given_up(view)
+    return any(one is None or (one.status is Status.DEAD and one not in lost) for one in members)
 
 
 def shortfall(members: Sequence[AcceptorId], replicas: int, view: View) -> str:
@@ -108,6 +115,11 @@ def shortfall(members: Sequence[AcceptorId], replicas: int, view: View) -> str:
         )
     if not supports(view, "pairs"):
         remedy = "upgrade all peers to release 0.3, or add a third peer"
+    elif len(view.ring_members) == 2 and (dead := counted_dead(view)):
+        addresses = ", ".join(member.address for member in dead)
+        remedy = (
+            f"start the peers that are down ({addresses}), or run 'ringreduce forget-absent' if they are lost"
+        )
     else:
         remedy = f"too few of the ring's {counted_peers(view)} peers are available"
     return f"only peer {members[0].node} keeps the job's record, so the job waits if it is lost: {remedy}"

@@ -15,7 +15,7 @@ A branch is an ordinary register: it has leaders, and grows when other peers joi
 vote       event                                                       next
 =========  ==========================================================  ===========================
 one        a second peer is in the ring of two                         pair, by a new epoch
-three      the third member has left gracefully                        pair, by a new epoch
+three      the third member has left gracefully, or is `given_up`      pair, by a new epoch
 pair       a third peer joins; the partner drains or is full           three or one, new epoch
 pair       the partner is gone, and `obstacle` finds none              branch, by a new generation
 pair       the partner is gone, and there is an obstacle               pair: the job waits
@@ -28,6 +28,7 @@ any        the winner's first record arrives, and `may_replace` it     pair, in 
 Peers meet by exchanging their `Standing`. The side with the better end wins: COMMITTED, then CANCELLED, then
 FAILED, then a job that still runs. Of two running branches the one with more committed tasks wins. A peer
 without a vote takes part with its copy of a final record (`p2p.jobs.result_records`), if it has one.
+If the winning side is itself a pair, only one of its members merges (`_merger`).
 
 Why it is safe
 --------------
@@ -48,8 +49,8 @@ Why it is safe
    meeting, which the refusing side wins with a better end; there are only three. An end that loses is logged
    in the job.
 6. *Three or more peers keep their majority rule.* A pair is formed only in a ring of two, where dead members
-   count. A group of three never becomes a pair through a death. If the ring has grown and the group has not
-   yet, only a member that sees a majority of the ring continues.
+   count. A group of three becomes a pair through a death only on an operator's word (`forget-absent`). If
+   the ring has grown and the group has not yet, only a member that sees a majority of the ring continues.
 
 Not guaranteed: both sides may run the job's side effects, and report different ends until they meet.
 
@@ -78,9 +79,12 @@ __all__ = [
     "PAIR_KINDS",
     "Move",
     "Standing",
+    "counted_dead",
     "counted_peers",
+    "death_mark",
     "forms_pairs",
     "generation_after",
+    "given_up",
     "is_present",
     "is_ring_of_two",
     "may_replace",
@@ -124,15 +128,32 @@ PAIR_KINDS: tuple[Kind, ...] = (Kind(tag=158, message=Standing, role=Role.PEER),
 # ---- the ring ----------------------------------------------------------------------------------------------
 
 
-def counted_peers(view: View) -> int:
-    """Return the size of the ring, including the dead members, which may only be cut off.
+def death_mark(member: Member) -> str:
+    """Return a short name for a member's death. If it returns and dies again, its incarnation is higher."""
+    return f"{member.id[:8]}@{member.incarnation}"
 
-    A dead member does not count if another has taken its address, or if it was lost from a ring of two. Its
-    partner announces that, so that a replacement makes a ring of two again.
+
+def given_up(view: View) -> list[Member]:
+    """Return the dead members that were lost from a ring of two, or that an operator has declared lost.
+
+    Peers announce them in their meta, so that a replacement makes a ring of two again.
     """
-    given_up = {node for member in view for node in dict(member.meta).get(GIVEN_UP_META, "").split()}
-    dead = [member for member in view if member.status is Status.DEAD and member.id not in given_up]
-    return len({member.address for member in (*view.ring_members, *dead)})
+    dead = [member for member in view if member.status is Status.DEAD]
+    if not dead:
+        return []
+    marks = {mark for member in view for mark in dict(member.meta).get(GIVEN_UP_META, "").split()}
+    return [member for member in dead if death_mark(member) in marks]
+
+
+def counted_dead(view: View) -> list[Member]:
+    """Return the dead members that may only be cut off: not given up, and not replaced at their address."""
+    taken, lost = {member.address for member in view.ring_members}, given_up(view)
+    return [one for one in view if one.status is Status.DEAD and one.address not in taken and one not in lost]
+
+
+def counted_peers(view: View) -> int:
+    """Return the size of the ring, including the dead members that may only be cut off."""
+    return len({member.address for member in (*view.ring_members, *counted_dead(view))})
 
 
 def is_ring_of_two(view: View) -> bool:
@@ -225,7 +246,21 @@ def on_meeting(mine: Standing, theirs: Standing) -> Move:
         return Move.RESEND
     if lead > 0 and other.node not in mine.absent:
         return Move.REPLY
-    return Move.MERGE
+    return Move.MERGE if _merger(mine, theirs) == me else Move.NONE
+
+
+def _merger(winner: Standing, loser: Standing) -> AcceptorId:
+    """Return the peer of the winning side that merges; the other member of a pair is left out.
+
+    If both members merged, two generations could grant locks. If the one that is left out stayed absent, it
+    would have to be merged next, and so on for ever.
+    """
+    assert winner.group is not None
+    members = winner.group.members
+    # Without absent peers no standings are sent around, so the other member may never hear of the loser.
+    if len(members) != 2 or loser.acceptor in members or not (winner.absent or loser.absent):
+        return winner.acceptor
+    return next((member for member in members if member.node in loser.absent), members[0])
 
 
 def _shields_locks(one: Standing, branch: Standing) -> bool:

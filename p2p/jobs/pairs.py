@@ -9,13 +9,14 @@ or a branch. Once a second, and when a peer dies, it
 * fetches missing specs, without which a survivor could neither run a job nor list its result;
 * tells this peer's worker of an end that came with a new generation, since no leader announces that.
 
-The engine asks `admits` before it delivers a message about a job.
+It also announces the dead peers that are given up, and repeats other peers' announcements, which end with
+their processes. The engine asks `admits` before it delivers a message about a job.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from math import inf
@@ -31,7 +32,7 @@ from mapreduce.worker.worker import Worker
 from membership.consensus.acceptor import Vote
 from membership.consensus.messages import Accept, Birth, Hearing, Heartbeat
 from membership.consensus.register import NO_BALLOT, AcceptorId, Group, Place, Record
-from membership.view import NodeId, Status
+from membership.view import Member, NodeId, Status
 from p2p.engine.arrivals import JobArrivals
 from p2p.engine.context import Context
 from p2p.engine.part import JobPart
@@ -107,6 +108,7 @@ class JobPairs(JobPart):
         self._rng = random.Random(f"{context.me} {context.swim.me.session}")
         self._watched: dict[str, _Watched] = {}
         self._here: set[NodeId] = set()
+        self._view_version = -1
         self._look_at = inf
         self._unseen_until = inf
 
@@ -154,20 +156,22 @@ class JobPairs(JobPart):
         view = self._context.view
         member = view.get(node)
         if member is not None and member.status is Status.DEAD and rules.is_ring_of_two(view):
-            self._give_up([*self._given_up(), node], now)
+            self._give_up([member], now)
         self._look_at = now
 
     def tick(self, now: float) -> None:
         """Do what is due."""
+        if self._view_version != self._context.swim.version:
+            self._view_version = self._context.swim.version
+            self._give_up([], now)
         if now < self._look_at:
             return
-        here, given_up = self._context.here(), self._given_up()
+        here = self._context.here()
         if here != self._here:
             self._here = here
-            self._give_up([node for node in given_up if node not in here], now)
             for watched in self._watched.values():
                 watched.tell_at, watched.pause_s = now, LOOK_S
-        self._look_at = now + LOOK_S if self._watched or given_up else inf
+        self._look_at = now + LOOK_S if self._watched else inf
         room = MAX_AT_A_TIME
         for job in sorted(self._watched, key=self._has_ended):
             if (step := self._next_step(job, now)) is not None:
@@ -207,18 +211,21 @@ class JobPairs(JobPart):
 
     # ---- parting -------------------------------------------------------------------------------------------
 
-    def _given_up(self) -> list[NodeId]:
-        return [NodeId(node) for node in dict(self._context.swim.me.meta).get(GIVEN_UP_META, "").split()]
+    def give_up_dead(self, now: float) -> list[NodeId]:
+        """Stop counting the dead members, on an operator's word; return them."""
+        dead = rules.counted_dead(self._context.view)
+        self._give_up(dead, now)
+        return [member.id for member in dead]
 
-    def _give_up(self, nodes: list[NodeId], now: float) -> None:
-        """Announce the partners that we have lost, the latest as far as they fit."""
-        nodes = list(dict.fromkeys(nodes))
-        while len(" ".join(nodes)) > MAX_GIVEN_UP_CHARS:
-            del nodes[0]
-        if nodes != self._given_up():
-            meta = {**dict(self._context.swim.me.meta), GIVEN_UP_META: " ".join(nodes)}
-            if not nodes:
-                del meta[GIVEN_UP_META]
+    def _give_up(self, dead: Sequence[Member], now: float) -> None:
+        """Announce these members and those that are given up already, as far as they fit."""
+        marks = sorted({rules.death_mark(one) for one in (*dead, *rules.given_up(self._context.view))})
+        while len(" ".join(marks)) > MAX_GIVEN_UP_CHARS:
+            marks.pop()
+        meta = dict(self._context.swim.me.meta)
+        if marks != meta.pop(GIVEN_UP_META, "").split():
+            if marks:
+                meta[GIVEN_UP_META] = " ".join(marks)
             self._context.say_of_ourselves(tuple(sorted(meta.items())), now)
 
     def _lost_partner(self, vote: Vote, now: float) -> AcceptorId | None:

@@ -198,6 +198,7 @@ class EngineParts:
             self.bulk.repairs,
             names,
             random.Random(session),
+            give_up_dead=lambda now: self.pairs.give_up_dead(now),
             now=now,
         )
         blocks = self.ring_files.blocks

@@ -173,9 +173,9 @@ class MemorySwarm:
 class Asker:
     """A client of such a swarm."""
 
-    def __init__(self, swarm: MemorySwarm) -> None:
+    def __init__(self, swarm: MemorySwarm, role: Role = Role.SUBMIT) -> None:
         self.swarm = swarm
-        self.end = swarm.network.open(KEYS.restricted_to(Role.SUBMIT), listen=False)
+        self.end = swarm.network.open(KEYS.restricted_to(role), listen=False)
 
     def say(self, node: Node, message: Any) -> None:
         envelope = Envelope(

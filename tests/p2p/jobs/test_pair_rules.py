@@ -36,9 +36,10 @@ def member(name: str, status: Status = Status.ALIVE, *, host: str = "", **meta: 
         ([member("b"), member("c")], 2, 3, ""),
         ([member("b"), member("c")], 3, 3, "surviving 2 takes 5 peers"),
         ([member("b"), member("c", Status.LEFT)], 2, 2, ""),
-        ([member("b"), member("c", Status.DEAD)], 2, 1, "too few of the ring's 3 peers"),
+        ([member("b"), member("c", Status.DEAD)], 2, 1, "(c:1), or run 'ringreduce forget-absent'"),
         ([member("b"), member("c", Status.DEAD, host="b")], 2, 2, ""),
-        ([member("b", given_up="c"), member("c", Status.DEAD)], 2, 2, ""),
+        ([member("b", given_up="c@1"), member("c", Status.DEAD)], 2, 2, ""),
+        ([member("b", given_up="c@0"), member("c", Status.DEAD)], 2, 1, "forget-absent"),  # it was back since
     ],
 )
 def test_only_a_ring_of_two_forms_a_pair_and_a_weak_group_is_warned_of(
@@ -104,3 +105,14 @@ def test_a_running_branch_does_not_replace_a_generation_whose_locks_may_be_held(
     group = Group(key=JOB_KEY + JOB, place=Place(LEAST_LEAP, 0), members=(A, B))
     locking = Standing(job=JOB, acceptor=A, group=group, uses_locks=True)
     assert on_meeting(branch(C, B, 2, JobStatus.RUNNING, 9), locking) is Move.NONE
+
+
+@pytest.mark.parametrize(("absent", "merger"), [("", A), ("a", A), ("b", B), ("ab", A)])
+def test_one_member_of_a_winning_pair_merges_and_it_is_one_that_the_loser_misses(
+    absent: str, merger: AcceptorId
+) -> None:
+    earlier = Group(key=JOB_KEY + JOB, place=Place(0, 0), members=(A, C))
+    later = Group(key=JOB_KEY + JOB, place=Place(LEAST_LEAP, 0), members=(A, B))
+    loser = Standing(job=JOB, acceptor=C, group=earlier, absent=tuple(map(NodeId, absent)))
+    winners = [Standing(job=JOB, acceptor=one, group=later, absent=(C.node,)) for one in (A, B)]
+    assert [one.acceptor for one in winners if on_meeting(one, loser) is Move.MERGE] == [merger]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import permutations, product
 from pathlib import Path
+from random import Random
 
 import pytest
 from msgspec.structs import replace
@@ -15,7 +16,9 @@ from mapreduce.specs.spec import JobCode, JobSpec
 from membership.consensus.register import Record
 from membership.features import said_of_us
 from p2p.messages import jobs as q
+from p2p.messages.files import ForgetAbsent
 from p2p.messages.keys import ALONE_META, JOB_KEY, LOCK_KEY, SPEC_ATTEMPT
+from p2p.messages.roles import Role
 from p2p.messages.specs import pack_spec, spec_digest
 from p2p.reasons import Condition
 from p2p.storage.segments import SPEC_STAGE
@@ -356,3 +359,46 @@ def test_peers_of_an_earlier_release_form_no_pair_and_the_job_is_still_listed(sw
     for prefix in ("", JOB[:12]):
         (row,) = Asker(swarm).ask(other, q.AskJobs(number=1, prefix=prefix)).jobs
         assert (row.job, row.condition) == (JOB, Condition.QUORUM_LOST)
+
+
+def test_a_dead_peer_that_an_operator_gave_up_stays_so_when_the_peer_that_was_asked_is_replaced(
+    swarm: MemorySwarm,
+) -> None:
+    a, b, c = begin(swarm, "abc")
+    lose(swarm, [c.id])
+    swarm.run(3.0)
+    assert Asker(swarm, Role.PEER).ask(b, ForgetAbsent(number=1)).nodes == (c.id,)
+    swarm.run(3.0)
+    assert keepers(a) == {a.id, b.id}
+    lose(swarm, [b.id])
+    join(swarm, b.id, a)
+    swarm.run(5.0)
+    lose(swarm, [b.id])
+    assert swarm.run(2.0, lambda: leads(a) and keepers(a) == {a.id})
+
+
+@pytest.mark.parametrize("seed", range(24))
+def test_three_sides_that_have_diverged_end_in_one_group_with_the_best_end(
+    swarm: MemorySwarm, seed: int
+) -> None:
+    rng = Random(seed)
+    a, b = begin(swarm)
+    cut(swarm, [a], [b])
+    c = join(swarm, "c", a)
+    cut(swarm, [a, c], [b])
+    swarm.run(3.0)
+    sides = [a, b]
+    if rng.random() < 0.6:
+        cut(swarm, [a], [b], [c])
+        sides.append(c)
+    ends = [rng.choice(ENDS) if seed % 2 else JobStatus.RUNNING for _ in sides]
+    for node, status in zip(sides, ends, strict=True):
+        write(swarm, node, totals=replace(record(node).totals, map_tasks=rng.randrange(3)))
+        end(swarm, node, status)
+    swarm.network.mend()
+    swarm.run(15.0)
+    settled = generations(swarm)
+    swarm.run(3.0)
+    assert generations(swarm) == settled
+    assert {view(swarm, node).state for node in (a, b, c)} == {max(ends, key=ENDS.index)}
+    assert not any(node.engine.parts.registers.absent(JOB) for node in (a, b, c))
