@@ -41,7 +41,7 @@ When another proposer has outbid this one, the shell drops the object.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from enum import Enum
 from math import inf
 from typing import assert_never
@@ -63,14 +63,10 @@ from mapreduce.leader.peer_deaths import PeerDeaths
 from mapreduce.leader.proposals import Proposals
 from mapreduce.leader.runtime_limit import RuntimeLimit
 from mapreduce.leader.stage_run import StageRun
-from mapreduce.leader.stalls import StallWatch
+from mapreduce.leader.stalls import StallWatch, node_set, waiting_for
 from mapreduce.leader.workers import PeerState, PeerStates, unlogged_deaths
 from mapreduce.plan import task_name
-from mapreduce.protocol.changes import (
-    Change,
-    CommitTasks,
-    Lost,
-)
+from mapreduce.protocol.changes import Change, CommitTasks, Lost
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.effects import Announce, JobEnded, LeaderEffect, Propose, Stalled
 from mapreduce.protocol.messages import (
@@ -293,7 +289,7 @@ class Leader:
     def on_quorum(self, missing: tuple[NodeId, ...], now: float) -> list[LeaderEffect]:
         """The register lacks a quorum because these members are silent; empty: it has one again."""
         if bool(missing) != bool(self._quorum_missing):
-            text = f"a quorum of {_named(missing)} is missing" if missing else "the quorum is back"
+            text = f"a quorum of {node_set(missing)} is missing" if missing else "the quorum is back"
             self._out.event("quorum", self._me, text, now)
         self.journal.at_s = now + self._out.wall_offset_s
         self._quorum_missing = missing
@@ -356,24 +352,13 @@ class Leader:
     @property
     def waiting_for(self) -> str:
         """What the job waits for, in words."""
-        run = self._stage.run
-        if self._quorum_missing:
-            return f"waiting for a quorum: {_named(self._quorum_missing)} do not answer"
-        if self.phase is LeaderPhase.TAKING_OVER or run is None:
-            return "waiting for the job's group to agree on a leader"
-        if self.phase is LeaderPhase.GATHERING:
-            return f"waiting for {_named(self._inventories.silent)} to report their outputs"
-        if self._inventories.missed:
-            return f"waiting for copies of {self._inventories.missed} outputs that no peer holds"
-        return run.waiting_for(self._storage_problem)
-
-    @property
-    def _storage_problem(self) -> str:
-        """A note that no peer accepts copies, with the disks' errors; "" if any peer does."""
-        if self._keeper.copies_possible:
-            return ""
-        answers = self._disks.answers()
-        return "; no peer takes copies" + (f" ({answers})" if answers else "")
+        return waiting_for(
+            None if self.phase is LeaderPhase.TAKING_OVER else self._stage.run,
+            self._inventories,
+            is_gathering=self.phase is LeaderPhase.GATHERING,
+            quorum_missing=self._quorum_missing,
+            disk_errors=None if self._keeper.copies_possible else self._disks.answers(),
+        )
 
     # -- messages ------------------------------------------------------------------------------------------
 
@@ -610,7 +595,3 @@ class Leader:
 
     def _drop(self, stages: Sequence[int]) -> DropOutputs:
         return DropOutputs(job=self._job, ballot=self.record.ballot, stages=tuple(stages))
-
-
-def _named(nodes: Iterable[NodeId]) -> str:
-    return "{" + ", ".join(nodes) + "}"

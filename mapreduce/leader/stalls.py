@@ -1,15 +1,20 @@
-"""Detects a stalled job. A stall is reported once, with its reason, and cleared only by progress.
+"""Detects a stalled job, and says what it waits for.
 
+A stall is reported once, with its reason, and cleared only by progress.
 Progress is a number that grows when a task is first granted or a winner is written. Beats, regranted tasks,
 moved places and logged events do not count: a job with only such activity is exactly the one to report.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from math import inf
 
-__all__ = ["StallWatch"]
+from mapreduce.leader.inventories import Inventories
+from mapreduce.leader.stage_run import StageRun
+from membership.view import NodeId
+
+__all__ = ["StallWatch", "node_set", "waiting_for"]
 
 
 class StallWatch:
@@ -47,3 +52,36 @@ class StallWatch:
     def due_at(self) -> float:
         """When to check again, in seconds."""
         return inf if self._is_reported else self._since + self._stall_s
+
+
+def waiting_for(
+    run: StageRun | None,
+    inventories: Inventories,
+    *,
+    is_gathering: bool,
+    quorum_missing: Sequence[NodeId],
+    disk_errors: str | None,
+) -> str:
+    """Return what a job waits for, in words.
+
+    Args:
+        run: its running stage; None until the leader's takeover is chosen.
+        quorum_missing: the silent members of its group, if it lacks a quorum.
+        disk_errors: why no peer accepts copies, as far as known; None if some peer does.
+    """
+    if quorum_missing:
+        return f"waiting for a quorum: {node_set(quorum_missing)} do not answer"
+    if run is None:
+        return "waiting for the job's group to agree on a leader"
+    if is_gathering:
+        return f"waiting for {node_set(inventories.silent)} to report their outputs"
+    if inventories.missed:
+        return f"waiting for copies of {inventories.missed} outputs that no peer holds"
+    if disk_errors is None:
+        return run.waiting_for("")
+    return run.waiting_for("; no peer takes copies" + (f" ({disk_errors})" if disk_errors else ""))
+
+
+def node_set(nodes: Iterable[NodeId]) -> str:
+    """Return peers' ids as text: "{a, b}"."""
+    return "{" + ", ".join(nodes) + "}"

@@ -157,17 +157,12 @@ class EngineParts:
         self.worker = Worker(
             me=self.me, session=swim.me.session, slots=limits.slots, view=swim.view, config=jobs
         )
-        self._compose(limits, jobs, names, history, now)
+        # Each part is made from earlier ones, and reaches later ones by a callback or the router.
+        self._compose_keeping(jobs, names, now)
+        self._compose_serving(limits, history)
 
-    def _compose(
-        self,
-        limits: OwnLimits,
-        jobs: JobsConfig,
-        names: NameFiles | None,
-        history: Archive | None,
-        now: float,
-    ) -> None:
-        """Make the parts, each from earlier ones; they reach later ones by a callback or the router."""
+    def _compose_keeping(self, jobs: JobsConfig, names: NameFiles | None, now: float) -> None:
+        """Make the parts that lead jobs and keep their records, results and files."""
         context, table, queue, store = self.context, self.table, self.queue, self.store
         registers, worker, runner, transfers = self.registers, self.worker, self.runner, self.transfers
         session = self.swim.me.session
@@ -210,6 +205,12 @@ class EngineParts:
         self.ring_inputs = RingInputs(context, store, runner, self.arrivals, blocks, self._task_failed)
         self.locks = JobLocks(context, table, registers, runner, self.leading, jobs)
         self.pairs = JobPairs(context, table, queue, registers, worker, self.arrivals, records)
+
+    def _compose_serving(self, limits: OwnLimits, history: Archive | None) -> None:
+        """Make the parts that serve clients, handle jobs' ends and faults, and perform effects."""
+        context, table, queue, store = self.context, self.table, self.queue, self.store
+        registers, worker, runner, transfers = self.registers, self.worker, self.runner, self.transfers
+        session, records = self.swim.me.session, self.finals.records
         knowledge = JobKnowledge(
             context, table, registers, self.leading, self.finals, self.admission, self.pairs, self.locks
         )

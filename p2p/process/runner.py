@@ -14,6 +14,7 @@ import random
 import select
 import signal
 import time
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from logging import Logger
@@ -115,11 +116,7 @@ def run_peer(
         identity = directory.begin_life(time.time_ns() // 1_000_000)
         logger = peer_logger(identity.id[:8], config.log_format)
         try:
-            votes = VoteStore(str(directory.votes), RESERVE_BYTES)
-            stack.callback(votes.close)
-            if config.is_restored:  # the votes in a backup may lack promises that were given after it
-                votes.begin_anew()
-                logger.warning("--restored: discarded the votes on jobs; leave it out of the next start")
+            votes = _votes(config, directory, stack, logger)
             former = known_peers(directory.path)
             swim = _swim(config, identity, transport, (*token.addresses, *former), votes.disk)
             # What lies in a temporary directory ends with this process anyway.
@@ -143,18 +140,7 @@ def run_peer(
         ]
         if config.keys.token is None:
             services.append(KeyFile(config.keys.path, token.keys, sockets.take_keys, logger.warning))
-        if config.metrics is not None:
-            from p2p.metrics.endpoint import MetricsEndpoint
-            from p2p.metrics.tokens import token_in
-
-            metrics = MetricsEndpoint(
-                config.metrics,
-                token_in(config.metrics_token_file) if config.metrics_token_file else None,
-                lambda now: peer.answers.members(AskMembers(number=0), now),
-            )
-            stack.callback(metrics.close)
-            services.append(metrics)
-            logger.info(f"metrics at {metrics.url}")
+        services += _metrics(config, lambda: peer, stack, logger)
         peer: Peer = Peer(
             cluster=token.keys.cluster,
             swim=swim,
@@ -170,9 +156,7 @@ def run_peer(
         )
         peer.start(time.monotonic())
         ready = ReadyLine(
-            swim,
-            at_latest=time.monotonic() + JOIN_PATIENCE_S,
-            then_silent=is_silent_when_ready,
+            swim, at_latest=time.monotonic() + JOIN_PATIENCE_S, then_silent=is_silent_when_ready
         )
 
         def wanted() -> bool:
@@ -206,6 +190,36 @@ class ReadyLine:
         # The process that started us may have stopped listening; that is no reason to stop.
         with contextlib.suppress(OSError):
             print(f"ready {self._swim.me.address} {self._swim.me.id}", flush=True)
+
+
+def _votes(
+    config: PeerConfig, directory: DataDirectory, stack: contextlib.ExitStack, logger: Logger
+) -> VoteStore:
+    votes = VoteStore(str(directory.votes), RESERVE_BYTES)
+    stack.callback(votes.close)
+    if config.is_restored:  # the votes in a backup may lack promises that were given after it
+        votes.begin_anew()
+        logger.warning("--restored: discarded the votes on jobs; leave it out of the next start")
+    return votes
+
+
+def _metrics(
+    config: PeerConfig, peer: Callable[[], Peer], stack: contextlib.ExitStack, logger: Logger
+) -> list[Service]:
+    """Open the metrics endpoint, if one is configured; `stack` closes it."""
+    if config.metrics is None:
+        return []
+    from p2p.metrics.endpoint import MetricsEndpoint
+    from p2p.metrics.tokens import token_in
+
+    metrics = MetricsEndpoint(
+        config.metrics,
+        token_in(config.metrics_token_file) if config.metrics_token_file else None,
+        lambda now: peer().answers.members(AskMembers(number=0), now),
+    )
+    stack.callback(metrics.close)
+    logger.info(f"metrics at {metrics.url}")
+    return [metrics]
 
 
 def _jobs(
