@@ -63,6 +63,12 @@ def test_a_combiner_that_changes_keys_leaves_lines_in_their_partition(order: tup
     assert parts == [b"".join(b"new%b\t1\n" % w for w in words if partition[w] == at) for at in range(3)]
 
 
+def test_a_combiners_lines_are_cut_as_a_reducers() -> None:
+    write({"in": b"x,a,1\n"})
+    comma = ("-D", "stream.map.output.field.separator=,")
+    assert run(*comma, *CAT, "-combiner", "cat") == [b"x\ta,1\n"]
+
+
 def test_a_partitioner_program_sees_the_mappers_lines_not_the_combiners() -> None:
     write({"in": b"0\t1\n1\t1\n"})
     partitioner = ("-partitioner", "sh -c 'cut -c1'", "-numReduceTasks", "2")
