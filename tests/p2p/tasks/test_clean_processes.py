@@ -144,7 +144,8 @@ def test_a_spare_child_is_replaced_only_when_a_small_job_would_be_over(tmp_path:
         (template,) = (line.current for line in templates._lines.values())
         assert opened is not None
         assert template is not None
-        assert (child := templates.fork(opened, 0.0)) is not None
+        child = templates.fork(opened, 0.0)
+        assert child is not None
         child.close()
         templates.tick(preloading.SPARE_DELAY_S / 2)
         assert not template._is_forking
