@@ -100,6 +100,8 @@ class Store:
         self._knows_links = True
         # (job, path) of the segments that have left the index and are still on disk.
         self._dropped: deque[tuple[str, str]] = deque()
+        # Segments that are indexed before their sync has ended.
+        self._unsynced: deque[Syncing] = deque()
         self.touched: set[str] = set()
         """The jobs whose segments have changed. The consumer removes them from the set."""
         os.makedirs(directory, mode=0o700, exist_ok=True)
@@ -325,7 +327,9 @@ class Store:
         finally:
             incoming.abort()
         if not waits and self._syncs is not None:
-            self._syncs.begin(Syncing(open(incoming.path, "rb", buffering=0), incoming.path))  # noqa: SIM115
+            one = Syncing(open(incoming.path, "rb", buffering=0), incoming.path)  # noqa: SIM115
+            self._unsynced.append(one)
+            self._syncs.begin(one)
 
     def drop(self, job: str, stages: Iterable[int]) -> None:
         """Remove the segments of some stages. If they are many, their files are left to `sweep`."""
@@ -456,6 +460,9 @@ class Store:
         """Collect the syncs that have finished."""
         if self._syncs is not None:
             self._syncs.take_finished()
+        while self._unsynced and self._unsynced[0].is_over:
+            if (one := self._unsynced.popleft()).error is not None:
+                self.remove_segment(one.path, is_damaged=False)
 
     def close(self) -> None:
         """Finish the pending removals and syncs."""
