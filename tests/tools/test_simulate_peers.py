@@ -12,33 +12,62 @@ import pytest
 from tools.simulation.chance import child_random
 from tools.simulation.peers.disks import Disk, Disks
 from tools.simulation.peers.kernel import Kernel, Killed
-from tools.simulation.peers.long.stories import STORM
+from tools.simulation.peers.long.stories import NAMES, STORM, story_of
 from tools.simulation.peers.planted import PLANTS
 from tools.simulation.peers.seeds import run_seed
 
 ROOT = Path(__file__).parents[2]
 
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [15, 16, 102, 116, 148, 173, 353, 382, 511, 807, 908, 1252, 1607, 1968])
-def test_peers_keep_their_promises(seed: int) -> None:
-    assert run_seed(seed, story=STORM).violation == ""
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("plant", "seed"),
-    [
-        ("leavers-do-not-wait", 148),
-        ("names-from-the-start", 116),
-        ("claims-forgotten", 15),
-        ("own-clock-counts", 173),
-        ("results-not-synced", 16),
-    ],
+STORMS = (15, 16, 102, 116, 148, 173, 353, 382, 511, 807, 908, 1252, 1607, 1968)
+NOTICED_BY = {
+    "reads-unconfirmed": 0,
+    "reads-during-comparison": 0,
+    "versions-begin-again": 1,
+    "old-names-spread": 1,
+    "voters-forgotten": 2,
+    "repeats-take-effect": 3,
+    "puts-not-resumed": 15,
+    "losers-dropped": 5,
+    "records-not-copied": 6,
+    "records-not-stored": 7,
+    "growth-ignored": 6,
+    "few-results-repaired": 131,
+    "few-results-handed-over": 7,
+    "results-not-handed-over": 7,
+    "specs-not-fetched": 34,
+    "inputs-not-kept": 9,
+    "inputs-not-announced": 9,
+    "no-pairs": 11,
+    "locks-go-on-alone": 13,
+    "old-votes-count": 35,
+    "leavers-do-not-wait": 42,
+    "names-from-the-start": 116,
+    "claims-forgotten": 15,
+    "own-clock-counts": 173,
+    "results-not-synced": 16,
+}
+"""After a change of the product, `python -m tools.simulate peers --find-plants` gives other seeds."""
+PASSING = sorted(
+    {(STORM, seed) for seed in STORMS}
+    | {(PLANTS[plant].story, seed) for plant, seed in NOTICED_BY.items()}
+    | {(story_of(seed), seed) for seed in range(len(NAMES) - 1)}
 )
-def test_a_planted_mistake_breaks_a_promise(plant: str, seed: int) -> None:
-    """These seeds keep all promises without it; any change of the product may ask for other seeds."""
-    assert run_seed(seed, story=STORM, patch=PLANTS[plant].patch).violation
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("story", "seed"), PASSING)
+def test_peers_keep_their_promises(story: str, seed: int) -> None:
+    assert run_seed(seed, story=story).violation == ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("plant", PLANTS)
+def test_a_planted_mistake_breaks_a_promise(plant: str) -> None:
+    assert run_seed(NOTICED_BY[plant], story=PLANTS[plant].story, patch=PLANTS[plant].patch).violation
+
+
+def test_any_25_seeds_in_a_row_have_all_stories() -> None:
+    assert {story_of(seed) for seed in range(1_010, 1_035)} == set(NAMES)
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ from multiprocessing import get_context
 from statistics import fmean
 
 from tools.simulation.peers.kinds import Fault
-from tools.simulation.peers.long.stories import story_of
+from tools.simulation.peers.long.stories import STORM, story_of
 from tools.simulation.peers.planted import PLANTS
 from tools.simulation.peers.seeds import Outcome, run_seed
 
@@ -67,15 +67,18 @@ def run(
 def find_plants(seeds: Sequence[int]) -> int:
     """Print, for each planted mistake, the first seed that fails with it and passes without it.
 
-    Only seeds of the mistake's own story are run.
+    For a mistake of a long story only the seeds that have this story are run. For the others, which chance
+    has to find, every seed is run as a storm.
 
     Returns:
         The exit code: 0, or 1 if no seed notices one of them.
     """
     missed = 0
     for plant in PLANTS.values():
-        outcomes = (run_seed(seed, patch=plant.patch) for seed in seeds if story_of(seed) == plant.story)
-        found = next((one for one in outcomes if one.violation and not run_seed(one.seed).violation), None)
+        own = [seed for seed in seeds if plant.story in (STORM, story_of(seed))]
+        outcomes = (run_seed(seed, story=plant.story, patch=plant.patch) for seed in own)
+        failed = (one for one in outcomes if one.violation)
+        found = next((one for one in failed if not run_seed(one.seed, story=one.story).violation), None)
         missed += found is None
         verdict = "NOT NOTICED" if found is None else f"seed {found.seed} ({found.story}): {found.violation}"
         print(f"{plant.name}: {verdict}", flush=True)

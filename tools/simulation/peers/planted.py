@@ -70,6 +70,12 @@ def _first_batch_only(method: str, queue: str) -> Callable[[Interception], None]
     return lambda interception: interception.replace(ResultKeeper, method, once)
 
 
+def _claims_forgotten(interception: Interception) -> None:
+    """Versions by ring time would hide this mistake as long as clocks agree, so they are undone too."""
+    _answers(ClaimFile, "load", ())(interception)
+    _answers(RingFiles, "_least_version", 0)(interception)
+
+
 def _locks_go_on_alone(interception: Interception) -> None:
     real = JobPairs._found
 
@@ -232,7 +238,7 @@ PLANTS: dict[str, Plant] = {
         Plant(
             "claims-forgotten",
             "a peer that restarts does not know to whom it has granted a name",
-            lambda interception: interception.replace(ClaimFile, "load", lambda _self: []),
+            _claims_forgotten,
         ),
         Plant(
             "results-not-synced",
