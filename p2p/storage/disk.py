@@ -49,7 +49,7 @@ class Disk:
     Args:
         directory: the store's directory.
         low_free_bytes: below this much free space, data from other peers is rejected.
-        high_free_bytes: above this much, it is accepted again.
+        high_free_bytes: above this much, it is accepted again; less on a small disk.
         max_held_bytes: the store's quota; None for no quota.
 
     Attributes:
@@ -77,10 +77,12 @@ class Disk:
     def is_full(self, more_bytes: int = 0) -> bool:
         """Return whether, with `more_bytes` written, there is too little space for other peers' outputs."""
         try:
-            free = shutil.disk_usage(self._directory).free - more_bytes
+            usage = shutil.disk_usage(self._directory)
         except OSError:
             return True
-        self._is_full = free < (self._high if self._is_full else self._low)
+        # A small disk may never have `high_free_bytes` free, and would stay full until a restart.
+        high = max(self._low, min(self._high, (self._low + usage.total) // 2))
+        self._is_full = usage.free - more_bytes < (high if self._is_full else self._low)
         return self._is_full
 
     def may_hold(self, held_bytes: int) -> bool:
