@@ -39,7 +39,7 @@ LAYERS = {
     ),
     "p2p": (
         *("messages", "storage", "tasks", "transport", "transfers", "engine", "files", "jobs", "answers"),
-        *("traces", "metrics", "peer", "process", "client", "dashboard", "cli", "public"),
+        *("traces", "metrics", "peer", "process", "client", "hosts", "dashboard", "cli", "public"),
     ),
 }
 

@@ -15,7 +15,7 @@ COMMAND_SECTIONS = {
     "Manage jobs": ("jobs", "status", "attach", "result", "cancel", "restart"),
     "Inspect jobs": ("logs", "tasks", "history", "report", "dashboard"),
     "Files": ("put", "get", "ls", "rm", "forget-absent"),
-    "Ring": ("peer", "swarm", "members", "health", "drain", "where", "why", "monitor", "scrub"),
+    "Ring": ("up", "down", "peer", "swarm", "members", "health", "drain", "where", "why", "monitor", "scrub"),
     "Keys": ("init", "token", "keys"),
 }
 
@@ -24,7 +24,7 @@ _OPTION_SECTIONS = {
         title: tuple(option.setting for option in OPTIONS.values() if option.section == title)
         for title in ("Input", "Output")
     },
-    "Connection": ("peer", "peer_timeout", "keys", "cluster", "token"),
+    "Connection": ("peer", "via", "peer_timeout", "keys", "cluster", "token"),
 }
 _MIN_SECTION_OPTIONS = 3
 

@@ -32,7 +32,7 @@ ENVIRONMENT_PREFIX = "RINGREDUCE_"
 SETTINGS_FILE = "ringreduce.toml"
 
 # What may stand above the tables of the settings file; a command without such an option ignores it.
-SHARED = frozenset({"cluster", "data", "keys", "peers", "quiet", "temp_dir", "traceback"})
+SHARED = frozenset({"cluster", "data", "keys", "peers", "quiet", "temp_dir", "traceback", "via"})
 _OPTION_OF = {"peers": "peer"}
 
 # The tables there may be; which of them there are is known in `p2p.cli` alone, and a test compares the two.
@@ -43,6 +43,7 @@ TABLES = frozenset(
         "completion",
         "dashboard",
         "demo",
+        "down",
         "drain",
         "get",
         "health",
@@ -71,6 +72,7 @@ TABLES = frozenset(
         "swarm",
         "tasks",
         "token",
+        "up",
         "where",
         "why",
     }

@@ -24,6 +24,8 @@ COMMANDS = {
     "submit": ("p2p.cli.jobs.submit:submit", "Run a job on a swarm."),
     "streaming": ("p2p.cli.jobs.streaming:streaming", "Run a Hadoop Streaming job."),
     "mrjob": ("p2p.cli.jobs.mrjob:mrjob", "Run an mrjob job."),
+    "up": ("p2p.cli.up:up", "Start a ring on other machines over SSH."),
+    "down": ("p2p.cli.up:down", "Stop the ring that 'up' started."),
     "peer": ("p2p.cli.ring:peer", "Start a peer; SIGTERM makes it leave."),
     "swarm": ("p2p.cli.ring:swarm", "Start N local peers under one process."),
     "jobs": ("p2p.cli.jobs.manage:jobs", "List the jobs of a swarm."),

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "DEFAULT_ADDRESS",
+    "PEER_DEFAULT_HELP",
     "Seconds",
     "Where",
     "asked_options",
@@ -38,10 +39,13 @@ __all__ = [
     "some_peer",
     "split_addresses",
     "token_option",
+    "via_parameter",
     "waiting_options",
 ]
 
 DEFAULT_ADDRESS = "127.0.0.1:7700"
+PEER_DEFAULT_HELP = f"[default: the ring of 'up', else {DEFAULT_ADDRESS}]"
+_VIA, _SAVED_VIA = "ringreduce.via", "ringreduce.saved_via"  # keys of click's `meta`
 
 ClientT = TypeVar("ClientT", bound="Client")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -56,34 +60,71 @@ def options(*options: Callable[[F], F]) -> Callable[[F], F]:
     return decorate
 
 
-def some_peer(_ctx: click.Context, _parameter: click.Parameter, value: str) -> str:
-    """Refuse a --peer that names none, as an unset variable in a script gives it."""
+def some_peer(ctx: click.Context, _parameter: click.Parameter, value: str) -> str:
+    """Default to the ring that `up` started. Refuse an empty --peer, as an unset variable gives it."""
+    if ctx.get_parameter_source("peer") is click.core.ParameterSource.DEFAULT:
+        from p2p.transport.saved_ring import default_ring
+
+        # These options are eager, so they have been read.
+        given: dict[str, Any] = {k: v for k, v in ctx.params.items() if isinstance(v, str | Path)}
+        source = key_source(given.get("keys"), given.get("cluster"), given.get("token"))
+        value, ctx.meta[_SAVED_VIA] = default_ring(source)
     if not split_addresses(value):
         raise UsageError(f"--peer is empty: name a peer by HOST:PORT, as in {DEFAULT_ADDRESS}")
     return value
 
 
+def _choose_route(ctx: click.Context, _parameter: click.Parameter, value: str | None) -> None:
+    """Send the command's connections through the SSH host of --via, or of the ring that `up` started."""
+    host = ctx.meta.get(_SAVED_VIA, "") if value is None else value
+    if host and not ctx.resilient_parsing:
+        from p2p.transport import tunnel
+        from p2p.transport.ssh import check_host
+
+        tunnel.choose(check_host(host))
+        ctx.meta[_VIA] = host
+        ctx.find_root().call_on_close(lambda: tunnel.choose(""))
+
+
+def via_parameter() -> click.Option:
+    """Return the option --via. It must follow --peer, and is not passed to the command."""
+    return click.Option(["--via"], **_VIA_SETTINGS)
+
+
+_VIA_SETTINGS: dict[str, Any] = {
+    "metavar": "HOST",
+    "callback": _choose_route,
+    "expose_value": False,
+    "help": "Reach the peers through this SSH host.",
+}
 key_options = options(
     click.option(
         "--keys",
         type=click.Path(path_type=Path),
+        is_eager=True,
         help="Directory of the cluster's keys [default: below ~/.local/state/ringreduce].",
     ),
-    click.option("--cluster", help="The cluster's name [default: that of the keys, or 'default']."),
+    click.option(
+        "--cluster", is_eager=True, help="The cluster's name [default: that of the keys, or 'default']."
+    ),
 )
 token_option = click.option(
-    "--token", help="A token instead of key files; best given as RINGREDUCE_TOKEN, which ps does not show."
+    "--token",
+    is_eager=True,
+    help="A token instead of key files; best given as RINGREDUCE_TOKEN, which ps does not show.",
 )
 format_option = click.option(
     "--format", type=click.Choice(["text", "json"]), default="text", show_default=True
 )
-_peer_option = click.option(
-    "--peer",
-    default=DEFAULT_ADDRESS,
-    callback=some_peer,
-    show_default=True,
-    metavar="ADDR[,ADDR…]",
-    help="Peer to ask; further addresses are fallbacks.",
+_peer_option = options(
+    click.option(
+        "--peer",
+        default=DEFAULT_ADDRESS,
+        callback=some_peer,
+        metavar="ADDR[,ADDR…]",
+        help=f"Peer to ask; further addresses are fallbacks {PEER_DEFAULT_HELP}.",
+    ),
+    click.option("--via", **_VIA_SETTINGS),
 )
 
 
@@ -124,7 +165,9 @@ def same_swarm(command: str, *arguments: str) -> str:
 
 
 def _flags(peer: str, keys: Path | None, cluster: str | None) -> str:
-    named = {"--peer": peer, "--keys": keys, "--cluster": cluster}  # not the token, which is a secret
+    ctx = click.get_current_context(silent=True)
+    via = ctx.meta.get(_VIA) if ctx else None
+    named = {"--peer": peer, "--via": via, "--keys": keys, "--cluster": cluster}  # the token is a secret
     return " ".join(f"{flag} {shlex.quote(str(value))}" for flag, value in named.items() if value is not None)
 
 

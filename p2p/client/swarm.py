@@ -44,9 +44,11 @@ from p2p.client.jobs import JobHandle
 from p2p.client.submission import SubmitClient, submit_job
 from p2p.errors import BadAddress
 from p2p.messages import jobs as q
+from p2p.transport import tunnel
 from p2p.transport.addresses import parse_address
 from p2p.transport.key_source import KeySource
 from p2p.transport.keys import KeySet
+from p2p.transport.saved_ring import default_ring
 
 if TYPE_CHECKING:
     from mapreduce.report.result import Result
@@ -61,11 +63,13 @@ class Swarm:
     """A swarm, by the address of any of its peers.
 
     Args:
-        peers: "host:port", or several, by commas or in a list.
+        peers: "host:port", or several, by commas or in a list. By default `RINGREDUCE_PEER`, else the
+            ring that `ringreduce up` started, else 127.0.0.1:7700.
         keys: the directory of the cluster's keys.
         cluster: its name.
         token: a token instead of key files.  If none of the three is given, they come from the environment
             (`RINGREDUCE_KEYS`, `RINGREDUCE_CLUSTER`, `RINGREDUCE_TOKEN`), as for the command line.
+        via: an SSH host through which this process reaches the swarm; by default `RINGREDUCE_VIA`.
 
     Raises:
         BadAddress: no peer is named, or one of them is no address.
@@ -74,23 +78,30 @@ class Swarm:
 
     def __init__(
         self,
-        peers: str | Sequence[str],
+        peers: str | Sequence[str] | None = None,
         *,
         keys: str | os.PathLike[str] | None = None,
         cluster: str | None = None,
         token: str | None = None,
+        via: str | None = None,
     ) -> None:
+        if keys is None and cluster is None and token is None:
+            source = KeySource.from_environment(os.environ)
+        else:
+            source = KeySource(directory=None if keys is None else Path(keys), cluster=cluster, token=token)
+        saved_via = ""
+        if peers is None:
+            named = os.environ.get("RINGREDUCE_PEER")
+            peers, saved_via = (named, "") if named else default_ring(source)
         given = peers.split(",") if isinstance(peers, str) else list(peers)
         self.peers = [address.strip() for address in given if address.strip()]
         if not self.peers:
             raise BadAddress("peers is empty: name a peer by HOST:PORT, as in 127.0.0.1:7700")
         for address in self.peers:
             parse_address(address)
-        if keys is None and cluster is None and token is None:
-            source = KeySource.from_environment(os.environ)
-        else:
-            source = KeySource(directory=None if keys is None else Path(keys), cluster=cluster, token=token)
         self._keys: KeySet = source.load().keys
+        if via := (os.environ.get("RINGREDUCE_VIA") or saved_via) if via is None else via:
+            tunnel.choose(via, self._keys.ring.public)
         self._handles: weakref.WeakSet[JobHandle] = weakref.WeakSet()
 
     def submit(

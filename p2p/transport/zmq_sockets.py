@@ -22,6 +22,8 @@ from p2p.transport.zap import OTHER_CLUSTER, UNKNOWN_KEY, ZAP_DOMAIN
 
 HANDSHAKE_LIMIT_S = 3.0
 TOO_BUSY = f"no handshake in {HANDSHAKE_LIMIT_S:g} s: it is too busy; try again, or name another peer"
+# ssh accepts a connection before it has reached the target, so a closed port looks like a refused handshake.
+NOT_THROUGH_TUNNEL = "the SSH host reaches no peer of this cluster there, or does not allow forwarding"
 QUEUE_LIMIT = 256  # control frames in a pipe, each way
 BULK_QUEUE_LIMIT = 4  # bulk messages in a pipe: this times MAX_BULK_BYTES is memory
 BULK_STUCK_LIMIT_S = 30.0  # a slow bulk receiver applies back-pressure through the link
@@ -61,6 +63,7 @@ class Link:
     waiting: deque[tuple[float, bytes]] = field(default_factory=deque)
     stuck_since: float | None = None
     has_stood: bool = False  # was ever connected; tracked only by clients
+    is_tunnelled: bool = False
 
 
 def harden(socket: zmq.Socket[bytes], *, is_bulk: bool) -> None:
@@ -106,7 +109,7 @@ def bind_error(listen: HostPort, error: zmq.ZMQError) -> BadAddress:
     return BadAddress(f"{listen} cannot be bound: {error.strerror}")
 
 
-def failure_reason(event: int, value: int, open_for_s: float) -> str:
+def failure_reason(event: int, value: int, open_for_s: float, is_tunnelled: bool = False) -> str:
     """Explain a monitor event of a link that did not connect."""
     if event == zmq.EVENT_HANDSHAKE_FAILED_AUTH:
         return UNKNOWN_KEY
@@ -114,5 +117,6 @@ def failure_reason(event: int, value: int, open_for_s: float) -> str:
         return f"the server is not a peer of this cluster (protocol error {value:#x})"
     if event == zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL:
         # A server that cannot decrypt our handshake disconnects immediately.
-        return TOO_BUSY if open_for_s >= 0.8 * HANDSHAKE_LIMIT_S else OTHER_CLUSTER
+        refused = NOT_THROUGH_TUNNEL if is_tunnelled else OTHER_CLUSTER
+        return TOO_BUSY if open_for_s >= 0.8 * HANDSHAKE_LIMIT_S else refused
     return "nobody answers there"

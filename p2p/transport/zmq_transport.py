@@ -74,6 +74,7 @@ from p2p.transport.interface import (
 )
 from p2p.transport.keys import KeyPair, KeySet
 from p2p.transport.knocks import Knocks
+from p2p.transport.tunnel import endpoint_for
 from p2p.transport.zap import judge, user_id
 from p2p.transport.zmq_sockets import (
     ALL_FAILURES,
@@ -476,21 +477,22 @@ class ZmqTransport:
         address, bulk = key
         if not parse_address(address).is_numeric:
             raise BadAddress(f"{address} holds a name: addresses on the wire are numbers")
+        endpoint = endpoint_for(self._keys.ring.public, address) if self._inbox is None else address
         socket, pair = self._context.socket(zmq.DEALER), self._pairs[0]
         monitor = None
         try:
-            self._make_client(socket, pair, address, bulk=bulk)
+            self._make_client(socket, pair, endpoint, bulk=bulk)
             # Peers detect closed connections at their inboxes, but a client has none.
             lasting = 0 if self._inbox is not None else zmq.EVENT_DISCONNECTED
             monitor = self._monitor(socket, LINK_EVENTS | lasting)
-            socket.connect(f"tcp://{address}")
+            socket.connect(f"tcp://{endpoint}")
         except zmq.ZMQError:
             for made in (socket, monitor):
                 if made is not None:
                     made.close(linger=0)
             raise
         now = self._clock()
-        link = Link(address, bulk, socket, monitor, now, now, pair)
+        link = Link(address, bulk, socket, monitor, now, now, pair, is_tunnelled=endpoint != address)
         self._links[key] = link
         self._poll(monitor, lambda _events: self._link_news(link))
         self._poll(socket, lambda events: self._link_ready(link, events))
@@ -553,7 +555,7 @@ class ZmqTransport:
             if event == zmq.EVENT_HANDSHAKE_FAILED_AUTH and self._has_newer_key(link):
                 self._begin_anew(link)
                 return
-            reason = failure_reason(event, value, self._clock() - link.opened_at)
+            reason = failure_reason(event, value, self._clock() - link.opened_at, link.is_tunnelled)
             self._notices.append(LinkFailed(link.address, reason, timed_out=reason is TOO_BUSY))
         if has_ended:
             self._notices.append(LinkEnded(link.address))

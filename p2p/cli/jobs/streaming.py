@@ -22,6 +22,7 @@ _ENGINE_OPTIONS = (
     *("workers", "split_size", "memory", "temp_dir", "quiet", "report", "overwrite", "hidden"),
     *("max_runtime", "task_timeout"),
     *("detach", "timeout", "replicas", "strict_replicas", "priority", "ttl", "keys", "cluster", "token"),
+    "via",
 )
 
 

@@ -21,7 +21,7 @@ from mapreduce.cli.console import Command, loading_a_job
 from mapreduce.cli.options import job_flags, options_from
 from mapreduce.specs.options import LOCAL_ONLY, SubmitOptions
 from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, FollowOptions, follow_job
-from p2p.cli.options import DEFAULT_ADDRESS, Seconds, Where, some_peer
+from p2p.cli.options import DEFAULT_ADDRESS, PEER_DEFAULT_HELP, Seconds, Where, some_peer, via_parameter
 
 if TYPE_CHECKING:
     from mapreduce.job import Job
@@ -40,10 +40,10 @@ def _submit_parameters() -> list[click.Parameter]:
             ["--peer"],
             default=DEFAULT_ADDRESS,
             callback=some_peer,
-            show_default=True,
             metavar="ADDR[,ADDR…]",
-            help="Peer to submit to; further addresses are fallbacks.",
+            help=f"Peer to submit to; further addresses are fallbacks {PEER_DEFAULT_HELP}.",
         ),
+        via_parameter(),
         *job_flags(without=LOCAL_ONLY),
         click.Option(["--detach"], is_flag=True, help="Print the job's id and leave it running."),
         click.Option(
@@ -52,9 +52,16 @@ def _submit_parameters() -> list[click.Parameter]:
             metavar="S",
             help="Stop waiting after this time, with exit code 4; the job continues.",
         ),
-        click.Option(["--keys"], type=click.Path(path_type=Path), help="Directory of the cluster's keys."),
-        click.Option(["--cluster"], help="The cluster's name [default: that of the keys, or 'default']."),
-        click.Option(["--token"], help="A token instead of key files."),
+        click.Option(
+            ["--keys"],
+            is_eager=True,
+            type=click.Path(path_type=Path),
+            help="Directory of the cluster's keys.",
+        ),
+        click.Option(
+            ["--cluster"], is_eager=True, help="The cluster's name [default: that of the keys, or 'default']."
+        ),
+        click.Option(["--token"], is_eager=True, help="A token instead of key files."),
     ]
 
 

@@ -10,18 +10,21 @@ This module starts processes and needs root.
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
+import time
 import uuid
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
 from tools.chaos.injectors import namespaces
+from tools.chaos.injectors.faults import FaultUnavailable
 from tools.chaos.injectors.namespaces import CLIENTS, Namespaces
 
-__all__ = ["LAPTOP", "Host", "Hosts", "why_not"]
+__all__ = ["LAPTOP", "Host", "Hosts", "why_no_ssh", "why_not"]
 
 LAPTOP = CLIENTS
 _ENTER = """set -e
@@ -31,6 +34,15 @@ mount -t tmpfs none "$disks"
 mount -t tmpfs none /dev/shm
 mount --bind "$home/boot_id" /proc/sys/kernel/random/boot_id
 cd "$home"; exec "$@"
+"""
+SSHD = "/usr/sbin/sshd"
+SSHD_LIMIT_S = 30.0
+# The user exists only on that machine. It has root's id, so it can run this Python wherever that lies.
+_SERVE_SSH = """set -e
+{ echo "op:*:0:0::$PWD:/bin/sh"; cat /etc/passwd; } >passwd
+mount --bind passwd /etc/passwd
+mount -t tmpfs none /run; mkdir -m 755 /run/sshd
+exec "$1" -De -f /dev/null -h "$PWD/ssh_key" -o "AuthorizedKeysFile $PWD/ssh_key.pub" -o StrictModes=no
 """
 
 
@@ -43,6 +55,17 @@ def why_not() -> str:
     probe = ["unshare", "--mount", "--uts", "mount", "-t", "tmpfs", "none", "/dev/shm"]
     done = subprocess.run(probe, capture_output=True, text=True, check=False)
     return f"mount namespaces cannot be used here: {done.stderr.strip()}" if done.returncode else ""
+
+
+def why_no_ssh() -> str:
+    """Return what this computer lacks for machines that serve SSH, "" if nothing."""
+    if not os.path.exists(SSHD) or not shutil.which("ssh"):
+        return "OpenSSH's server or client is missing"
+    if reason := why_not():
+        return reason
+    probe = ["unshare", "--pid", "--fork", "--mount-proc", "true"]
+    done = subprocess.run(probe, capture_output=True, text=True, check=False)
+    return f"process namespaces cannot be used here: {done.stderr.strip()}" if done.returncode else ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +129,7 @@ class Hosts:
         """Start `ringreduce WORDS` on a machine; its standard output is a pipe."""
         environment = {name: text for name, text in os.environ.items() if not name.startswith("RINGREDUCE_")}
         environment |= {"HOME": str(self.home), "TMPDIR": str(self.home / "tmp")}
+        environment["PATH"] = f"{self.home / 'bin'}{os.pathsep}{os.environ['PATH']}"
         environment["RINGREDUCE_KEYS"] = str(self.home / "keys")
         process = subprocess.Popen(
             [*host.prefix, sys.executable, "-m", "p2p.cli", *words],
@@ -116,6 +140,47 @@ class Hosts:
         )
         self._processes.append(process)
         return process
+
+    def serve_ssh(self, host: Host, laptop: Host) -> str:
+        """Run sshd on a machine without the ring's keys, and return the name by which the laptop logs in.
+
+        What is started over SSH ends with these machines.
+        """
+        name, key = f"host-{host.number}", host.disk / "ssh_key"  # of the server and of its user
+        shutil.rmtree(host.disk / "keys")
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
+        shutil.copy(key, laptop.disk / name)
+        with (laptop.disk / "known_hosts").open("a") as known:
+            known.write(f"{name} {key.with_suffix('.pub').read_text()}")
+        with (laptop.disk / "ssh_config").open("a") as config:
+            config.write(
+                f"Host {name}\nHostName {host.address.rpartition(':')[0]}\nHostKeyAlias {name}\nUser op\n"
+                f"IdentityFile {self.home / name}\nIdentitiesOnly yes\n"
+                f"UserKnownHostsFile {self.home / 'known_hosts'}\n"
+            )
+        # ssh looks for its configuration in the home of /etc/passwd, not in HOME.
+        wrapper = laptop.disk / "bin" / "ssh"
+        wrapper.parent.mkdir(exist_ok=True)
+        words = [str(shutil.which("ssh")), "-F", str(self.home / "ssh_config")]
+        wrapper.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
+        wrapper.chmod(0o755)
+        log = host.disk / "sshd.log"
+        contained = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
+        with log.open("wb") as output:
+            command = [*host.prefix, *contained, "sh", "-c", _SERVE_SSH, "sh", SSHD]
+            server = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+        self._processes.append(server)
+        deadline = time.monotonic() + SSHD_LIMIT_S
+        while "Server listening" not in log.read_text():
+            if server.poll() is not None or time.monotonic() > deadline:
+                raise FaultUnavailable(f"sshd did not start: {log.read_text()}")
+            time.sleep(0.02)
+        return name
+
+    def separate(self, one: Host, other: Host) -> None:
+        """Drop every packet between two machines."""
+        self._network.block(one.number, other.number)
+        self._network.block(other.number, one.number)
 
     def cut_off(self, host: Host) -> None:
         """Drop every packet from and to a machine, silently and for good."""

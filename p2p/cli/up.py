@@ -1,0 +1,185 @@
+"""`ringreduce up` and `ringreduce down`: a ring on other machines, over SSH."""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from mapreduce.cli.console import FAILED, Command, Size, interruptible
+from mapreduce.errors import UsageError
+from mapreduce.plain_text import plain
+from p2p.cli.options import key_options, key_source
+
+if TYPE_CHECKING:
+    from p2p.hosts.ring import Ring
+    from p2p.transport.saved_ring import SavedHost, SavedRing
+
+__all__ = ["down", "up"]
+
+_PEER_OPTIONS = ("slots", "memory", "max_disk", "profile")
+_quiet_option = click.option("-q", "--quiet", is_flag=True, help="Print only warnings and errors.")
+
+
+@click.command(cls=Command, short_help="Start a ring on other machines over SSH.")
+@click.argument("hosts", metavar="[HOST[=IP]]…", nargs=-1)
+@click.option(
+    "--port", type=click.IntRange(1, 65_534), help="Peers use this port and the next one [default: 7700]."
+)
+@click.option(
+    "--with",
+    "packages",
+    multiple=True,
+    metavar="PACKAGE",
+    help="Also send this installed package and its dependencies; repeatable.",
+)
+@click.option("--without", multiple=True, metavar="PACKAGE", help="Undo an earlier --with; repeatable.")
+@click.option("--python", metavar="PATH", help="The hosts' Python [default: search for this one's version].")
+@click.option(
+    "--remote-dir",
+    metavar="DIR",
+    help="Where new hosts keep software and data [default: below ~/.local/state/ringreduce].",
+)
+@click.option("--via", metavar="HOST", help="Reach the hosts, and later the ring, through this SSH host.")
+@click.option(
+    "--slots", type=click.IntRange(min=1), help="Tasks at a time on each host [default: its cores]."
+)
+@click.option("--memory", type=Size(), metavar="SIZE", help="Limit of each task.")
+@click.option("--max-disk", type=Size(), metavar="SIZE", help="How much each peer may store.")
+@click.option("--profile", type=click.Choice(["local", "lan", "wan"]), help="Timeouts [default: lan].")
+@_quiet_option
+@key_options
+def up(hosts: Sequence[str], keys: Path | None, cluster: str | None, quiet: bool, **given: Any) -> int:
+    """Install ringreduce on each HOST and start a peer there. Other commands then use this ring.
+
+    A HOST is what ssh takes, and needs only sshd and this machine's minor version of Python. Its peer listens
+    on the address that SSH reaches, or on IP. Repeat the command to add hosts, restart dead peers, and
+    upgrade one peer after another. Options are remembered, and apply to the hosts that are named, or to all.
+
+    Exits with 1 if some hosts failed, and with 3 if all did.
+    """
+    from p2p.errors import NoPeerReached
+    from p2p.transport.ssh import check_host
+
+    named = dict(map(_name_and_ip, hosts))
+    if given["via"]:
+        check_host(given["via"])
+    with interruptible(), _ring(keys, cluster, quiet, may_create=bool(named)) as ring:
+        wanted = _wanted_hosts(ring.saved, named, given)
+        packages = dict.fromkeys([*ring.saved.packages, *given["packages"]])
+        ring.saved.packages = [name for name in packages if name not in given["without"]]
+        running = ring.up(wanted, given["remote_dir"] or "", given["via"] or "")
+    if not running:
+        raise NoPeerReached("no host is ready")
+    for variable in ("RINGREDUCE_PEER", "RINGREDUCE_TOKEN"):
+        if os.environ.get(variable):
+            _warn(f"warning: other commands do not find this ring while {variable} is set")
+    if not quiet or len(running) < len(wanted):
+        _warn(f"{len(running)} of {len(wanted)} hosts are ready")
+    return 0 if len(running) == len(wanted) else FAILED
+
+
+@click.command(cls=Command, short_help="Stop the ring that 'up' started.")
+@click.argument("hosts", metavar="[HOST]…", nargs=-1)
+@click.option("--delete-data", is_flag=True, help="Also remove data, keys and software from the hosts.")
+@click.option("--forget", is_flag=True, help="Only drop these hosts from the list; for hosts that are gone.")
+@_quiet_option
+@key_options
+def down(
+    hosts: Sequence[str], delete_data: bool, forget: bool, quiet: bool, keys: Path | None, cluster: str | None
+) -> int:
+    """Stop the peers on all hosts, or on those named. Their data stays, and 'up' starts them again.
+
+    Exits with 1 if a peer could not be stopped.
+    """
+    if forget and (delete_data or not hosts):
+        raise UsageError("--forget needs the names of hosts, and cannot be combined with --delete-data")
+    with interruptible(), _ring(keys, cluster, quiet, may_create=False) as ring:
+        known = {host.name: host for host in ring.saved.hosts}
+        for name in hosts:
+            if name not in known:
+                raise UsageError(f"{name!r} is not a host of this ring; it has {', '.join(known)}")
+        chosen = [one for name, one in known.items() if name in hosts or not hosts]
+        if forget:
+            ring.saved.hosts = [host for host in ring.saved.hosts if host not in chosen]
+            ring.store()
+            return 0
+        if len(ring.down(chosen, deletes_data=delete_data)) == len(chosen):
+            return 0
+    _warn("repeat the command when those hosts are back; 'ringreduce down --forget HOST' drops a lost one")
+    return FAILED
+
+
+def _ring(directory: Path | None, cluster: str | None, quiet: bool, *, may_create: bool) -> Ring:
+    from p2p.errors import KeysMissing, KeysUnusable
+    from p2p.hosts.ring import Ring
+    from p2p.transport import keys, saved_ring
+    from p2p.transport.zmq_transport import new_key_pair
+
+    source = key_source(directory, cluster, None)
+    if not may_create and not saved_ring.load(source.path).hosts:
+        raise UsageError("no hosts are known: start a ring with 'ringreduce up HOST…'")
+    try:
+        held = source.load().keys
+    except KeysMissing:
+        if saved_ring.load(source.path).hosts:  # new keys would shut out the peers that exist
+            raise
+        held = keys.load_or_generate(source.path, cluster or keys.DEFAULT_CLUSTER, new_key_pair)
+    if not held.may_serve:
+        raise KeysUnusable(
+            f"the keys in {source.path} cannot start peers: for a ring of your own, add --cluster NAME"
+        )
+    return Ring(source.path, held, (lambda _line: None) if quiet else _warn, _warn)
+
+
+def _warn(line: str) -> None:
+    click.echo(plain(line), err=True)
+
+
+def _name_and_ip(text: str) -> tuple[str, str]:
+    from p2p.transport.ssh import check_host
+
+    name, has_ip, ip = text.partition("=")
+    check_host(name)
+    try:
+        if has_ip and ipaddress.ip_address(ip).is_unspecified:
+            raise ValueError(ip)
+    except ValueError:
+        raise UsageError(f"{text!r}: what follows '=' must be an IP address of that host") from None
+    return name, str(ipaddress.ip_address(ip)) if has_ip else ""
+
+
+def _wanted_hosts(ring: SavedRing, named: dict[str, str], given: dict[str, Any]) -> list[SavedHost]:
+    """Return the named hosts and those that should be running, with the options applied."""
+    from p2p.hosts.ring import MAX_HOSTS
+    from p2p.transport.saved_ring import SavedHost
+
+    hosts = {host.name: host for host in ring.hosts if host.is_up or host.name in named}
+    if not hosts and not named:
+        hosts = {host.name: host for host in ring.hosts}
+    for name in named or list(hosts):
+        if name not in hosts:
+            hosts[name] = SavedHost(name=name)
+            if ring.hosts:  # all peers need the same profile, and one firewall rule should do for all
+                first = ring.hosts[0]
+                hosts[name].port = first.port
+                hosts[name].options = {
+                    flag: text for flag, text in first.options.items() if flag == "--profile"
+                }
+        host = hosts[name]
+        host.fixed_ip = named.get(name) or host.fixed_ip
+        host.port = given["port"] or host.port
+        if given["python"] is not None:
+            host.python = given["python"]
+        if given["via"] is not None:
+            host.jump = "" if given["via"] == name else given["via"]
+        for option in _PEER_OPTIONS:
+            if given[option] is not None:
+                host.options[f"--{option.replace('_', '-')}"] = str(given[option])
+    if len(hosts) > MAX_HOSTS:
+        raise UsageError(f"{len(hosts)} hosts, and 'up' takes at most {MAX_HOSTS}")
+    return list(hosts.values())

@@ -1,0 +1,405 @@
+"""Brings the peers on a list of hosts up and down.
+
+Theory
+------
+`up` compares each host with what it should run, so it can be repeated at any time. Its steps:
+
+1. Log in to all hosts, and choose each peer's address.
+2. Install what is missing. A running peer keeps its own environment meanwhile.
+3. Probe both ports between all hosts. A peer that no other host can reach would hang jobs, so it is not
+   started.
+4. Start the peers that do not run. If none runs, one starts first, so that all others join one ring.
+5. Restart the outdated peers one at a time, each after all peers have seen the one before. The first failure
+   ends this step, so a broken release stops one peer at most.
+6. Wait until every peer sees all others.
+
+A host that fails is left out of the later steps. A host is saved before its peer starts, so `down` finds
+every peer even if `up` was interrupted.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from hashlib import blake2b
+from pathlib import Path
+from typing import Any, Self
+
+from membership.view import Status
+from p2p.client.connection import Client
+from p2p.errors import BadConfig, PeerError
+from p2p.hosts.login import HostFailed, Login
+from p2p.hosts.packages import Packages
+from p2p.messages.questions import AskMembers, MembersAre
+from p2p.transport import saved_ring, tunnel
+from p2p.transport.addresses import HostPort, parse_address
+from p2p.transport.keys import KEY_FILE, KeySet
+from p2p.transport.saved_ring import SavedHost
+
+__all__ = ["MAX_HOSTS", "Ring"]
+
+MAX_HOSTS = 64
+JOIN_LIMIT_S = 30.0
+_NEEDS_PROMPT = ("Permission denied (", "Host key verification failed")
+
+
+@dataclass(slots=True, eq=False)
+class _Host:
+    """A host during one command.
+
+    Attributes:
+        facts: what `Agent.open` has returned.
+        digest: names the environment that its peer should run.
+    """
+
+    saved: SavedHost
+    login: Login | None = None
+    facts: dict[str, Any] = field(default_factory=dict)
+    ip: str = ""
+    digest: str = ""
+    is_running: bool = False
+    failure: str = ""
+
+    def call(self, method: str, **arguments: Any) -> Any:
+        assert self.login is not None
+        return self.login.call(method, **arguments)
+
+    @property
+    def address(self) -> str:
+        return str(HostPort(self.ip, self.saved.port))
+
+    @property
+    def ports(self) -> list[int]:
+        return [self.saved.port, self.saved.port + 1]
+
+    @property
+    def wanted(self) -> dict[str, Any]:
+        """How its peer should have been started."""
+        options = {"--listen": self.address, "--bulk-port": self.ports[1], **self.saved.options}
+        return {"digest": self.digest, "arguments": [f"{k}={v}" for k, v in sorted(options.items())]}
+
+
+class Ring:
+    """The saved ring of a directory of keys, locked against other commands. Use it as a context manager.
+
+    Args:
+        directory: holds `keys.json` and `ring.json`.
+        keys: what `keys.json` holds.
+        tell: takes a line of progress.
+        warn: takes a line about a failure.
+
+    Raises:
+        BadConfig: another command holds the lock, or `ring.json` cannot be read.
+    """
+
+    def __init__(
+        self, directory: Path, keys: KeySet, tell: Callable[[str], None], warn: Callable[[str], None]
+    ) -> None:
+        self._directory, self._keys, self._tell, self._warn = directory, keys, tell, warn
+        self._hosts: list[_Host] = []
+        with contextlib.ExitStack() as stack:
+            lock = stack.enter_context((directory / "ring.lock").open("w"))
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise BadConfig("another 'ringreduce up' or 'down' is working on this ring") from None
+            self.saved = saved_ring.load(directory)
+            self._stack = stack.pop_all()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    def up(self, hosts: Sequence[SavedHost], parent: str = "", via: str = "") -> list[SavedHost]:
+        """Have an up-to-date peer run on each host.
+
+        Args:
+            hosts: saved or new ones.
+            parent: where new hosts get their directory; "" for the user's state directory.
+            via: the SSH host for clients; "" to find out whether they need one.
+
+        Returns:
+            The hosts where that has succeeded.
+        """
+        scratch = Path(self._stack.enter_context(tempfile.TemporaryDirectory(prefix="ringreduce-up-")))
+        packages = Packages(self.saved.packages, scratch)
+        self._log_in(hosts, parent, is_any_version=False)
+        self._choose_addresses()
+        self._each(lambda host: self._install(host, packages), self._working)
+        self._probe_ports()
+        outdated = [
+            host for host in self._working if host.is_running and host.facts["started"] != host.wanted
+        ]
+        for host in self._working:
+            if host.is_running and host not in outdated:
+                self._remember(host)
+                self._tell(f"{host.saved.name}: already running at {host.address}")
+        while self._stopped and self._stopped == self._working:
+            self._start(self._stopped[:1])
+        self._start(self._stopped)
+        self._choose_route(via)
+        self._upgrade(outdated)
+        for host, reason in self._await_ring().items():
+            self._fail(host, reason)
+        ready = [host.saved for host in self._working]
+        self.saved.hosts.sort(key=lambda saved: saved not in ready)  # clients try them in this order
+        self.store()
+        return ready
+
+    def down(self, hosts: Sequence[SavedHost], *, deletes_data: bool) -> list[SavedHost]:
+        """Stop the peers on these hosts, and return the hosts where that has succeeded."""
+
+        def stop(host: _Host) -> None:
+            said = "stopped" if host.call("stop") else "no peer was running"
+            host.saved.is_up = False
+            if deletes_data:
+                host.call("delete")
+                self.saved.hosts.remove(host.saved)
+            kept = "data deleted" if deletes_data else f"data stays in {host.saved.directory}"
+            self._tell(f"{host.saved.name}: {said}; {kept}")
+
+        self._log_in(hosts, "", is_any_version=True)
+        try:
+            self._each(stop, self._working)
+        finally:
+            self.store()
+        return [host.saved for host in self._working]
+
+    def store(self) -> None:
+        """Write `ring.json`."""
+        saved_ring.store(self.saved, self._directory)
+
+    # ---- the steps -----------------------------------------------------------------------------------------
+
+    def _log_in(self, hosts: Sequence[SavedHost], parent: str, *, is_any_version: bool) -> None:
+        ring = blake2b(self._keys.ring.public.encode(), digest_size=4).hexdigest()
+        prompting: list[_Host] = []
+
+        def log_in(host: _Host) -> None:
+            may_prompt = host in prompting
+            host.login = Login(host.saved, may_prompt=may_prompt, is_any_version=is_any_version)
+            self._stack.callback(host.login.close)
+            place = {"directory": host.saved.directory, "parent": parent, "cluster": self._keys.cluster}
+            try:
+                host.facts = host.call("open", ring=ring, **place)
+            except HostFailed as error:
+                can_ask = not may_prompt and sys.stdin is not None and sys.stdin.isatty()
+                if not can_ask or not any(text in str(error) for text in _NEEDS_PROMPT):
+                    raise
+                prompting.append(host)
+                return
+            host.saved.directory = host.facts["directory"]
+            host.is_running = host.facts["started"] is not None
+
+        self._hosts = [_Host(saved) for saved in hosts]
+        self._each(log_in, self._hosts)
+        for host in prompting:  # one at a time, because they share the terminal
+            self._each(log_in, [host])
+
+    def _choose_addresses(self) -> None:
+        for host in self._working:
+            host.ip = host.saved.fixed_ip or host.facts["ip"]
+        logged_in = [host.saved for host in self._working]
+        absent = [saved for saved in self.saved.hosts if saved.is_up and saved not in logged_in]
+        ips = [*(host.ip for host in self._working), *(parse_address(one.address).host for one in absent)]
+        routable = [ip for ip in ips if _is_routable(ip)]
+
+        def choose(host: _Host) -> None:
+            if routable and not _is_routable(host.ip) and not host.saved.fixed_ip:
+                host.ip = host.call("route", ip=routable[0])
+            if not host.ip or (routable and not _is_routable(host.ip)):
+                raise HostFailed(f"other hosts need an address for it: write {host.saved.name}=IP")
+
+        self._each(choose, self._working)
+        taken = {saved.address: saved.name for saved in absent}
+        for host in sorted(self._working, key=lambda host: not host.saved.is_up):
+            first = taken.setdefault(host.address, host.saved.name)
+            if first != host.saved.name:
+                self._fail(
+                    host, f"{first} has its address, {host.address}; if they are two machines, write HOST=IP"
+                )
+
+    def _install(self, host: _Host, packages: Packages) -> None:
+        if not host.is_running:
+            host.call("listen", ip=host.ip, ports=host.ports)
+        if host.saved not in self.saved.hosts:
+            self.saved.hosts.append(host.saved)
+        problem = ""
+        # A package that was compiled here may need libraries that the host lacks.
+        for copies_compiled in (True, False):
+            bundle = packages.bundle(host.facts["platform"], copies_compiled=copies_compiled)
+            host.digest, problem = bundle.digest, ""
+            if bundle.digest not in host.facts["installed"]:
+                archive = packages.archive(bundle)
+                size_bytes = archive.stat().st_size
+                self._tell(f"{host.saved.name}: installing ({size_bytes / 1e6:.0f} MB)")
+                problem = host.call("install", upload=archive, digest=bundle.digest, size_bytes=size_bytes)
+            if not problem:
+                host.call("store_keys", text=(self._directory / KEY_FILE).read_text())
+                return
+            self._tell(f"{host.saved.name}: the packages do not run there: {problem}")
+        raise HostFailed(f"the packages do not run there: {problem}")
+
+    def _probe_ports(self) -> None:
+        closed: dict[tuple[_Host, _Host], list[int]] = {}
+        # Outdated peers may still listen elsewhere, and the ports of running ones were probed before.
+        targets = self._stopped
+
+        def probe(source: _Host) -> None:
+            pairs = [(target, port) for target in targets if target is not source for port in target.ports]
+            answers = source.call("probe", targets=[(target.ip, port) for target, port in pairs])
+            for (target, port), is_open in zip(pairs, answers, strict=True):
+                if not is_open:
+                    closed.setdefault((source, target), []).append(port)
+
+        self._each(probe, self._working)
+        sources = self._working
+        problems = {}
+        for target in targets:
+            if blocked := [source for source in sources if (source, target) in closed]:
+                ports = sorted({port for source in blocked for port in closed[source, target]})
+                problems[target] = blocked, " and ".join(map(str, ports))
+        for target, (blocked, ports_text) in sorted(problems.items(), key=lambda item: -len(item[1][0])):
+            is_cut_off = len(blocked) == len(sources) - 1
+            names = ", ".join(source.saved.name for source in blocked if is_cut_off or not source.failure)
+            text = f"{names} cannot connect to port {ports_text} of {target.ip}: open it in the firewall"
+            if is_cut_off:
+                self._fail(target, f"{text}, or name another address with {target.saved.name}=IP")
+            elif names:
+                self._warn(f"warning: {target.saved.name}: {text}")
+
+    def _start(self, hosts: Sequence[_Host]) -> None:
+        def start(host: _Host) -> None:
+            host.call("start", **host.wanted, join=[one for one in seeds if one != host.address])
+            host.is_running = True
+            self._tell(f"{host.saved.name}: started at {host.address}")
+
+        running = [host.address for host in self._working if host.is_running]
+        seeds = list(dict.fromkeys([*running, *self.saved.addresses]))[:MAX_HOSTS]
+        for host in hosts:
+            self._remember(host)
+        self.store()
+        self._each(start, hosts)
+
+    def _choose_route(self, via: str) -> None:
+        """Have clients use a tunnel if it reaches more peers than direct connections do."""
+        if not self._working:
+            return
+        candidates = (
+            [via] if via else ["", *[host.saved.name for host in self._working if not host.saved.jump][:1]]
+        )
+        candidates += [host.saved.jump for host in self._working if host.saved.jump and not via][:1]
+        answers: dict[str, int] = {}
+        self._stack.callback(tunnel.choose, "", self._keys.ring.public)
+        for candidate in candidates:
+            tunnel.choose(candidate, self._keys.ring.public)
+            answers[candidate] = sum(isinstance(view, set) for view in self._views().values())
+            if answers[candidate] == len(self._working):
+                break
+        self.saved.via = max(answers, key=answers.__getitem__)
+        tunnel.choose(self.saved.via, self._keys.ring.public)
+        self.store()
+        if self.saved.via and not via:
+            self._tell(f"peers cannot be reached directly: commands connect through {self.saved.via}")
+
+    def _upgrade(self, outdated: Sequence[_Host]) -> None:
+        def stop(host: _Host) -> None:
+            self._tell(f"{host.saved.name}: restarting, because its software or settings have changed")
+            host.call("stop")
+            host.is_running = False
+
+        for number, host in enumerate(outdated):
+            self._each(stop, [host])
+            if not host.failure:
+                self._start([host])
+            if not host.failure and (problems := self._await_ring()):
+                self._fail(host, problems.get(host) or "the ring is incomplete after its restart")
+            if host.failure:
+                for other in outdated[number + 1 :]:
+                    self._fail(other, f"it runs unchanged, because the restart of {host.saved.name} failed")
+                return
+
+    def _await_ring(self) -> dict[_Host, str]:
+        """Wait until every peer sees all others alive; return what is wrong with those that do not."""
+        deadline = time.monotonic() + JOIN_LIMIT_S
+        while True:
+            views = self._views()
+            answering = [host for host, view in views.items() if isinstance(view, set)]
+            problems = {}
+            for host, view in views.items():
+                if isinstance(view, str):
+                    problems[host] = f"its peer runs, but {view}"
+                elif missing := [one.saved.name for one in answering if one.saved.address not in view]:
+                    log = f"{host.saved.directory}/peer.log"
+                    problems[host] = f"its peer runs, but does not see {', '.join(missing)} (see {log})"
+            if not problems or time.monotonic() > deadline:
+                return problems
+            time.sleep(0.2)
+
+    # ---- helpers -------------------------------------------------------------------------------------------
+
+    @property
+    def _working(self) -> list[_Host]:
+        return [host for host in self._hosts if not host.failure]
+
+    @property
+    def _stopped(self) -> list[_Host]:
+        return [host for host in self._working if not host.is_running]
+
+    def _remember(self, host: _Host) -> None:
+        host.saved.address, host.saved.is_up = host.address, True
+
+    def _views(self) -> dict[_Host, set[str] | str]:
+        """Return the addresses that each peer believes alive, or why it does not answer."""
+
+        def view(host: _Host) -> set[str] | str:
+            try:
+                with Client(self._keys, [host.saved.address or host.address]) as client:
+                    answer = client.ask(AskMembers(number=0), MembersAre)
+            except PeerError as error:
+                return f"does not answer this machine: {error}"
+            return {member.address for member in answer.members if member.status is Status.ALIVE}
+
+        with ThreadPoolExecutor(MAX_HOSTS) as pool:
+            return dict(zip(self._working, pool.map(view, self._working), strict=True))
+
+    def _each(self, step: Callable[[_Host], None], hosts: Sequence[_Host]) -> None:
+        """Do a step on several hosts at once; a host where it fails is left out from then on."""
+
+        def attempt(host: _Host) -> None:
+            try:
+                step(host)
+            except HostFailed as error:
+                self._fail(host, str(error))
+
+        with ThreadPoolExecutor(MAX_HOSTS) as pool, self._interrupting():
+            list(pool.map(attempt, hosts))
+
+    @contextlib.contextmanager
+    def _interrupting(self) -> Iterator[None]:
+        """End all logins if the block raises, so that no thread keeps waiting for a host."""
+        try:
+            yield
+        except BaseException:
+            for host in self._hosts:
+                host.failure = "interrupted"
+                if host.login is not None:
+                    host.login.interrupt()
+            raise
+
+    def _fail(self, host: _Host, reason: str) -> None:
+        if not host.failure:
+            host.failure = reason
+            self._warn(f"error: {host.saved.name}: {reason}")
+
+
+def _is_routable(ip: str) -> bool:
+    return bool(ip) and not HostPort(ip, 0).is_loopback and not ip.startswith("fe80:")

@@ -1,0 +1,107 @@
+"""`ring.json`: the hosts on which `ringreduce up` has started peers.
+
+The file lies beside `keys.json`, so `--keys` and `--cluster` select both. Clients that are given no peer
+take their addresses from it. Hosts stay in it after `down`, because their data stays too.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from mapreduce.durable import write_durably
+from p2p.errors import BadConfig, NewerFormat
+from p2p.transport.key_source import KeySource
+
+__all__ = ["DEFAULT_PEER", "SavedHost", "SavedRing", "default_ring", "load", "store"]
+
+FILE = "ring.json"
+FORMAT = 1
+DEFAULT_PEER = "127.0.0.1:7700"
+
+
+class SavedHost(Struct, kw_only=True):
+    """One host and the settings of its peer.
+
+    Attributes:
+        name: its SSH destination.
+        jump: the SSH host through which it is reached; "" for none.
+        python: its interpreter; "" to search for one.
+        directory: on the host, holds the peer's installation, keys, data and log.
+        fixed_ip: the address that the user chose for the peer; "" for the one that SSH reaches.
+        port: where the peer listens. Its data port is the next one.
+        address: HOST:PORT of the peer when it was last started.
+        options: further options of `ringreduce peer`, by flag.
+        is_up: a peer was started there, and not stopped by `down`.
+    """
+
+    name: str
+    jump: str = ""
+    python: str = ""
+    directory: str = ""
+    fixed_ip: str = ""
+    port: int = 7700
+    address: str = ""
+    options: dict[str, str] = {}
+    is_up: bool = False
+
+
+class SavedRing(Struct, kw_only=True):
+    """The content of the file.
+
+    Attributes:
+        hosts: in the order in which clients try them.
+        packages: what peers get besides ringreduce and its dependencies.
+        via: the SSH host through which clients reach the peers; "" if they connect directly.
+    """
+
+    format: int = FORMAT
+    hosts: list[SavedHost] = []
+    packages: list[str] = []
+    via: str = ""
+
+    @property
+    def addresses(self) -> list[str]:
+        """The addresses of the peers that should be running."""
+        return [host.address for host in self.hosts if host.is_up]
+
+
+class _Head(Struct):
+    format: int
+
+
+def load(directory: Path) -> SavedRing:
+    """Read the file; an empty ring if there is none.
+
+    Raises:
+        BadConfig: it cannot be read, is damaged, or has a later format.
+    """
+    path = directory / FILE
+    try:
+        content = path.read_bytes()
+        found = msgspec.json.decode(content, type=_Head).format
+        if found > FORMAT:
+            raise BadConfig(str(NewerFormat(str(path), found, FORMAT)))
+        return msgspec.json.decode(content, type=SavedRing)
+    except (FileNotFoundError, NotADirectoryError):
+        return SavedRing()
+    except (OSError, UnicodeError, msgspec.DecodeError) as error:
+        raise BadConfig(
+            f"{path} cannot be read ({error}): remove it, and repeat 'ringreduce up' with all hosts"
+        ) from None
+
+
+def store(ring: SavedRing, directory: Path) -> None:
+    """Replace the file."""
+    write_durably(directory / FILE, msgspec.json.format(msgspec.json.encode(ring)).decode() + "\n")
+
+
+def default_ring(source: KeySource) -> tuple[str, str]:
+    """Return the peers (separated by commas) and the SSH host of a client that is given no peer.
+
+    Raises: as `load`.
+    """
+    ring = load(source.path) if source.token is None else SavedRing()
+    return (",".join(ring.addresses), ring.via) if ring.addresses else (DEFAULT_PEER, "")

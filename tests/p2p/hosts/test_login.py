@@ -1,0 +1,124 @@
+"""What reaches ssh and the host, shown with an `ssh` that runs the remote command here."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from p2p.cli import cli
+from p2p.errors import NoPeerReached
+from p2p.hosts.login import PYTHON, HostFailed, Login
+from p2p.transport import tunnel
+from p2p.transport.saved_ring import SavedHost
+from p2p.transport.ssh import check_host
+
+FAKE_SSH = """#!/bin/sh
+printf '%s\\n' "$@" >>"$HOME/ssh-arguments"
+while [ "$1" != -- ]; do shift; done
+[ "$2" != gone ] || { echo "ssh: connect to host gone port 22: No route to host" >&2; exit 255; }
+printf 'a greeting without a line end'
+cd; SSH_CONNECTION="127.0.0.1 1 127.0.0.5 22" exec sh -c "$3"
+"""
+HOSTILE = [
+    "-oProxyCommand=touch x",
+    "a;touch x",
+    "$(touch x)",
+    "`x`",
+    "a b",
+    "a\n",
+    "u@-x",
+    "a%h",
+    "a,b",
+    "'",
+    "",
+]
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    (tmp_path / "ssh").write_text(FAKE_SSH)
+    (tmp_path / "ssh").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}{os.pathsep}{os.environ['PATH']}")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    for name in ("XDG_STATE_HOME", "RINGREDUCE_KEYS", "RINGREDUCE_PEER"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+def opened(login: Login, parent: str = "") -> dict:
+    return login.call("open", directory="", parent=parent, cluster="default", ring="1234")
+
+
+@pytest.mark.parametrize("name", ["m1", "a.example", "ann@m_1", "ann@corp@m1", "fd77::11", "ssh://ann@m1:22"])
+def test_what_ssh_takes_is_a_host(name: str) -> None:
+    assert check_host(name) == name
+
+
+@pytest.mark.parametrize("name", HOSTILE)
+def test_a_hostile_host_name_never_reaches_ssh(name: str, home: Path) -> None:
+    lines = [
+        ["up", "--", name],
+        *([["up", f"--via={name}", "m1"], ["members", f"--via={name}"]] if name else []),
+    ]
+    for line in lines:
+        result = CliRunner().invoke(cli, line)
+        assert (result.exit_code, "is not an SSH host" in result.stderr) == (2, True)
+    assert [path.name for path in home.iterdir()] == ["ssh"]
+
+
+def test_paths_stay_text_and_keys_stay_off_the_command_line(home: Path) -> None:
+    odd = "a b'$(touch x);\""
+    (home / odd).symlink_to(os.path.realpath(sys.executable))
+    with closing(Login(SavedHost(name="m1", python=str(home / odd)))) as login:
+        facts = opened(login, f"~/{odd}.d")
+        directory = Path(facts["directory"])
+        directory.mkdir(parents=True)
+        login.call("store_keys", text="the secret")
+    assert (directory.parent, facts["ip"], facts["started"]) == (home / f"{odd}.d", "127.0.0.5", None)
+    assert (directory / "keys/keys.json").stat().st_mode & 0o077 == 0
+    assert "secret" not in (home / "ssh-arguments").read_text()
+    assert not (home / "x").exists()
+
+
+def test_a_host_without_our_python_is_told_which_it_needs() -> None:
+    with closing(Login(SavedHost(name="m1", python="false"))) as login:  # noqa: SIM117
+        with pytest.raises(HostFailed, match=f"no Python {PYTHON}.*--python"):
+            opened(login)
+
+
+def test_a_peer_runs_only_while_it_holds_its_lock(home: Path) -> None:
+    with closing(Login(SavedHost(name="m1", python=sys.executable))) as login:
+        directory = Path(opened(login)["directory"])
+        (directory / "data").mkdir(parents=True)
+        (directory / "data/lock").write_text(f"{os.getpid()}\n")
+        (directory / "started.json").write_text(json.dumps({"digest": "d"}))
+        (directory / "mine.txt").touch()
+        with (directory / "data/lock").open() as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            assert opened(login)["started"] == {"digest": "d"}
+        assert login.call("stop") is False  # the process id is stale, and is not signalled
+        login.call("delete")
+    assert [path.name for path in directory.iterdir()] == ["mine.txt"]
+
+
+def test_a_failed_login_is_told_in_the_words_of_ssh() -> None:
+    with closing(Login(SavedHost(name="gone"))) as login, pytest.raises(HostFailed, match="No route to host"):
+        opened(login)
+
+
+def test_a_tunnel_serves_only_its_ring_and_says_why_it_failed() -> None:
+    tunnel.choose("gone", "one ring")
+    try:
+        assert tunnel.endpoint_for("another ring", "127.0.0.1:1") == "127.0.0.1:1"
+        with pytest.raises(NoPeerReached, match=r"no tunnel through gone: .*No route to host"):
+            tunnel.endpoint_for("one ring", "127.0.0.1:1")
+    finally:
+        tunnel.choose("", "one ring")

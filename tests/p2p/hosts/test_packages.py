@@ -1,0 +1,45 @@
+"""Which files a host gets."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from p2p.errors import BadConfig
+from p2p.hosts import packages
+from p2p.hosts.agent import this_platform
+from p2p.hosts.packages import Packages, platform_tags
+
+OTHER = {"system": "linux", "machine": "riscv64", "libc": "glibc", "version": "2.28"}
+
+
+def test_a_host_takes_wheels_for_its_own_glibc_and_older_ones() -> None:
+    tags = platform_tags(OTHER)
+    assert (tags[0], "manylinux_2_17_riscv64" in tags) == ("manylinux_2_28_riscv64", True)
+    assert "manylinux_2_29_riscv64" not in tags
+
+
+@pytest.mark.parametrize(
+    ("name", "complaint"),
+    [("no-such-thing", "install no-such-thing"), ("click<1", "version installed here"), ("-r x", "name of")],
+)
+def test_only_installed_packages_can_be_sent(name: str, complaint: str, tmp_path: Path) -> None:
+    with pytest.raises(BadConfig, match=complaint):
+        Packages([name], tmp_path)
+
+
+@pytest.mark.slow
+def test_only_compiled_packages_for_another_platform_are_fetched(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fetched: list[str] = []
+    monkeypatch.setattr(packages, "_fetch", lambda pins, _host, target: fetched.extend(pins) or target)
+    source = Packages(["pytest"], tmp_path)
+    same = source.bundle(this_platform())
+    assert {"ringreduce/__init__.py", "zmq/__init__.py", "pluggy/__init__.py"} <= same.files.keys()
+    assert fetched == []
+    other = source.bundle(OTHER)
+    assert f"pyzmq=={packages.metadata.version('pyzmq')}" in fetched
+    assert ("click/__init__.py" in other.files, "zmq/__init__.py" in other.files) == (True, False)
+    assert other.digest != same.digest

@@ -1,0 +1,189 @@
+"""What `up` and `down` do in which order, on hosts in memory; and how other commands find the ring."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+
+from p2p.cli import cli
+from p2p.cli.jobs.submit import submit
+from p2p.cli.ring import members
+from p2p.client.swarm import Swarm
+from p2p.hosts import ring
+from p2p.hosts.login import HostFailed
+from p2p.transport import tunnel
+from p2p.transport.saved_ring import SavedHost
+
+
+@dataclass
+class World:
+    """Hosts m1, m2, … at 10.0.0.1, 10.0.0.2, …"""
+
+    digest: str = "first"
+    running: dict[str, dict[str, Any]] = field(default_factory=dict)
+    installed: set[tuple[str, str]] = field(default_factory=set)
+    failing: set[tuple[str, str]] = field(default_factory=set)  # (host, request)
+    closed: set[tuple[str, int]] = field(default_factory=set)
+    is_behind_firewall: bool = False
+    steps: list[str] = field(default_factory=list)
+
+    def answer(self, host: str, method: str, **given: Any) -> Any:
+        if (host, method) in self.failing:
+            raise HostFailed(f"cannot {method}")
+        if method in ("install", "start", "stop", "delete"):
+            self.steps.append(f"{method} {host}")
+        match method:
+            case "open":
+                installed = [digest for name, digest in self.installed if name == host]
+                ip = "127.0.0.1" if host == "localhost" else f"10.0.0.{host[-1]}"
+                facts = {"directory": "/d", "platform": {}, "ip": ip, "installed": installed}
+                return facts | {"started": self.running.get(host)}
+            case "route":
+                return "10.0.0.100"
+            case "install":
+                self.installed.add((host, given["digest"]))
+            case "probe":
+                return [target not in self.closed for target in given["targets"]]
+            case "start":
+                self.running[host] = {"digest": given["digest"], "arguments": given["arguments"]}
+            case "stop":
+                return self.running.pop(host, None) is not None
+        return None
+
+    def run(self, *words: str) -> Result:
+        self.steps.clear()
+        return CliRunner().invoke(cli, words)
+
+
+@pytest.fixture
+def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+    world = World()
+
+    def login(host: SavedHost, **_: bool) -> Any:
+        def call(method: str, **given: Any) -> Any:
+            return world.answer(host.name, method, **given)
+
+        return SimpleNamespace(call=call, close=lambda: None, interrupt=lambda: None)
+
+    def views(self: ring.Ring) -> dict[Any, Any]:
+        is_reached = not world.is_behind_firewall or tunnel._tunnels
+        return {host: set(self.saved.addresses) if is_reached else "silent" for host in self._working}
+
+    packages = SimpleNamespace(bundle=lambda *_, **__: world, archive=lambda _: Path(__file__))
+    monkeypatch.setattr(ring, "Login", login)
+    monkeypatch.setattr(ring, "Packages", lambda *_: packages)
+    monkeypatch.setattr(ring.Ring, "_views", views)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    for name in ("KEYS", "PEER", "TOKEN", "CLUSTER", "VIA"):
+        monkeypatch.delenv(f"RINGREDUCE_{name}", raising=False)
+    monkeypatch.chdir(tmp_path)
+    return world
+
+
+def peers_of(*words: str) -> str:
+    with members.make_context("members", list(words)) as ctx:
+        return ctx.params["peer"]
+
+
+def test_commands_use_the_ring_between_up_and_down(world: World) -> None:
+    assert world.run("up", "m1", "m2").exit_code == 0
+    assert world.steps[2:] == ["start m1", "start m2"]
+    assert "--bulk-port=7701" in world.running["m1"]["arguments"]
+    assert peers_of() == ",".join(Swarm().peers) == "10.0.0.1:7700,10.0.0.2:7700"
+    assert submit.make_context("submit", ["job", "input"]).params["peer"] == peers_of()
+    assert world.run("down").exit_code == 0
+    assert (sorted(world.steps), peers_of()) == (["stop m1", "stop m2"], "127.0.0.1:7700")
+    assert world.run("up").exit_code == 0
+    assert world.steps == ["start m1", "start m2"]
+
+
+def test_settings_win_over_the_saved_ring(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    world.run("up", "m1")
+    world.run("up", "m2", "--cluster", "other")
+    assert peers_of("--token", "t") == "127.0.0.1:7700"
+    monkeypatch.setenv("RINGREDUCE_CLUSTER", "other")
+    assert peers_of() == "10.0.0.2:7700"
+    Path("ringreduce.toml").write_text('peers = "file"')
+    assert peers_of() == "file"
+    monkeypatch.setenv("RINGREDUCE_PEER", "variable")
+    assert (peers_of(), Swarm().peers, peers_of("--peer", "flag")) == ("variable", ["variable"], "flag")
+
+
+def test_repeating_up_adds_hosts_and_restarts_dead_peers_only(world: World) -> None:
+    world.run("up", "m1", "m2")
+    del world.running["m2"]
+    assert world.run("up", "m3").exit_code == 0
+    assert sorted(world.steps) == ["install m3", "start m2", "start m3"]
+
+
+def test_a_failing_host_is_named_and_the_others_go_on(world: World) -> None:
+    world.failing = {("m1", "start"), ("m2", "open")}
+    result = world.run("up", "m1", "m2", "m3")
+    assert (result.exit_code, list(world.running)) == (1, ["m3"])
+    assert "m1: cannot start" in result.stderr
+    assert "m2: cannot open" in result.stderr
+    assert peers_of().startswith("10.0.0.3:7700")
+    assert world.run("up", "m2", "--cluster=other").exit_code == 3
+
+
+def test_a_host_with_a_closed_data_port_gets_no_peer(world: World) -> None:
+    world.closed = {("10.0.0.2", 7701)}
+    result = world.run("up", "m1", "m2", "m3")
+    assert "m2: m1, m3 cannot connect to port 7701 of 10.0.0.2" in result.stderr
+    assert (result.exit_code, sorted(world.running)) == (1, ["m1", "m3"])
+
+
+def test_an_upgrade_stops_one_peer_at_a_time_and_ends_at_the_first_failure(world: World) -> None:
+    world.run("up", "m1", "m2", "m3")
+    world.digest, world.failing = "second", {("m2", "start")}
+    assert world.run("up").exit_code == 1
+    assert world.steps[3:] == ["stop m1", "start m1", "stop m2"]
+    assert world.running["m3"]["digest"] == "first"
+
+
+def test_options_apply_to_the_named_hosts_and_are_remembered(world: World) -> None:
+    world.run("up", "m1", "m2")
+    world.run("up", "m2", "--slots=3")
+    assert world.steps == ["stop m2", "start m2"]
+    world.run("up")
+    assert (world.steps, "--slots=3" in world.running["m2"]["arguments"]) == ([], True)
+
+
+def test_no_host_gets_loopback_beside_others_and_none_gets_two_peers(world: World) -> None:
+    result = world.run("up", "localhost", "m1", "ann@m1", "m2=10.1.0.2")
+    assert "ann@m1: m1 has its address" in result.stderr
+    assert peers_of() == "10.0.0.100:7700,10.0.0.1:7700,10.1.0.2:7700"
+
+
+def test_a_laptop_that_reaches_only_ssh_uses_a_tunnel(world: World) -> None:
+    world.is_behind_firewall = True
+    assert world.run("up", "m1", "m2").exit_code == 0
+    with members.make_context("members", []):
+        assert tunnel._tunnels[None].host == "m1"
+    with members.make_context("members", ["--peer", "elsewhere"]):
+        assert not tunnel._tunnels
+
+
+def test_a_host_that_cannot_be_stopped_is_kept_until_it_is_forgotten(world: World) -> None:
+    world.run("up", "m1", "m2")
+    world.failing = {("m2", "open")}
+    assert world.run("down", "--delete-data").exit_code == 1
+    assert (world.steps, peers_of()) == (["stop m1", "delete m1"], "10.0.0.2:7700")
+    assert world.run("down", "--forget", "m2").exit_code == 0
+    assert "no hosts are known" in world.run("down").stderr
+
+
+@pytest.mark.parametrize(("text", "complaint"), [('{"format": 2}', "later release"), ("{", "cannot be read")])
+def test_a_file_that_is_not_understood_is_left_alone(world: World, text: str, complaint: str) -> None:
+    world.run("up", "m1")
+    path = Path("ringreduce/default/ring.json")
+    path.write_text(text)
+    for line in (["up", "m2"], ["down"], ["members"]):
+        result = world.run(*line)
+        assert (result.exit_code, complaint in result.stderr, path.read_text()) == (2, True, text)
+    assert peers_of("--peer", "flag") == "flag"
