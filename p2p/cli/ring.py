@@ -103,7 +103,9 @@ max_disk_option = click.option(
 )
 @click.option("--advertise", metavar="ADDR", help="Address that others connect to, if it is not --listen.")
 @click.option(
-    "--bulk-port", type=click.IntRange(0, 65_535), default=0, help="Port for data [default: any free one]."
+    "--bulk-port",
+    type=click.IntRange(0, 65_535),
+    help="Port for data [default: --listen's port plus one; any if that is taken, and on loopback].",
 )
 @click.option(
     "--short-circuit/--no-short-circuit",
@@ -144,7 +146,7 @@ def peer(
     weight: int,
     profile: str | None,
     advertise: str | None,
-    bulk_port: int,
+    bulk_port: int | None,
     short_circuit: bool,
     metrics: str | None,
     metrics_token_file: Path | None,

@@ -9,7 +9,8 @@ from pathlib import Path
 from mapreduce.machine import MIN_MEMORY_BYTES, room_for_tasks
 from membership.ring import MAX_WEIGHT
 from membership.swim.config import LAN, LOCAL, WAN, SwimConfig
-from p2p.errors import BadConfig
+from p2p.errors import BadConfig, NameNotResolved
+from p2p.process.own_address import default_bulk_port, is_loopback_by_accident, refuse_loopback, resolve_own
 from p2p.transport.addresses import HostPort, outbound_host, parse_address, resolve
 from p2p.transport.key_source import KeySource
 
@@ -49,6 +50,7 @@ class PeerConfig:
         metrics_token_file: holds the bearer token that scrapers must send; None: they need none.
         waits_when_alone: jobs wait when the other of two peers is lost, see `p2p.jobs.pair_rules`.
         is_restored: `data` comes from a backup, so its votes are discarded.
+        unresolved: why names of --join are missing from `join`.
     """
 
     listen: HostPort
@@ -70,6 +72,7 @@ class PeerConfig:
     metrics_token_file: Path | None = None
     waits_when_alone: bool = False
     is_restored: bool = False
+    unresolved: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Check what no single option can see.
@@ -117,7 +120,7 @@ class PeerConfig:
         listen: str,
         join: tuple[str, ...],
         advertise: str | None = None,
-        bulk_port: int = 0,
+        bulk_port: int | None = 0,
         data: Path | None = None,
         slots: int | None = None,
         zone: str = "",
@@ -138,6 +141,7 @@ class PeerConfig:
         """Resolve names and fill in what was left open.
 
         Args:
+            bulk_port: None for the port after that of `listen`, see `default_bulk_port`.
             slots: None for one for each core, if there is enough memory.
             memory_bytes: for each task; None for a share of what this machine has left.
             peers_here: so many peers share this machine.
@@ -146,16 +150,24 @@ class PeerConfig:
         Raises:
             BadAddress, NameNotResolved, BadConfig: one line each.
         """
-        seeds = tuple(resolve(parse_address(address)) for address in join)
-        bound = resolve(parse_address(listen))
+        seeds, unresolved = _seeds(join)
+        # A seed whose name means loopback only here does not show how others reach this machine.
+        guides = [seed for text, seed in seeds.items() if not is_loopback_by_accident(text, seed)]
+        if keys.token is not None:
+            guides += [one for one in map(parse_address, keys.load().addresses) if one.is_numeric]
+        guides.sort(key=lambda seed: seed.is_loopback)
+        bound = resolve_own(listen, guides)
+        advertised = _advertised(bound, advertise, guides)
+        refuse_loopback(advertised, guides)
         if profile is not None and profile not in PROFILES:
             raise BadConfig(f"there is no profile {profile!r}: choose from {', '.join(PROFILES)}")
         room = room_for_tasks(slots, sharers=peers_here)
         return cls(
             listen=bound,
-            bulk_port=bulk_port,
-            advertise=_advertised(bound, advertise, seeds),
-            join=seeds,
+            bulk_port=default_bulk_port(bound) if bulk_port is None else bulk_port,
+            advertise=advertised,
+            join=tuple(seeds[text] for text in join if text in seeds),
+            unresolved=unresolved,
             data=data,
             slots=room.tasks,
             memory_bytes=room.memory_bytes if memory_bytes is None else memory_bytes,
@@ -180,9 +192,22 @@ def _metrics_address(text: str) -> HostPort:
     return resolve(parse_address(f":{text}" if text.isdigit() else text))
 
 
-def _advertised(bound: HostPort, advertise: str | None, seeds: tuple[HostPort, ...]) -> HostPort:
+def _seeds(join: tuple[str, ...]) -> tuple[dict[str, HostPort], tuple[str, ...]]:
+    """Resolve the addresses to join through, and say why some do not resolve. One must."""
+    seeds, errors = {}, []
+    for text in join:
+        try:
+            seeds[text] = resolve(parse_address(text))
+        except NameNotResolved as error:
+            errors.append(error)
+    if errors and not seeds:
+        raise errors[0]
+    return seeds, tuple(map(str, errors))
+
+
+def _advertised(bound: HostPort, advertise: str | None, seeds: list[HostPort]) -> HostPort:
     if advertise is not None:
-        return resolve(parse_address(advertise if ":" in advertise else f"{advertise}:{bound.port}"))
+        return resolve_own(advertise if ":" in advertise else f"{advertise}:{bound.port}", seeds)
     if not bound.is_wildcard:
         return bound
     # All interfaces: others are told the one that leads towards the seeds.
@@ -192,4 +217,5 @@ def _advertised(bound: HostPort, advertise: str | None, seeds: tuple[HostPort, .
             return HostPort(host, bound.port)
     raise BadConfig(
         f"listening on {bound} gives others no address: use --advertise HOST, or listen on one address"
+        " (a name in --join does not help if /etc/hosts maps it to loopback)"
     )

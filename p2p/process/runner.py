@@ -115,6 +115,8 @@ def run_peer(
             transport.watch(lifeline)
         identity = directory.begin_life(time.time_ns() // 1_000_000)
         logger = peer_logger(identity.id[:8], config.log_format)
+        for reason in config.unresolved:
+            logger.warning(f"--join: {reason}; joining through the other addresses")
         try:
             votes = _votes(config, directory, stack, logger)
             former = known_peers(directory.path)
