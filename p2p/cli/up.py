@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import os
+import shutil
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -27,6 +28,9 @@ _quiet_option = click.option("-q", "--quiet", is_flag=True, help="Print only war
 
 @click.command(cls=Command, short_help="Start a ring on other machines over SSH.")
 @click.argument("hosts", metavar="[HOST[=IP]]…", nargs=-1)
+@click.option(
+    "--slurm", is_flag=True, help="As 'up --slurm -- COMMAND': a ring on an allocation while COMMAND runs."
+)
 @click.option(
     "--port", type=click.IntRange(1, 65_534), help="Peers use this port and the next one [default: 7700]."
 )
@@ -65,6 +69,8 @@ def up(hosts: Sequence[str], keys: Path | None, cluster: str | None, quiet: bool
     from p2p.errors import NoPeerReached
     from p2p.transport.ssh import check_host
 
+    if given["slurm"]:
+        return _run_on_slurm(hosts, given, quiet)
     named = dict(map(_name_and_ip, hosts))
     if given["via"]:
         check_host(given["via"])
@@ -112,6 +118,39 @@ def down(
             return 0
     _warn("repeat the command when those hosts are back; 'ringreduce down --forget HOST' drops a lost one")
     return FAILED
+
+
+def _run_on_slurm(command: Sequence[str], given: dict[str, Any], quiet: bool) -> int:
+    """Run a command with a ring on the allocation's nodes, and return its exit code."""
+    import subprocess
+
+    from p2p.hosts.slurm import slurm_ring
+
+    ctx = click.get_current_context()
+    for parameter in ctx.command.params:
+        is_given = ctx.get_parameter_source(parameter.name or "") is click.core.ParameterSource.COMMANDLINE
+        if is_given and parameter.name not in (*_PEER_OPTIONS, "hosts", "slurm", "quiet", "traceback"):
+            raise UsageError(f"{parameter.opts[0]} has no effect with --slurm")
+    if not command or not shutil.which(command[0]):
+        raise UsageError("--slurm needs a command that exists, as in: ringreduce up --slurm -- python job.py")
+    with (
+        interruptible(),
+        slurm_ring(_peer_options(given), (lambda _line: None) if quiet else _warn) as environment,
+        subprocess.Popen(command, env=environment) as process,
+    ):
+        try:
+            code = process.wait()
+        except KeyboardInterrupt:
+            process.terminate()
+            process.wait()
+            raise
+    return code if code >= 0 else 128 - code
+
+
+def _peer_options(given: dict[str, Any]) -> dict[str, str]:
+    return {
+        f"--{name.replace('_', '-')}": str(given[name]) for name in _PEER_OPTIONS if given[name] is not None
+    }
 
 
 def _ring(directory: Path | None, cluster: str | None, quiet: bool, *, may_create: bool) -> Ring:
@@ -177,9 +216,7 @@ def _wanted_hosts(ring: SavedRing, named: dict[str, str], given: dict[str, Any])
             host.python = given["python"]
         if given["via"] is not None:
             host.jump = "" if given["via"] == name else given["via"]
-        for option in _PEER_OPTIONS:
-            if given[option] is not None:
-                host.options[f"--{option.replace('_', '-')}"] = str(given[option])
+        host.options |= _peer_options(given)
     if len(hosts) > MAX_HOSTS:
         raise UsageError(f"{len(hosts)} hosts, and 'up' takes at most {MAX_HOSTS}")
     return list(hosts.values())

@@ -1,0 +1,164 @@
+"""`ringreduce up --slurm`: a ring on the nodes of a Slurm allocation, for as long as one command runs.
+
+Theory
+------
+Nodes share the user's installation, so nothing is copied: each peer is one `srun` of this Python. The ring
+has keys of its own, which exist only in the environment of the peers and the command. Peers take any free
+ports, because other allocations may share a node. The first peer starts alone, and the others join it.
+
+A peer's standard input is its lifeline: it stops, and removes its temporary data, when this process closes
+the pipe or dies.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator, Sequence
+
+from p2p.errors import BadConfig, NoPeerReached
+from p2p.hosts.ring import MAX_HOSTS
+from p2p.transport.addresses import HostPort, outbound_host, resolve
+from p2p.transport.keys import Token, generate
+from p2p.transport.ssh import last_words
+from p2p.transport.zmq_transport import new_key_pair
+
+__all__ = ["cpus_per_node", "slurm_ring"]
+
+START_LIMIT_S = 180.0
+STOP_LIMIT_S = 40.0
+_REPLACED = ("RINGREDUCE_KEYS", "RINGREDUCE_CLUSTER", "RINGREDUCE_VIA")
+
+
+@contextlib.contextmanager
+def slurm_ring(options: dict[str, str], tell: Callable[[str], None]) -> Iterator[dict[str, str]]:
+    """Run a peer on each node within the block.
+
+    Args:
+        options: of `ringreduce peer`, by flag. `--slots` defaults to the CPUs allocated on each node.
+        tell: takes a line of progress.
+
+    Yields:
+        The environment in which commands use this ring.
+
+    Raises:
+        BadConfig: this process is in no allocation, or Slurm does not describe it.
+        NoPeerReached: a peer did not start.
+    """
+    nodes = _nodes()
+    token = Token(generate("slurm", new_key_pair)).to_text()
+    # Settings of other rings, such as RINGREDUCE_DATA, must not reach these peers.
+    environment = {name: text for name, text in os.environ.items() if not name.startswith("RINGREDUCE_")}
+    environment["RINGREDUCE_TOKEN"] = token
+    peers: list[subprocess.Popen[bytes]] = []
+    addresses: list[str] = []
+    try:
+        for group in (nodes[:1], nodes[1:]):
+            for name, ip, cpus in group:
+                flags = {"--listen": HostPort(ip, 0), "--slots": cpus, **options}
+                words = [
+                    *(f"{flag}={value}" for flag, value in flags.items()),
+                    *(f"--join={one}" for one in addresses),
+                ]
+                peers.append(_start(name, cpus, words, environment))
+            for (name, _, _), peer in zip(group, peers[len(addresses) :], strict=True):
+                addresses.append(_await_ready(name, peer))
+                tell(f"{name}: started at {addresses[-1]}")
+        kept = {name: text for name, text in os.environ.items() if name not in _REPLACED}
+        yield kept | {"RINGREDUCE_TOKEN": token, "RINGREDUCE_PEER": ",".join(addresses)}
+    finally:
+        _stop(peers)
+
+
+def cpus_per_node(text: str) -> list[int]:
+    """Read Slurm's list of CPU counts: "4(x2),8" means 4, 4 and 8."""
+    groups = re.findall(r"(\d+)(?:\(x(\d+)\))?", text)
+    return [int(cpus) for cpus, times in groups for _ in range(int(times or 1))]
+
+
+def _nodes() -> list[tuple[str, str, int]]:
+    """Return the name, IP address and number of allocated CPUs of each node."""
+    listed = os.environ.get("SLURM_JOB_NODELIST")
+    if not listed:
+        raise BadConfig("--slurm needs an allocation: run this command in an sbatch script, or under salloc")
+    names = _scontrol("hostnames", listed).split()
+    if len(names) > MAX_HOSTS:
+        raise BadConfig(f"{len(names)} nodes, and 'up' takes at most {MAX_HOSTS}")
+    cpus = cpus_per_node(os.environ.get("SLURM_JOB_CPUS_PER_NODE", ""))
+    if len(cpus) != len(names):
+        raise BadConfig(f"SLURM_JOB_CPUS_PER_NODE does not describe the {len(names)} nodes of {listed}")
+    hosts = dict(
+        re.findall(r"(?m)^NodeName=(\S+).*? NodeAddr=(\S+)", _scontrol("--oneliner", "node", listed))
+    )
+    places = [resolve(HostPort(hosts.get(name, name), 0)) for name in names]
+    # On Debian and Ubuntu this node's own name means loopback.
+    own_ip = next((outbound_host(place) for place in places if not place.is_loopback), None)
+    ips = [own_ip if place.is_loopback and own_ip else place.host for place in places]
+    return list(zip(names, ips, cpus, strict=True))
+
+
+def _scontrol(*words: str) -> str:
+    try:
+        done = subprocess.run(["scontrol", "show", *words], capture_output=True, check=False, timeout=60)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise BadConfig(f"scontrol cannot be run: {error}") from None
+    if done.returncode:
+        raise BadConfig(f"scontrol failed: {last_words(done.stdout + done.stderr)}")
+    return done.stdout.decode(errors="replace")
+
+
+def _start(
+    node: str, cpus: int, words: Sequence[str], environment: dict[str, str]
+) -> subprocess.Popen[bytes]:
+    step = ["--nodes=1", "--ntasks=1", f"--nodelist={node}", f"--cpus-per-task={cpus}", "--overlap"]
+    # A ringreduce.toml in the current directory could give all peers one data directory.
+    step += ["--export=ALL", "--chdir=/", "--job-name=ringreduce", "--quiet"]
+    return subprocess.Popen(
+        [
+            "srun",
+            *step,
+            sys.executable,
+            "-m",
+            "p2p.cli",
+            "peer",
+            "--lifeline=0",
+            "--silent-when-ready",
+            *words,
+        ],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,  # the peer is silent once it is ready
+        env=environment,
+        start_new_session=True,  # Ctrl-C is for the command
+    )
+
+
+def _await_ready(node: str, peer: subprocess.Popen[bytes]) -> str:
+    assert peer.stdout is not None
+    timer = threading.Timer(START_LIMIT_S, peer.kill)
+    timer.start()
+    said = b""
+    try:
+        for line in peer.stdout:
+            if found := re.search(rb"\bready (\S+) [0-9a-f]+$", line):
+                return found[1].decode()
+            said = said[-2_000:] + line
+    finally:
+        timer.cancel()
+    raise NoPeerReached(f"{node}: the peer did not start: {last_words(said) or 'no answer'}")
+
+
+def _stop(peers: Sequence[subprocess.Popen[bytes]]) -> None:
+    for peer in peers:
+        assert peer.stdin is not None
+        peer.stdin.close()
+    for peer in peers:
+        with peer:
+            try:
+                peer.wait(STOP_LIMIT_S)
+            except subprocess.TimeoutExpired:
+                peer.terminate()  # srun then kills its step

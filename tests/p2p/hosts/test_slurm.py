@@ -1,0 +1,73 @@
+"""`up --slurm`, with an `srun` that runs its task here."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from p2p.cli import cli
+from p2p.hosts.slurm import cpus_per_node
+
+PROGRAMS = {
+    "scontrol": """[ "$2" = hostnames ] && echo n1 n2 ||
+printf 'NodeName=n%s Arch=x NodeAddr=127.0.0.1\\n' 1 2""",
+    "srun": """while [ "${1#--}" != "$1" ]; do
+[ "$1" != "--nodelist=$BROKEN" ] || { echo no memory >&2; exit 1; }
+shift; done; exec "$@" """,
+}
+SCRIPT = """import os, subprocess, sys
+open("peers", "w").write(os.environ["RINGREDUCE_PEER"])
+sys.exit(7 + subprocess.call([sys.executable, "-m", "p2p.cli", "health", "--min-peers=2", "--timeout=30",
+    "--peer", os.environ["RINGREDUCE_PEER"].split(",")[1]]))"""
+
+
+@pytest.fixture
+def allocation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, text in PROGRAMS.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}{os.pathsep}{os.environ['PATH']}")
+    monkeypatch.setenv("SLURM_JOB_NODELIST", "n[1-2]")
+    monkeypatch.setenv("SLURM_JOB_CPUS_PER_NODE", "1(x2)")
+    monkeypatch.chdir(tmp_path)
+
+
+def test_repeated_cpu_counts_are_expanded() -> None:
+    assert cpus_per_node("4(x2),8,16(x1)") == [4, 4, 8, 16]
+
+
+@pytest.mark.parametrize(
+    ("words", "complaint"),
+    [
+        (["true"], "needs an allocation"),
+        ([], "needs a command"),
+        (["--port=9", "true"], "--port has no effect"),
+    ],
+)
+def test_bad_usage_starts_nothing(words: list[str], complaint: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("SLURM_JOB_NODELIST", raising=False)
+    result = CliRunner().invoke(cli, ["up", "--slurm", *words])
+    assert (result.exit_code, complaint in result.stderr) == (2, True)
+
+
+@pytest.mark.usefixtures("allocation")
+def test_the_command_does_not_run_without_all_peers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("BROKEN", "n1")
+    result = CliRunner().invoke(cli, ["up", "--slurm", "touch", "ran"])
+    assert (result.exit_code, Path("ran").exists()) == (3, False)
+    assert "n1: the peer did not start: no memory" in result.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("allocation")
+def test_the_ring_lasts_as_long_as_the_command_whose_exit_code_is_kept() -> None:
+    result = CliRunner().invoke(cli, ["up", "--slurm", "--", sys.executable, "-c", SCRIPT])
+    assert result.exit_code == 7, result.stderr
+    for address in Path("peers").read_text().split(","):
+        with socket.socket() as probe:
+            assert probe.connect_ex(("127.0.0.1", int(address.partition(":")[2]))) != 0
