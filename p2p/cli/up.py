@@ -206,6 +206,7 @@ def _wanted_hosts(ring: SavedRing, named: dict[str, str], given: dict[str, Any])
             if ring.hosts:  # all peers need the same profile, and one firewall rule should do for all
                 first = ring.hosts[0]
                 hosts[name].port = first.port
+                hosts[name].jump = next((one.jump for one in ring.hosts if one.jump not in ("", name)), "")
                 hosts[name].options = {
                     flag: text for flag, text in first.options.items() if flag == "--profile"
                 }

@@ -16,7 +16,7 @@ from p2p.cli.ring import members
 from p2p.client.swarm import Swarm
 from p2p.hosts import ring
 from p2p.hosts.login import HostFailed
-from p2p.transport import tunnel
+from p2p.transport import saved_ring, tunnel
 from p2p.transport.saved_ring import SavedHost
 
 
@@ -167,6 +167,12 @@ def test_a_laptop_that_reaches_only_ssh_uses_a_tunnel(world: World) -> None:
         assert tunnel._tunnels[None].host == "m1"
     with members.make_context("members", ["--peer", "elsewhere"]):
         assert not tunnel._tunnels
+
+
+def test_a_new_host_is_reached_through_the_jump_host_of_the_others(world: World) -> None:
+    world.run("up", "m1", "m2", "--via", "m1")
+    world.run("up", "m3")
+    assert [host.jump for host in saved_ring.load(Path("ringreduce/default")).hosts] == ["", "m1", "m1"]
 
 
 def test_a_host_that_cannot_be_stopped_is_kept_until_it_is_forgotten(world: World) -> None:
