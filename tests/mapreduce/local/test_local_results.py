@@ -112,7 +112,10 @@ def test_paths_may_be_path_objects(place: Place) -> None:
         ({"workers": 2000}, "2000 workers: choose 1 to 1024"),
         ({"partitions": 0}, "0 partitions: choose 1 to 100,000"),
         ({"split_bytes": 0}, "a split of 0 bytes is too small"),
-        ({"out_format": "xml"}, "no output format 'xml'; there are: text, lines, csv, jsonl, msgpack"),
+        (
+            {"out_format": "xml"},
+            "no output format 'xml'; there are: text, lines, csv, csv-header, jsonl, objects",
+        ),
         ({"memory_bytes": 1 << 20}, "1,048,576 bytes of memory are too few for a task: give it 256 MiB"),
     ],
 )
