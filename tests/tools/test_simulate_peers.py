@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tools.simulation.chance import child_random
+from tools.simulation.peers.command import first_noticing
 from tools.simulation.peers.disks import Disk, Disks
 from tools.simulation.peers.kernel import Kernel, Killed
 from tools.simulation.peers.long.stories import NAMES, STORM, story_of
@@ -63,7 +64,10 @@ def test_peers_keep_their_promises(story: str, seed: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("plant", PLANTS)
 def test_a_planted_mistake_breaks_a_promise(plant: str) -> None:
-    assert run_seed(NOTICED_BY[plant], story=PLANTS[plant].story, patch=PLANTS[plant].patch).violation
+    """A change of the product may shift the pinned seed. Then a search follows, which can take minutes."""
+    mistake = PLANTS[plant]
+    pinned = run_seed(NOTICED_BY[plant], story=mistake.story, patch=mistake.patch)
+    assert pinned.violation or first_noticing(mistake, range(500)) is not None
 
 
 def test_any_25_seeds_in_a_row_have_all_stories() -> None:

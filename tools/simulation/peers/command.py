@@ -13,10 +13,10 @@ from statistics import fmean
 
 from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.long.stories import STORM, story_of
-from tools.simulation.peers.planted import PLANTS
+from tools.simulation.peers.planted import PLANTS, Plant
 from tools.simulation.peers.seeds import Outcome, run_seed
 
-__all__ = ["find_plants", "never_happened", "run"]
+__all__ = ["find_plants", "first_noticing", "never_happened", "run"]
 
 ENOUGH_SEEDS = 100
 INTERRUPTED = 130
@@ -67,22 +67,28 @@ def run(
 def find_plants(seeds: Sequence[int]) -> int:
     """Print, for each planted mistake, the first seed that fails with it and passes without it.
 
-    For a mistake of a long story only the seeds that have this story are run. For the others, which chance
-    has to find, every seed is run as a storm.
-
     Returns:
         The exit code: 0, or 1 if no seed notices one of them.
     """
     missed = 0
     for plant in PLANTS.values():
-        own = [seed for seed in seeds if plant.story in (STORM, story_of(seed))]
-        outcomes = (run_seed(seed, story=plant.story, patch=plant.patch) for seed in own)
-        failed = (one for one in outcomes if one.violation)
-        found = next((one for one in failed if not run_seed(one.seed, story=one.story).violation), None)
+        found = first_noticing(plant, seeds)
         missed += found is None
         verdict = "NOT NOTICED" if found is None else f"seed {found.seed} ({found.story}): {found.violation}"
         print(f"{plant.name}: {verdict}", flush=True)
     return 1 if missed else 0
+
+
+def first_noticing(plant: Plant, seeds: Sequence[int]) -> Outcome | None:
+    """Return the outcome of the first seed that fails with a mistake and passes without it.
+
+    For a mistake of a long story only the seeds that have this story are run. For the others, which chance
+    has to find, every seed is run as a storm.
+    """
+    own = [seed for seed in seeds if plant.story in (STORM, story_of(seed))]
+    outcomes = (run_seed(seed, story=plant.story, patch=plant.patch) for seed in own)
+    failed = (one for one in outcomes if one.violation)
+    return next((one for one in failed if not run_seed(one.seed, story=one.story).violation), None)
 
 
 def never_happened(outcomes: Sequence[Outcome]) -> list[Fault]:
