@@ -16,7 +16,7 @@ from mapreduce.columns.arrays import array_of, contiguous, flags, is_valid, numb
 from mapreduce.columns.parsing import converted_fields
 from mapreduce.columns.rows import Names
 from mapreduce.readers.field_types import Rounded, UndeclaredFloat, exact_float, rounded
-from mapreduce.steps.csv_fields import BLANK, FORMATTED, NUMBER, CsvFields, formatted
+from mapreduce.steps.csv_fields import BLANK, FORMATTED, NUMBER, PADDED, CsvFields, formatted, padded
 
 
 def with_csv_types(table: pa.Table, fields: CsvFields) -> pa.Table:
@@ -49,6 +49,8 @@ def _typed(name: str, texts: pa.Array, fields: CsvFields) -> Any:
     is_number = _matches(filled, NUMBER)
     if not is_number.all() and (is_formatted := _matches(filled, FORMATTED) & ~is_number).any():
         raise formatted(name, filled[is_formatted.argmax()].as_py())
+    if name in fields.compared and (is_padded := _matches(filled, PADDED)).any():
+        raise padded(name, filled[is_padded.argmax()].as_py())
     for at in (is_number.argmax(), is_number.argmin()):
         fields.see(name, filled[at].as_py(), is_number=bool(is_number[at]))
     if is_number[0]:

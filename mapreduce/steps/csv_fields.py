@@ -3,6 +3,7 @@
 Such fields are strings. Three things set them apart from strings that have that type by declaration:
 
 * In the column of `sum`, `min`, `max`, `mean` or `top`, numbers are floats and a blank field is null.
+  Where the field itself may be the result, digits with a leading zero are refused: a float would drop it.
 * In the key of a join, an empty field matches nothing, as null does.
 * A column may be named with other case, spaces or underscores than in the header.
 
@@ -32,7 +33,10 @@ BLANK = r"[ \t]*"
 NUMBER = rf"{BLANK}[+-]?(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?|nan|NaN|inf|Infinity){BLANK}"
 # Also with separators, a currency or a percent sign: as text, "9,000" would be greater than "10,000".
 FORMATTED = rf"{BLANK}-?([$€£¥] ?)?-?[0-9]+((\.[0-9]+)*(,[0-9]+)+)?(\.[0-9]+)?( ?[%$€£¥])?{BLANK}"
-_is_blank, _is_number, _is_formatted = (re.compile(one).fullmatch for one in (BLANK, NUMBER, FORMATTED))
+PADDED = rf"{BLANK}0[0-9]+{BLANK}"
+_is_blank, _is_number, _is_formatted, _is_padded = (
+    re.compile(one).fullmatch for one in (BLANK, NUMBER, FORMATTED, PADDED)
+)
 
 
 class CsvFields:
@@ -40,6 +44,7 @@ class CsvFields:
 
     Attributes:
         numeric: the columns whose strings become numbers.
+        compared: those of them whose values `min`, `max` or `top` pass on.
         blank_keys: the key columns of a join in which "" matches nothing.
         remedy: how the user can change the type of a column, for messages.
     """
@@ -52,6 +57,7 @@ class CsvFields:
         self.remedy = "the reader's types= or in a mapper" if can_declare else "a cast in a mapper"
         untyped = [name for name in operation.needed if self._is_from_csv and _is_untyped(job, step, name)]
         self.numeric = tuple(name for name in untyped if name in operation.numeric)
+        self.compared = tuple(name for name in self.numeric if name in operation.compared)
         self.blank_keys = tuple(untyped) if isinstance(operation, Join) else ()
         self._examples: dict[tuple[str, bool], str] = {}
 
@@ -93,6 +99,8 @@ class CsvFields:
             return None
         if not is_number and _is_formatted(text):
             raise formatted(column, text)
+        if column in self.compared and _is_padded(text):
+            raise padded(column, text)
         if (column, is_number) not in self._examples:
             self.see(column, text, is_number=is_number)
         try:
@@ -106,6 +114,15 @@ def formatted(column: str, text: str) -> BadValue:
     return BadValue(
         f"column {column!r} holds formatted numbers, such as {short_repr(text)}; read them with "
         f"Csv(thousands=…, decimal=…) or a mapper, or declare text with types={{{column!r}: str}}"
+    )
+
+
+def padded(column: str, text: str) -> BadValue:
+    """Return the error for a field that matches `PADDED`."""
+    return BadValue(
+        f"column {column!r} has no declared type, and as a number {short_repr(text)} would lose its leading "
+        f"zero; read it with types={{{column!r}: str}} or int. If the CSV file has no such column, give Csv "
+        "the file's columns= and all their types="
     )
 
 

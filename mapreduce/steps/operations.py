@@ -43,6 +43,11 @@ class Operation:
         """The columns that are read from CSV as numbers."""
         return ()
 
+    @property
+    def compared(self) -> Names:
+        """The numeric columns of which some values are in the output unchanged."""
+        return ()
+
     def grouped(self, names: Sequence[str]) -> Names:  # noqa: ARG002  # `Distinct` needs them
         """Return which of the input columns are compared for equality."""
         return self.key
@@ -66,6 +71,10 @@ class Aggregate(Operation):
     @property
     def numeric(self) -> Names:
         return tuple(one for _, function, one in self.results if one is not None and function != "count")
+
+    @property
+    def compared(self) -> Names:
+        return tuple(one for _, function, one in self.results if one and function in ("min", "max"))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -110,6 +119,10 @@ class Top(Operation):
 
     @property
     def numeric(self) -> Names:
+        return (self.column,)
+
+    @property
+    def compared(self) -> Names:
         return (self.column,)
 
 

@@ -67,6 +67,28 @@ def test_declared_strings_and_real_text_compare_as_text(plain: bool) -> None:
             largest(Csv(";"), f"v\n{number}")
 
 
+def test_a_code_does_not_lose_its_leading_zero_behind_a_mapper_or_a_join(tmp_path: Path, plain: bool) -> None:
+    def coded(row: dict[str, str]) -> Any:
+        yield {"zip": row["k"].zfill(5)}
+
+    written(tmp_path, a="k|7")
+    pq.write_table(pa.table({"k": ["7"], "zip": ["00007"]}), tmp_path / "b")
+
+    def jobs(reader: Any) -> list[tuple[Job, Path]]:
+        joined = steps.join("a", "b", "k", reader=reader, right_reader=Parquet(), plain=plain)
+        return [
+            (steps.max("zip", reader=reader, mapper=coded, plain=plain), tmp_path / "a"),
+            (joined.then(steps.top(1, "zip", plain=plain)), tmp_path),
+        ]
+
+    for job, inputs in jobs(Csv()):
+        with pytest.raises(JobError, match="'00007' would lose its leading zero"):
+            rows(job, inputs)
+    for job, inputs in jobs(Csv(columns=["k"], types={"k": str})):
+        assert values(job, inputs)[0][-1] == "00007"
+    assert values(steps.sum("zip", reader=Csv(), mapper=coded, plain=plain), tmp_path / "a") == [(7,)]
+
+
 def test_an_undeclared_integer_is_never_rounded(plain: bool) -> None:
     lines = ["id", str(2**60), str(2**60 + 1)]
     for job in (
