@@ -23,7 +23,7 @@ from typing import Any, BinaryIO
 import numpy as np
 import pyarrow as pa
 
-from mapreduce.columns.arrays import Numbers, offsets_of, size_of, slices, taken
+from mapreduce.columns.arrays import Numbers, offsets_of, row_sizes, size_of, slices, taken
 from mapreduce.columns.blocks import Spill, read_tables, spill, write_blocks
 from mapreduce.columns.conversion import keys_of
 from mapreduce.columns.hashing import partitions_of, partitions_of_rows
@@ -38,6 +38,8 @@ from mapreduce.values.keys import order_key
 
 FAN_IN = 16
 SMALL_BYTES = 1 << 20
+# Above this mean size, a merge passes rows on one by one instead of copying them.
+LARGE_ROW_BYTES = 1 << 20
 # Counted for each table that is held, besides its rows.
 TABLE_BYTES = 2048
 
@@ -211,6 +213,7 @@ class Sorter:
         self._size_bytes = size_bytes
         self._block_bytes = max(1, min(BLOCK_BYTES, size_bytes // (4 * FAN_IN)))
         self._schema = pa.schema([])
+        self._row_bytes = 1  # of the largest spilled row
         self.spilled_bytes = 0
 
     def sorted(self, tables: Iterable[pa.Table], *, only_groups: bool = False) -> Iterator[Sorted]:
@@ -223,7 +226,7 @@ class Sorter:
         for following in rounds(tables, self._key + self._then, self._size_bytes):
             self._schema = unified((self._schema, following.schema), self._key + self._then)
             if table is not None and len(table):
-                runs.append(self._spill([self._sort(table)]))
+                runs.append(self._sorted_run(table))
             table = following
             del following
         if table is None:
@@ -231,14 +234,20 @@ class Sorter:
         if not runs:
             yield sort(conformed(table, self._schema), self._key, self._then, only_groups=only_groups)
             return
-        runs.append(self._spill([self._sort(table)]))
+        runs.append(self._sorted_run(table))
         del table
-        while len(runs) > FAN_IN:  # neighbours merge with neighbours, which keeps map task order
-            runs = [self._spill(self._merged(runs[at : at + FAN_IN])) for at in range(0, len(runs), FAN_IN)]
+        # A merge holds at least one row of each run.
+        fan_in = max(2, min(FAN_IN, self._size_bytes // self._row_bytes))
+        while len(runs) > fan_in:  # neighbours merge with neighbours, which keeps map task order
+            runs = [self._spill(self._merged(runs[at : at + fan_in])) for at in range(0, len(runs), fan_in)]
         yield from self._merged(runs)
 
     def _sort(self, table: pa.Table) -> Sorted:
         return sort(table, self._key, self._then)
+
+    def _sorted_run(self, table: pa.Table) -> Spill:
+        self._row_bytes = int(row_sizes(table).max(initial=self._row_bytes))
+        return self._spill([self._sort(table)])
 
     def _spill(self, chunks: Iterable[Sorted]) -> Spill:
         run = spill(map(Sorted.rows, chunks), self._files, self._block_bytes)
@@ -259,15 +268,24 @@ class Sorter:
                         is_open[number] = False
                     else:
                         heads[number] = pa.concat_tables([heads[number], conformed(block, self._schema)])
-            table, order, is_first, is_new = self._sort(pa.concat_tables([last, *heads]).combine_chunks())
+            table = pa.concat_tables([last, *heads])
+            has_large_rows = size_of(table) > LARGE_ROW_BYTES * len(table)
+            if not has_large_rows:
+                table = table.combine_chunks()
+            order, is_first, is_new = self._sort(table)[1:]
             offsets = len(last) + offsets_of(np.array([len(head) for head in heads]))
             places = np.empty(len(order), np.int64)
             places[order] = np.arange(len(order))
             stop = 1 + places[offsets[1:][is_open] - 1].min(initial=len(order) - 1)
-            if stop > len(last):
+            if has_large_rows:
+                for at in range(len(last), stop):
+                    last = table.slice(order[at], 1)
+                    yield Sorted(last, np.zeros(1, np.int64), is_first[at : at + 1], is_new[at : at + 1])
+            elif stop > len(last):
                 ready = slice(len(last), stop)
                 yield Sorted(table, order[ready], is_first[ready], is_new[ready])
                 last = taken(table, order[stop - 1 : stop])
+            del table
             heads = [
                 head.slice(np.searchsorted(places[start:end], stop))
                 for head, (start, end) in zip(heads, pairwise(offsets), strict=True)
