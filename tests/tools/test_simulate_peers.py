@@ -41,7 +41,7 @@ NOTICED_BY = {
     "no-pairs": 11,
     "locks-go-on-alone": 13,
     "old-votes-count": 35,
-    "leavers-do-not-wait": 42,
+    "leavers-do-not-wait": 148,
     "names-from-the-start": 116,
     "claims-forgotten": 15,
     "own-clock-counts": 173,
