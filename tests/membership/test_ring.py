@@ -206,6 +206,7 @@ def test_one_change_among_ten_thousand_peers_costs_far_less_than_building_anew()
 # -- movement --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(peer_lists, st.data())
 def test_a_leave_moves_only_the_leavers_keys(peers: list[RingPeer], data: st.DataObject) -> None:
     leaver = data.draw(st.sampled_from(peers))

@@ -230,6 +230,7 @@ def test_tables_show_every_line_for_people_and_for_markdown() -> None:
     assert json.loads(bench.as_json(lines, {"rounds": 1}))["lines"][1]["ratio"] == 0.5
 
 
+@pytest.mark.slow
 def test_startup_measures_a_bare_interpreter_beside_our_job(tmp_path: Path) -> None:
     single, ours = bench.measure_startup(tmp_path, rounds=1)
     assert single.ratio == 1
@@ -256,6 +257,7 @@ def test_a_wrong_command_line_is_refused_before_any_work(
     assert message in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_the_command_makes_inputs_and_prints_a_table(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -61,6 +61,7 @@ def test_the_command_says_how_to_replay_what_broke_and_shows_it(capsys: pytest.C
     assert "chosen: " in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_the_command_ends_without_a_verdict_and_quietly_when_nobody_reads_on() -> None:
     reader, writer = os.pipe()
     os.close(reader)

@@ -275,6 +275,7 @@ def test_a_failing_seed_is_named_with_the_command_that_replays_it(
     assert "violation: " in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_replay_prints_the_whole_trace_and_the_same_hash_each_time(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

@@ -33,6 +33,7 @@ def test_a_mapper_of_records_gets_dicts(source: Path) -> None:
     assert rows(job, source, limit=2) == [{"key": 0, "value": [0.5]}, {"key": 1, "value": None}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compress", [None, "zstd", "gzip"])
 def test_output_bytes_depend_on_neither_splits_nor_memory(source: Path, compress: str | None) -> None:
     job = Job(reducer=identity, key="word", reader=Parquet(), partitions=2)

@@ -203,6 +203,7 @@ def requests_in(logs: list[Path]) -> list[tuple[str, str, int]]:
     return requests
 
 
+@pytest.mark.slow
 @on_made_and_found("logs")
 def test_log_hits_adds_up_hits_and_bytes_by_url(logs: list[Path], source: str) -> None:
     oracle: dict[str, tuple[int, int]] = {}
@@ -408,6 +409,7 @@ def pages_in(data: bytes) -> Iterable[tuple[str, int, str, int]]:
             yield uri.split(b"/")[2].split(b":")[0].decode(), int(lines[0].split()[1]), named, len(body)
 
 
+@pytest.mark.slow
 @on_made_and_found("crawl")
 def test_crawl_summary_agrees_with_a_plain_parser(crawl: list[Path], source: str) -> None:
     contents = [gzip.decompress(path.read_bytes()) for path in crawl]

@@ -312,6 +312,7 @@ def source(size_bytes: int, *, splittable: bool = True, name: str = "a") -> Sour
     return Source(path=f"/{name}", name=name, size_bytes=size_bytes, splittable=splittable)
 
 
+@pytest.mark.slow
 @settings(derandomize=True, deadline=None)
 @given(
     st.lists(st.integers(0, 3_000), max_size=4),

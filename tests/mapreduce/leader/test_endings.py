@@ -35,6 +35,7 @@ NUMBERED = tuple(f"line {number}" for number in range(20))
 # --- what becomes of the process ----------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_crash_shows_where_user_code_was(place: Place) -> None:
     def mapper(line: str) -> Any:
         print("about to crash")
@@ -322,6 +323,7 @@ def test_a_full_disk_is_not_the_users_mistake(place: Place) -> None:
     )
 
 
+@pytest.mark.slow
 def test_too_few_open_files_are_told_with_a_remedy(place: Place) -> None:
     script = """
         import resource

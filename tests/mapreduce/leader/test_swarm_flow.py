@@ -110,6 +110,7 @@ def test_when_the_job_is_over_nothing_of_it_remains_but_the_result() -> None:
 # -- many tasks -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_thousand_empty_tasks_cost_few_messages_and_few_writes() -> None:
     swarm = FakeSwarm(4)
     swarm.task_s = 0.001

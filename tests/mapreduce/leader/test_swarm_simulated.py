@@ -16,6 +16,8 @@ from tools.simulation.jobs.workloads import NAMES
 from tools.simulation.scenario import Outcome, run_scenario
 from tools.simulation.trace import Trace
 
+pytestmark = pytest.mark.slow
+
 SEEDS = 320
 CHUNK = 40
 PLANT_SEEDS = 300

@@ -51,6 +51,7 @@ def test_a_helper_with_the_name_of_a_standard_module_is_told_to_be_renamed(tmp_p
     assert done.stderr.count("\n") == 1
 
 
+@pytest.mark.slow
 def test_paths_of_the_command_line_count_from_where_it_was_written(tmp_path: Path) -> None:
     (tmp_path / "count.py").write_text(f"import os\nos.chdir('/')\n{JOB}")
     (tmp_path / "in.txt").write_text("a\n")

@@ -98,6 +98,7 @@ def test_several_inputs_are_read_in_the_order_given(place: Place) -> None:
     assert values == [(os.path.basename(path), path) for path in [*paths, paths[0]]]
 
 
+@pytest.mark.slow
 def test_sets_of_strings_iterate_alike_in_every_process(place: Place) -> None:
     path = place.write("text.txt", TEXT)
     job = Job(lambda line: [(tuple(set(line.split())), 1)])
@@ -132,6 +133,7 @@ def test_a_job_that_spills_gives_the_same_bytes(place: Place) -> None:
 # --- inputs --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_empty_input_is_a_job_with_an_empty_result(place: Place) -> None:
     path = place.write("empty.txt", "")
     assert place.run(Job(words(), totals()), path, partitions=3).pairs == []

@@ -129,6 +129,7 @@ def test_a_reader_of_the_job_is_used(place: Place) -> None:
 # --- several steps -------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_steps_form_a_graph(place: Place) -> None:
     """Numbers are split into even and odd ones, which are treated apart and come together again."""
 
@@ -172,6 +173,7 @@ def test_one_job_follows_another_and_gives_what_two_runs_give(place: Place) -> N
     assert dict(together) == expected
 
 
+@pytest.mark.slow
 def test_a_later_step_reads_splits_of_the_size_asked_for(place: Place) -> None:
     steps = {
         "first": Step(mapper=lambda line: [(line, line * 20)], reducer=identity, partitions=2),

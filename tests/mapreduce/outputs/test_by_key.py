@@ -63,6 +63,7 @@ def test_a_file_is_called_as_text_writes_its_key(key: Any, name: str) -> None:
     assert file_name(key) == name
 
 
+@pytest.mark.slow
 @SEEDED
 @given(st.lists(keys, max_size=5, unique=True))
 def test_names_give_their_keys_back_and_differ_where_case_is_ignored(some: list[str]) -> None:

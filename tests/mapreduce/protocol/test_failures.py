@@ -31,6 +31,7 @@ NUMBERED = tuple(f"line {number}" for number in range(20))
 # --- exceptions in user code --------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_exception_in_a_mapper_names_step_task_attempt_and_place(place: Place) -> None:
     def mapper(line: str) -> Any:
         if line == "line 7":
@@ -161,6 +162,7 @@ def test_a_message_of_many_lines_or_of_great_length_is_one_short_line(place: Pla
     assert len(error.details) < 5000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, SystemExit, GeneratorExit, StopIteration, BaseException])
 def test_every_kind_of_exception_is_the_users_mistake(place: Place, kind: type[BaseException]) -> None:
     def mapper(line: str) -> Any:
@@ -203,6 +205,7 @@ def test_a_module_that_is_missing_is_the_users_exception(place: Place) -> None:
     assert str(error).endswith("ModuleNotFoundError: No module named 'module_that_nobody_has'")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["mapper", "reducer", "combiner", "batch mapper"])
 def test_a_stop_iteration_does_not_end_the_input(place: Place, role: str) -> None:
     """next() raises it in plain functions; the iterators around them must not take it for their end."""

@@ -10,6 +10,7 @@ import io
 from itertools import chain
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -29,6 +30,7 @@ from tests.mapreduce.map_task import (
 )
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(st.lists(few_keys, max_size=12), memories), max_size=6),
     st.integers(2, 5),
@@ -47,6 +49,7 @@ def test_values_come_in_map_task_order_then_sequence(
     assert merged(runs, task, fan_in) == expected(chain.from_iterable(pairs))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(pairs_of_numbers, memories), max_size=5), st.integers(2, 4))
 def test_sorted_values_stay_sorted_over_map_tasks_and_equal_ones_keep_their_order(
     tasks: list[tuple[list[Pair], Memory]], fan_in: int

@@ -58,6 +58,7 @@ def blocks_of(data: bytes) -> list[run_format.Block]:
 # --- round trips --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(groups, st.integers(1, 20), st.booleans())
 def test_groups_come_back_whatever_the_size_of_blocks(
     some: Groups, block_values: int, compress: bool
@@ -91,6 +92,7 @@ def test_one_key_may_have_a_hundred_thousand_values() -> None:
     assert len(blocks_of(data)) > 1, "its values go on in the next block"
 
 
+@pytest.mark.slow
 def test_blocks_hold_about_a_mebibyte() -> None:
     some: Groups = [(f"key {number}", [f"{number:050}"]) for number in range(120_000)]
     data = written(some)

@@ -59,6 +59,7 @@ def test_pairs_that_are_piled_up_keep_all_their_values_when_a_task_spills(
     assert merged(runs, task) == expected(pairs)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(keys, st.integers()), max_size=30), memories)
 def test_keys_of_any_type_come_in_order_however_a_task_spills(pairs: list[Pair], memory: Memory) -> None:
     task = Map()

@@ -20,6 +20,7 @@ def words(line: str) -> Any:
     yield line, 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("own", "told", "shown"),
     [("", "", "job"), ("", "count", "count"), ("mine", "count", "mine"), ("mine", "", "mine")],

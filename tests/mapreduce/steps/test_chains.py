@@ -7,6 +7,8 @@ import pytest
 from p2p.client.local_swarm import LocalSwarm
 from tools.chains.answers import disagreements
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("seed", range(25))
 def test_columns_and_plain_python_agree_with_duckdb(seed: int) -> None:

@@ -101,6 +101,7 @@ pytestmark = pytest.mark.usefixtures("descriptors")
 # --- handing out --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_child_works_its_orders_off_in_turn(place: Place) -> None:
     with Pool(place, ones()) as pool:
         child = pool.executor.start()
@@ -387,6 +388,7 @@ def hang_up() -> None:
             channel.shutdown(socket.SHUT_RDWR)
 
 
+@pytest.mark.slow
 def test_a_child_that_hangs_up_may_come_to_its_own_end(place: Place) -> None:
     def mapper(line: str) -> Any:
         hang_up()

@@ -51,6 +51,7 @@ def test_tasks_of_other_jobs_find_what_the_last_one_has_left(place: Place) -> No
     assert once_a_task(place, fresh=False) == ([("a", 1), ("b", 1), ("c", 1), ("d", 1)], 3)
 
 
+@pytest.mark.slow
 def test_a_process_with_threads_is_not_copied_but_begins_anew(place: Place) -> None:
     assert once_a_task(place, fresh=True, before=THREAD) == ([("a", 3), ("b", 1), ("c", 1), ("d", 1)], 3)
 

@@ -141,6 +141,7 @@ def test_a_breakpoint_in_a_mapper_stops_at_the_terminal(tmp_path: Path, reads: s
     assert (code, (tmp_path / "out.txt").read_text()) == (0, "one\t3\nfour\t4\n")
 
 
+@pytest.mark.slow
 def test_without_a_terminal_the_error_names_inline(tmp_path: Path) -> None:
     (tmp_path / "stops.py").write_text(STOPS)
     (tmp_path / "in.txt").write_text("one\n")

@@ -102,6 +102,7 @@ def distinct(items: list[tuple[str, Any]]) -> dict[str, Any]:
     return dict(items)
 
 
+@pytest.mark.slow
 @settings(derandomize=True, deadline=None, max_examples=60)
 @given(st.lists(anything, min_size=1, max_size=12))
 def test_what_is_written_is_json_that_any_reader_takes(some: list[Any]) -> None:

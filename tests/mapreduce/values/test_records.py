@@ -59,6 +59,7 @@ def test_pairs_are_grouped_exactly_by_type_and_value(some: list[Any], chunk: int
     assert groups.take() == ([], []), "taking empties"
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(keys, st.lists(st.integers(), min_size=1, max_size=3))))
 def test_columns_are_grouped_as_their_pairs_would_be(rows: list[tuple[Any, list[int]]]) -> None:
     groups = Groups()
@@ -66,6 +67,7 @@ def test_columns_are_grouped_as_their_pairs_would_be(rows: list[tuple[Any, list[
     assert taken(groups) == grouped([(key, value) for key, column in rows for value in column])
 
 
+@pytest.mark.slow
 @given(st.lists(keys), st.lists(keys))
 def test_blocks_and_pairs_may_alternate(first: list[Any], second: list[Any]) -> None:
     groups = Groups()
@@ -219,6 +221,7 @@ def test_the_confusable_keys_are_listed_in_key_order() -> None:
     assert list(map(exactly, shuffled)) == list(map(exactly, CONFUSABLE))
 
 
+@pytest.mark.slow
 @given(st.lists(keys, unique_by=exactly))
 def test_keys_sort_by_type_rank_then_value(some: list[Any]) -> None:
     expected = sorted(some, key=in_order)

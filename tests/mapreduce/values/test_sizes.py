@@ -85,6 +85,7 @@ def test_an_error_of_the_iterator_passes_through():
     assert chunk.count == 1
 
 
+@pytest.mark.slow
 def test_a_chunk_in_a_cycle_is_collected():
     closed = []
 

@@ -107,6 +107,7 @@ def test_every_option_of_a_command_reaches_the_engine(
     assert {name: options[name] for name in given} == given
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("memory", ["", "lines", "records"])
 @pytest.mark.parametrize("entrance", ["job.run", "job.run on a swarm", "Swarm.submit"])
 def test_every_option_of_a_call_reaches_the_engine(swarm: Swarm, entrance: str, memory: str) -> None:
@@ -167,6 +168,7 @@ def test_a_misspelt_parameter_is_refused_if_the_job_declares_any(swarm: Swarm) -
         assert arrived(call, "in.txt", params={"any": 2})["params"] == {"any": 2}
 
 
+@pytest.mark.slow
 def test_another_undeclared_parameter_is_passed_on_with_a_warning(swarm: Swarm) -> None:
     for call in entrances(swarm, Job(lambda line: [], params={"rate": 1})):
         for params in {"seed": 2}, {"rate": 2, "rates": 3}:

@@ -317,6 +317,7 @@ def chunk_of(file: str, number: int, block: bytes, blocks: int, copies: int) -> 
     )
 
 
+@pytest.mark.slow
 def test_blocks_wait_for_their_name_as_long_as_others_come_and_no_name_is_given_without_them(
     swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -338,6 +339,7 @@ def test_blocks_wait_for_their_name_as_long_as_others_come_and_no_name_is_given_
     assert swarm.run(10, lambda: asker.ask(nodes[0], name).reason == "")
 
 
+@pytest.mark.slow
 def test_blocks_wait_for_their_name_as_long_as_another_comes_however_slowly(
     swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:

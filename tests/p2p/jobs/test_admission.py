@@ -133,6 +133,7 @@ def test_the_new_keepers_of_a_queued_job_get_its_spec(
     assert last.engine.parts.table.plan(job) == SMALL
 
 
+@pytest.mark.slow
 def test_a_peer_that_starts_again_knows_what_waits(swarm: MemorySwarm) -> None:
     jobs = submit(swarm, 4 * PLACES)
     swarm.run(8.0)

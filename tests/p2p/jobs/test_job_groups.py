@@ -87,6 +87,7 @@ def assert_goes_on(swarm: MemorySwarm) -> None:
     assert answer.view.state is JobStatus.CANCELLED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("places", "killed"),
     [((1, 2), -1), ((0, 1), -1), ((0, 1, 2), -1), ((0, 1, 2), 0), ((1, 2), 1)],

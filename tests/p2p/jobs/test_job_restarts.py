@@ -60,6 +60,7 @@ def generations(swarm: MemorySwarm) -> set[int]:
     return {group.place.generation for group in groups if group is not None}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("who", ["leader-stays", "leader-is-asked", "leader-lost", "all-lost"])
 def test_a_job_that_lost_most_of_its_keepers_goes_on(swarm: MemorySwarm, who: str) -> None:
     group = begin(swarm)

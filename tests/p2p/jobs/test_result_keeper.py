@@ -183,6 +183,7 @@ def test_after_a_holders_death_there_are_r_copies_again_and_the_next_one_may_die
     assert swarm.result_through(swarm.nodes["e"]) == PARTS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost_type", [SendKept, KeptSent])
 def test_an_order_or_its_answer_that_is_lost_delays_copies_by_seconds(
     monkeypatch: pytest.MonkeyPatch, swarm: Ended, lost_type: type
@@ -229,6 +230,7 @@ def test_who_leaves_does_not_wait_for_what_nobody_can_take(swarm: Ended) -> None
     assert swarm.result_through(swarm.nodes["a"]) == PARTS
 
 
+@pytest.mark.slow
 def test_the_last_of_those_who_keep_a_record_hands_it_on_when_it_leaves(tmp_path: Path) -> None:
     swarm = Ended(tmp_path, group=("a",), left_s=50.0)
     swarm.run(10.0)
@@ -297,6 +299,7 @@ def test_who_leaves_hands_on_the_record_of_a_job_that_ends_meanwhile(
     swarm.close()
 
 
+@pytest.mark.slow
 def test_all_who_keep_a_record_may_leave_one_after_another_and_joiners_keep_it(tmp_path: Path) -> None:
     swarm = Ended(tmp_path, ignorant=("e",))  # it knows nothing of the job, not even its spec
     swarm.run(SETTLED_S)
@@ -323,6 +326,7 @@ def keeping(swarm: Ended) -> set[str]:
     }
 
 
+@pytest.mark.slow
 def test_a_record_that_is_handed_on_hours_after_the_end_is_kept_by_the_ignorant_until_its_time_is_over(
     tmp_path: Path,
 ) -> None:
@@ -397,6 +401,7 @@ def test_who_was_away_at_a_jobs_end_lets_go_of_it_when_he_comes_back_after_its_t
     swarm.close()
 
 
+@pytest.mark.slow
 def test_nothing_is_copied_where_nothing_is_missing_and_then_nothing_is_said(
     asked: list[object], swarm: Ended
 ) -> None:
@@ -431,6 +436,7 @@ def test_a_part_that_is_not_what_it_was_is_found_when_a_client_reads_it(swarm: E
     assert len(swarm.holders(0)) == 2
 
 
+@pytest.mark.slow
 def test_of_a_job_that_ends_well_nothing_is_said_until_a_holder_goes(
     asked: list[object], swarm: Ended
 ) -> None:
@@ -447,6 +453,7 @@ def test_of_a_job_that_ends_well_nothing_is_said_until_a_holder_goes(
     assert swarm.result_through(swarm.nodes["d"]) == PARTS
 
 
+@pytest.mark.slow
 def test_when_all_copies_are_there_again_all_are_quiet(asked: list[object], swarm: Ended) -> None:
     swarm.run(SETTLED_S)
     swarm.crash("a", wipe=True)

@@ -113,10 +113,12 @@ def test_files_counters_and_prints_are_the_same(tmp_path: Path, options: dict[st
     assert processes_for_same_result(tmp_path, MANY_TYPES, **options) > 2
 
 
+@pytest.mark.slow
 def test_a_fresh_job_is_cut_too(tmp_path: Path) -> None:
     assert processes_for_same_result(tmp_path, MANY_TYPES + "options = {'fresh': True}") > 2
 
 
+@pytest.mark.slow
 def test_a_partition_that_is_streamed_is_cut_in_windows(tmp_path: Path) -> None:
     source = "if in_child:\n    attempt.memory_needed = reducing.memory_needed = lambda runs: 1 << 28\n"
     assert processes_for_same_result(tmp_path, source + MANY_TYPES, memory_bytes=1 << 29) > 2
@@ -141,6 +143,7 @@ def test_equal_values_are_packed_alike_whether_or_not_they_are_one_object() -> N
     assert pack_column([0.0, -0.0, 0.0]) != pack_column([0.0] * 3)
 
 
+@pytest.mark.slow
 def test_setup_and_teardown_run_once_and_copies_see_what_setup_made(tmp_path: Path) -> None:
     source = """
 def setup():
