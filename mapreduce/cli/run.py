@@ -29,7 +29,7 @@ from mapreduce.cli.console import (
 )
 from mapreduce.cli.options import InputsArgument, JobArgument, check_output_options, job_flags, options_from
 from mapreduce.errors import InputError, OutputError
-from mapreduce.inputs.streams import is_url
+from mapreduce.inputs.names import is_url
 from mapreduce.job import Job
 from mapreduce.loading import code as loading
 from mapreduce.loading import finding

@@ -21,7 +21,9 @@ from mapreduce.columns.rows import missing_column
 from mapreduce.columns.schemas import beyond_int64, conformed, empty_table, imported, unified, with_unsigned
 from mapreduce.context import task
 from mapreduce.errors import BadValue, InputError
-from mapreduce.inputs.streams import codec_of, one_line, open_stored, reading, shown
+from mapreduce.inputs.failures import reading
+from mapreduce.inputs.names import codec_of, one_line, shown
+from mapreduce.inputs.streams import open_stored
 from mapreduce.outputs.part_writing import writing
 from mapreduce.plan import Split
 from mapreduce.readers.folders import folder_columns, folder_values

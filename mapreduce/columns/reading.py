@@ -20,7 +20,7 @@ from mapreduce.columns.conversion import ARROW_TYPES, columns_of, records_of, ta
 from mapreduce.columns.parsing import ParsedTable, TableParser, parse_json, parse_lines
 from mapreduce.columns.schemas import conformed, unified
 from mapreduce.errors import BadValue, InputError
-from mapreduce.inputs.streams import shown
+from mapreduce.inputs.names import shown
 from mapreduce.plan import Split
 from mapreduce.readers import Text
 from mapreduce.readers.batches import Batch

@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 from mapreduce.engines.backend import Backend, ClusterUnavailable
 from mapreduce.engines.install_hint import install_hint
 from mapreduce.errors import UsageError
-from mapreduce.inputs.streams import one_line
+from mapreduce.inputs.names import one_line
 from mapreduce.loading.pickles import opened
 from membership.features import RELEASE
 

@@ -16,7 +16,7 @@ from distributed import Client
 
 from mapreduce.engines.backend import CONNECT_TIMEOUT_S, ClusterUnavailable
 from mapreduce.errors import UsageError
-from mapreduce.inputs.streams import one_line
+from mapreduce.inputs.names import one_line
 
 
 class DaskBackend:

@@ -37,8 +37,8 @@ from mapreduce.engines.lock_use import refuse_locks
 from mapreduce.engines.messages import HEARTBEAT, Call, Manifest, Outcome, Status, status_name
 from mapreduce.engines.store import unique_name
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError
+from mapreduce.inputs.names import is_url, one_line
 from mapreduce.inputs.planning import Source
-from mapreduce.inputs.streams import is_url, one_line
 from mapreduce.job import Job
 from mapreduce.loading.code import Code
 from mapreduce.plan import Split

@@ -18,8 +18,8 @@ from mapreduce.engines.store import Store, open_store, unique_name
 from mapreduce.engines.worker import fingerprint
 from mapreduce.errors import EnvironmentFailed, UsageError
 from mapreduce.inputs.identities import local_file
+from mapreduce.inputs.names import shown
 from mapreduce.inputs.planning import Source
-from mapreduce.inputs.streams import shown
 from mapreduce.loading.code import Code, is_installed
 from mapreduce.machine import MIN_MEMORY_BYTES
 

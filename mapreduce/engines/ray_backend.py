@@ -21,7 +21,7 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from mapreduce.engines.backend import CONNECT_TIMEOUT_S, ClusterUnavailable
 from mapreduce.errors import UsageError
-from mapreduce.inputs.streams import one_line
+from mapreduce.inputs.names import one_line
 
 
 class RayBackend:

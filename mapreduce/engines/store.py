@@ -16,7 +16,7 @@ from hashlib import blake2b
 from typing import Any, BinaryIO
 
 from mapreduce.errors import EnvironmentFailed
-from mapreduce.inputs.streams import is_url, one_line, shown
+from mapreduce.inputs.names import is_url, one_line, shown
 
 CHUNK_BYTES = 8 << 20
 

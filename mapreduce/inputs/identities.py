@@ -42,7 +42,7 @@ from typing import NamedTuple
 
 import xxhash
 
-from mapreduce.inputs.streams import is_url
+from mapreduce.inputs.names import is_url
 from mapreduce.plan import IDENTIFIED
 
 __all__ = [

@@ -19,8 +19,8 @@ import stat
 from typing import NamedTuple
 
 from mapreduce.errors import InputError
+from mapreduce.inputs.names import shown
 from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
-from mapreduce.inputs.streams import shown
 
 __all__ = ["LocalFile", "has_magic", "local_files"]
 

@@ -16,27 +16,20 @@ from typing import TYPE_CHECKING, BinaryIO, Self
 from mapreduce.errors import InputError
 from mapreduce.inputs.compression import HEAD_BYTES, READ_BYTES, decompressed
 from mapreduce.inputs.failures import reading
-from mapreduce.inputs.names import PIECES, codec_of, is_remote, is_url, one_line, shown
+from mapreduce.inputs.names import PIECES, codec_of, is_url, shown
 
 if TYPE_CHECKING:
     from mapreduce.inputs.sniffing import Refused
 
 __all__ = [
-    "HEAD_BYTES",
     "TextFile",
     "can_be_entered",
-    "codec_of",
     "first_bytes",
     "is_plain_text",
-    "is_remote",
-    "is_url",
     "may_be_text",
-    "one_line",
     "open_source",
     "open_stored",
     "open_text",
-    "reading",
-    "shown",
     "small_file",
 ]
 

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from typing import Any, BinaryIO, Protocol
 
 from mapreduce.errors import EnvironmentFailed
-from mapreduce.inputs.streams import shown
+from mapreduce.inputs.names import shown
 
 __all__ = ["Packer", "packer_of", "write_columns", "write_encoded", "write_part", "writing"]
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 
 from mapreduce.errors import OutputError
-from mapreduce.inputs.streams import is_url, shown
+from mapreduce.inputs.names import is_url, shown
 from mapreduce.outputs.publishing import Output, OutputDirectory, Place
 from mapreduce.outputs.styles import PARQUET, Style
 

@@ -32,7 +32,7 @@ from typing import Protocol
 from mapreduce.durable import sync_directory
 from mapreduce.errors import OutputError
 from mapreduce.failpoints import failpoint
-from mapreduce.inputs.streams import is_url, shown
+from mapreduce.inputs.names import is_url, shown
 from mapreduce.outputs.part_writing import write_part, writing
 
 __all__ = ["Output", "OutputDirectory", "Place", "part_name", "write_part", "writing"]

@@ -25,7 +25,7 @@ from contextlib import suppress
 from xxhash import xxh3_128_hexdigest
 
 from mapreduce.errors import EnvironmentFailed, OutputError
-from mapreduce.inputs.streams import shown
+from mapreduce.inputs.names import shown
 from mapreduce.outputs.publishing import SUCCESS, TEMPORARY, OutputDirectory
 
 __all__ = ["ReplacedDirectory"]

@@ -25,7 +25,8 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, BinaryIO, ClassVar, overload
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.inputs.streams import can_be_entered, is_remote, open_source, open_text, small_file
+from mapreduce.inputs.names import is_remote
+from mapreduce.inputs.streams import can_be_entered, open_source, open_text, small_file
 from mapreduce.plan import Split
 from mapreduce.readers.lines import (
     MAX_RECORD_BYTES,

@@ -21,7 +21,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, TextIO
 
 from mapreduce.errors import InputError, OutputError
-from mapreduce.inputs.streams import one_line
+from mapreduce.inputs.names import one_line
 
 if TYPE_CHECKING:
     from mapreduce.readers.batches import Batch

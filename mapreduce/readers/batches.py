@@ -18,7 +18,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from mapreduce.errors import InputError, JobDefinitionError
-from mapreduce.inputs.streams import codec_of, is_url, open_text, shown
+from mapreduce.inputs.names import codec_of, is_url, shown
+from mapreduce.inputs.streams import open_text
 
 # How far into a file its lines are counted to name a record by line, plain and compressed.
 COUNTED_BYTES = 1 << 30

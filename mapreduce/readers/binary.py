@@ -12,7 +12,10 @@ from itertools import chain
 from typing import Any, BinaryIO, ClassVar
 
 from mapreduce.errors import InputError, JobDefinitionError
-from mapreduce.inputs.streams import HEAD_BYTES, open_source, reading, shown
+from mapreduce.inputs.compression import HEAD_BYTES
+from mapreduce.inputs.failures import reading
+from mapreduce.inputs.names import shown
+from mapreduce.inputs.streams import open_source
 from mapreduce.plan import Split
 from mapreduce.readers.batches import Batch, ListBatch
 from mapreduce.readers.lines import MAX_RECORD_BYTES, check_positive, codec_name, not_decodable

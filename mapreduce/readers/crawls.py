@@ -15,7 +15,8 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from mapreduce.errors import InputError, JobDefinitionError, JobError
-from mapreduce.inputs.streams import one_line, open_text, shown
+from mapreduce.inputs.names import one_line, shown
+from mapreduce.inputs.streams import open_text
 from mapreduce.plan import Split
 from mapreduce.readers.batches import Batch, ListBatch
 from mapreduce.readers.lines import MAX_RECORD_BYTES, check_positive

@@ -15,7 +15,8 @@ from collections.abc import Iterator
 from typing import Any, BinaryIO
 
 from mapreduce.errors import InputError, JobDefinitionError
-from mapreduce.inputs.streams import reading, shown
+from mapreduce.inputs.failures import reading
+from mapreduce.inputs.names import shown
 from mapreduce.plan import Split
 from mapreduce.readers.batches import Batch
 from mapreduce.readers.lines import not_decodable, without_marks

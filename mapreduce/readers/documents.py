@@ -20,7 +20,9 @@ from json import JSONDecodeError, JSONDecoder
 from typing import Any, ClassVar
 
 from mapreduce.errors import InputError
-from mapreduce.inputs.streams import open_text, reading, shown
+from mapreduce.inputs.failures import reading
+from mapreduce.inputs.names import shown
+from mapreduce.inputs.streams import open_text
 from mapreduce.plan import Split
 from mapreduce.readers.batches import Batch, ListBatch
 from mapreduce.readers.lines import MAX_RECORD_BYTES, check_positive, codec_name, not_decodable

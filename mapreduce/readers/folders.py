@@ -14,7 +14,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from mapreduce.errors import InputError
-from mapreduce.inputs.streams import shown
+from mapreduce.inputs.names import shown
 from mapreduce.readers.field_types import NOT_CONVERTIBLE, converted
 
 _FOLDER = re.compile(r"([^=?&]+)=(.*)", re.DOTALL)

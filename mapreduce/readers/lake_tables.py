@@ -17,10 +17,9 @@ from typing import Any
 from urllib.parse import unquote
 
 from mapreduce.errors import InputError
-from mapreduce.inputs.names import without_secrets
+from mapreduce.inputs.names import is_url, one_line, shown, without_secrets
 from mapreduce.inputs.planning import Source
 from mapreduce.inputs.remarks import Remark, Remarks
-from mapreduce.inputs.streams import is_url, one_line, shown
 from mapreduce.readers.folders import folder_columns, folder_type
 
 DELTA, ICEBERG, HUDI = "Delta", "Iceberg", "Hudi"

@@ -16,7 +16,9 @@ from operator import itemgetter
 from typing import Any, BinaryIO, ClassVar
 
 from mapreduce.errors import InputError, JobDefinitionError
-from mapreduce.inputs.streams import first_bytes, one_line, open_source, open_text, reading, shown
+from mapreduce.inputs.failures import reading
+from mapreduce.inputs.names import one_line, shown
+from mapreduce.inputs.streams import first_bytes, open_source, open_text
 from mapreduce.outputs.formats import FORMATS, MSGPACK_PAIR, format_by_content, format_by_ending
 from mapreduce.plan import Split
 from mapreduce.readers import Text

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from mapreduce.errors import InputError, JobDefinitionError
-from mapreduce.inputs.streams import shown
+from mapreduce.inputs.names import shown
 from mapreduce.readers.batches import Batch
 from mapreduce.readers.field_types import (
     NOT_CONVERTIBLE,

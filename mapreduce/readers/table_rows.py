@@ -27,7 +27,7 @@ from typing import Any, Protocol
 
 from mapreduce.context import task
 from mapreduce.errors import InputError
-from mapreduce.inputs.streams import shown
+from mapreduce.inputs.names import shown
 from mapreduce.readers.batches import Batch
 from mapreduce.readers.headers import Beginning
 from mapreduce.readers.headers import Row as Fields

@@ -25,7 +25,8 @@ from typing import ClassVar
 
 from mapreduce.context import task
 from mapreduce.errors import InputError, JobDefinitionError
-from mapreduce.inputs.streams import first_bytes, is_remote, shown
+from mapreduce.inputs.names import is_remote, shown
+from mapreduce.inputs.streams import first_bytes
 from mapreduce.plan import Split
 from mapreduce.readers import Text
 from mapreduce.readers.batches import Batch, selected

@@ -15,9 +15,9 @@ from typing import Any
 from mapreduce import readers
 from mapreduce.columns.rows import missing_column
 from mapreduce.errors import InputError, JobDefinitionError
+from mapreduce.inputs.names import shown
 from mapreduce.inputs.planning import Source
 from mapreduce.inputs.remarks import Remarks
-from mapreduce.inputs.streams import shown
 from mapreduce.job import Job, Step
 from mapreduce.plan import Split
 from mapreduce.readers.folders import folder_columns, folder_type

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 
 from mapreduce.inputs.identities import UNPROVEN, Identified, Verdict, compare
-from mapreduce.inputs.streams import is_url, shown
+from mapreduce.inputs.names import is_url, shown
 from mapreduce.tasks.orders import CheckOrder, InPlaceFiles, Order, TaskError
 
 __all__ = ["refusal_of_job", "refusal_of_task"]

@@ -14,7 +14,7 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from mapreduce.inputs.streams import is_url
+from mapreduce.inputs.names import is_url
 from mapreduce.report.job_report import check_reports, is_page, write_bad_records, write_report
 from mapreduce.specs.options import JobOptions, output_style
 from p2p.client.jobs import ID_CHARS, JobClient, JobEvent, JobHandle

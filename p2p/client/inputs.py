@@ -25,11 +25,12 @@ import xxhash
 from msgspec import structs
 
 from mapreduce.errors import InputError
+from mapreduce.inputs.names import codec_of, is_url, shown
 from mapreduce.inputs.pieces import Piece, pieces_path
 from mapreduce.inputs.planned import reading_split
 from mapreduce.inputs.planning import Source
 from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
-from mapreduce.inputs.streams import codec_of, is_url, open_stored, shown
+from mapreduce.inputs.streams import open_stored
 from mapreduce.plain_text import size_text
 from mapreduce.plan import SAMPLE_SPLIT_BYTES, Split
 from mapreduce.specs.building import SubmitOptions

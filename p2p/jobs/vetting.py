@@ -23,7 +23,7 @@ from typing import NamedTuple
 from mapreduce.errors import JobError
 from mapreduce.failpoints import failpoint
 from mapreduce.inputs.identities import Identified
-from mapreduce.inputs.streams import is_url
+from mapreduce.inputs.names import is_url
 from mapreduce.protocol.outcome import FailureKind
 from mapreduce.protocol.record import Failure
 from mapreduce.protocol.report_limits import MAX_MESSAGE_CHARS, plain

@@ -16,7 +16,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from mapreduce.errors import EnvironmentFailed, InputError
-from mapreduce.inputs.streams import codec_of, open_source, reading
+from mapreduce.inputs.failures import reading
+from mapreduce.inputs.names import codec_of
+from mapreduce.inputs.streams import open_source
 
 COMPRESS: dict[str, Callable[[bytes], bytes]] = {
     ".gz": gzip.compress,

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 import xxhash
 
+from mapreduce.inputs.names import codec_of, is_url
 from mapreduce.inputs.pieces import BlockDamaged, BlockNotHere, Piece, pieces_path
-from mapreduce.inputs.streams import codec_of, is_url, open_source
+from mapreduce.inputs.streams import open_source
 
 DATA = random.Random(5).randbytes(1_000)
 

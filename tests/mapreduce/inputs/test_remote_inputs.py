@@ -19,10 +19,11 @@ import pytest
 from mapreduce import Text
 from mapreduce.errors import InputError
 from mapreduce.inputs import retries
+from mapreduce.inputs.names import shown
 from mapreduce.inputs.planning import Source, expand, plan_splits
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.inputs.remote import can_be_reached, file_system
-from mapreduce.inputs.streams import open_source, shown
+from mapreduce.inputs.streams import open_source
 from tests.mapreduce.web_server import Web, web_server
 
 LINES = [f"line {number} {'x' * (number % 50)}" for number in range(30_000)]

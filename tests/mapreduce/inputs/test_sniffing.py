@@ -13,8 +13,9 @@ import zlib
 import pytest
 import zstandard
 
+from mapreduce.inputs.compression import HEAD_BYTES
 from mapreduce.inputs.sniffing import Encoded, Packed, Refused, sniff
-from mapreduce.inputs.streams import HEAD_BYTES, is_plain_text
+from mapreduce.inputs.streams import is_plain_text
 from mapreduce.readers.guessing import advice
 
 
