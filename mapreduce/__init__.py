@@ -9,9 +9,9 @@ from __future__ import annotations
 TYPE_CHECKING = False  # of `typing`, which takes longer to import than all that is here
 if TYPE_CHECKING:
     from mapreduce import steps
+    from mapreduce.backends.backend import ClusterUnavailable
     from mapreduce.columns.table import Table
     from mapreduce.context import task
-    from mapreduce.engines.backend import ClusterUnavailable
     from mapreduce.errors import (
         BadKey,
         BadValue,

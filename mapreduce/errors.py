@@ -88,7 +88,7 @@ _TOO_MANY_FILES = (errno.EMFILE, errno.ENFILE)
 _TOO_MANY_PROCESSES = (errno.EAGAIN, errno.ENOMEM)
 
 
-def told(error: OSError) -> str:
+def describe_os_error(error: OSError) -> str:
     """Describe an error of the operating system in one line: the cause, the file and a remedy."""
     where = f" ({error.filename})" if error.filename else ""
     remedy = ""

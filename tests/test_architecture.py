@@ -32,13 +32,13 @@ BELOW = {
 LAYERS = {
     "membership": ("consensus", "probing", "swim"),
     "mapreduce": (
-        *("compiled", "traces"),
+        *("system", "compiled", "traces"),
         *("inputs", "values", "loading", "shuffle", "outputs", "readers", "columns", "steps"),
         *("specs", "protocol", "report", "copies", "leader"),
-        *("streaming", "mrjobs", "tasks", "engines", "local", "cli", "worker"),
+        *("streaming", "mrjobs", "tasks", "backends", "local", "cli", "worker"),
     ),
     "p2p": (
-        *("messages", "storage", "tasks", "transport", "transfers", "engine", "files", "jobs", "answers"),
+        *("messages", "storage", "tasks", "transport", "transfers", "core", "files", "jobs", "answers"),
         *("traces", "metrics", "peer", "process", "client", "hosts", "dashboard", "cli", "public"),
     ),
 }

@@ -31,8 +31,8 @@ import click
 
 from mapreduce.cli import settings
 from mapreduce.errors import EnvironmentFailed, Interrupted, UsageError
-from mapreduce.interrupts import INTERRUPTED, Interruption, wait_for_exec
-from mapreduce.plain_text import plain, plain_lines
+from mapreduce.system.interrupts import INTERRUPTED, Interruption, wait_for_exec
+from mapreduce.system.plain_text import plain, plain_lines
 
 DONE, FAILED = 0, 1
 UNREAD = 128 + signal.SIGPIPE  # what a shell says of a command that died because nobody read its output

@@ -199,7 +199,7 @@ def _terminal_for_tasks(is_inline: bool) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _private_directory(parent: str | os.PathLike[str] | None) -> Iterator[str]:
-    from mapreduce.work_directory import WorkDirectory
+    from mapreduce.system.work_directory import WorkDirectory
 
     work = WorkDirectory(parent)
     try:

@@ -26,7 +26,7 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from mapreduce.errors import UsageError
-from mapreduce.spelling import closest
+from mapreduce.system.spelling import closest
 
 ENVIRONMENT_PREFIX = "RINGREDUCE_"
 SETTINGS_FILE = "ringreduce.toml"

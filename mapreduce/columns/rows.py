@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from mapreduce.errors import JobDefinitionError
 from mapreduce.shuffle.run_format import ROWS_CODEC
-from mapreduce.spelling import closest
+from mapreduce.system.spelling import closest
 from mapreduce.values.columns import pack_column, short_repr, unpack_column
 
 Names = tuple[str, ...]

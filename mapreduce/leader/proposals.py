@@ -35,7 +35,7 @@ from mapreduce.protocol.changes import (
 )
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.record import EventRecord, Failure, JobRecord, StageKind
-from mapreduce.protocol.report_limits import told
+from mapreduce.protocol.report_limits import reportable_failure
 from mapreduce.protocol.stages import StageGraph
 from membership.view import NodeId, View
 
@@ -97,7 +97,7 @@ class Proposals:
         """Fail the job; return False if its end is already decided."""
         if self.final_change is not None:
             return False
-        self.final_change = Fail(failure=told(failure), at_s=now + self.wall_offset_s)
+        self.final_change = Fail(failure=reportable_failure(failure), at_s=now + self.wall_offset_s)
         return True
 
     def cancel(self, by: str, now: float) -> bool:

@@ -46,7 +46,7 @@ from mapreduce.errors import JobDefinitionError
 from mapreduce.job import Job
 from mapreduce.loading.pickles import opened
 from mapreduce.loading.user_frames import near_path
-from mapreduce.spelling import closest
+from mapreduce.system.spelling import closest
 
 JOB_MODULE = "__ringreduce_job__"
 MAIN = "__main__"

@@ -38,7 +38,7 @@ from mapreduce.loading.code import (
 )
 from mapreduce.loading.parameters import REQUIRED, arguments_of, typed, typed_params
 from mapreduce.loading.relative_paths import beside
-from mapreduce.spelling import closest
+from mapreduce.system.spelling import closest
 
 _EXAMPLES = "mapreduce.examples"
 _EXAMPLES_DIRECTORY = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "examples")

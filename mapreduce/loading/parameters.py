@@ -13,7 +13,7 @@ from typing import Any
 
 from mapreduce.errors import JobDefinitionError
 from mapreduce.job import Job
-from mapreduce.spelling import closest
+from mapreduce.system.spelling import closest
 
 REQUIRED = object()
 """Stands for the default of an argument that has none."""

@@ -17,8 +17,8 @@ from mapreduce.shuffle.run_format import read_payloads
 from mapreduce.values.columns import short_repr
 
 if TYPE_CHECKING:
+    from mapreduce.system.work_directory import WorkDirectory
     from mapreduce.traces.trace import JobTrace
-    from mapreduce.work_directory import WorkDirectory
 
 __all__ = ["LocalResult"]
 

@@ -1,7 +1,7 @@
 """The embedded engine: a job on this machine's cores, without any peer.
 
 `run` checks what is asked, packs the job, and gives it to `mapreduce.local.engine` with a private directory
-for everything between input and output (`mapreduce.work_directory`).  What goes wrong with the machine
+for everything between input and output (`mapreduce.system.work_directory`).  What goes wrong with the machine
 becomes an error that says so; whatever goes wrong, nothing of the output is left.
 
 Shell: the embedded engine.
@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from mapreduce.columns.checks import reads_named_columns
-from mapreduce.errors import EnvironmentFailed, InputError, UsageError, told
+from mapreduce.errors import EnvironmentFailed, InputError, UsageError, describe_os_error
 from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job
@@ -25,7 +25,6 @@ from mapreduce.loading.relative_paths import side_file_paths
 from mapreduce.local.engine import Engine
 from mapreduce.local.notebook import shown_in_notebook
 from mapreduce.local.results import LocalResult
-from mapreduce.machine import MIN_MEMORY_BYTES, room_for_tasks, usable_cores
 from mapreduce.outputs.places import place_of
 from mapreduce.report.job_report import check_reports, is_page, write_report
 from mapreduce.report.result import Result
@@ -38,10 +37,11 @@ from mapreduce.specs.options import (
     output_style,
     without_effect,
 )
-from mapreduce.work_directory import WorkDirectory
+from mapreduce.system.machine import MIN_MEMORY_BYTES, room_for_tasks, usable_cores
+from mapreduce.system.work_directory import WorkDirectory
 
 if TYPE_CHECKING:
-    from mapreduce.engines.executor import ClusterExecutor
+    from mapreduce.backends.executor import ClusterExecutor
     from mapreduce.outputs.publishing import Output
 
 _T = TypeVar("_T")
@@ -83,7 +83,7 @@ def _check_request(job: Job, inputs: Sequence[str], options: RunOptions) -> None
 def _cluster(job: Job, options: RunOptions) -> ClusterExecutor | None:
     if options["on"] is None:
         return None
-    from mapreduce.engines.executor import ClusterExecutor
+    from mapreduce.backends.executor import ClusterExecutor
 
     return ClusterExecutor(
         options["on"],
@@ -131,7 +131,7 @@ def _work_directory(parent: str | os.PathLike[str] | None) -> Iterator[WorkDirec
         if isinstance(error, _CallbackFailed):
             raise error.error from None
         if isinstance(error, OSError):
-            raise EnvironmentFailed(told(error)) from error
+            raise EnvironmentFailed(describe_os_error(error)) from error
         raise
 
 

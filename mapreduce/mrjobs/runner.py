@@ -32,7 +32,7 @@ from mapreduce.mrjobs.tasks import MapTask, ReduceTask, counters_by_step, value_
 from mapreduce.streaming.inputs import Lines, WholeFiles
 from mapreduce.streaming.shipping import JobFiles
 from mapreduce.streaming.tasks import TaskSetup
-from mapreduce.work_directory import WorkDirectory
+from mapreduce.system.work_directory import WorkDirectory
 
 __all__ = ["MRJobRunner"]
 

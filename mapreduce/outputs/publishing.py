@@ -29,11 +29,11 @@ import shutil
 from contextlib import suppress
 from typing import Protocol
 
-from mapreduce.durable import sync_directory
 from mapreduce.errors import OutputError
-from mapreduce.failpoints import failpoint
 from mapreduce.inputs.names import is_url, shown
 from mapreduce.outputs.part_writing import write_part, writing
+from mapreduce.system.durable import sync_directory
+from mapreduce.system.failpoints import failpoint
 
 __all__ = ["Output", "OutputDirectory", "Place", "part_name", "write_part", "writing"]
 

@@ -28,7 +28,7 @@ from mapreduce.inputs.remote import file_system
 from mapreduce.inputs.remote_files import protocols_of
 from mapreduce.inputs.retries import is_transient, with_retries
 from mapreduce.outputs.publishing import SUCCESS, TEMPORARY, part_name
-from mapreduce.work_directory import WorkDirectory
+from mapreduce.system.work_directory import WorkDirectory
 
 __all__ = ["UrlDirectory"]
 

@@ -23,7 +23,7 @@ __all__ = [
     "exceeded_limit",
     "in_messages",
     "plain",
-    "told",
+    "reportable_failure",
 ]
 
 MAX_MESSAGE_CHARS = 16 << 10
@@ -47,7 +47,7 @@ def plain(text: str, most_chars: int) -> str:
     return shown
 
 
-def told(failure: Failure) -> Failure:
+def reportable_failure(failure: Failure) -> Failure:
     """Shorten a failure so that it can be sent and recorded, keeping the end of its traceback."""
     return replace(
         failure,

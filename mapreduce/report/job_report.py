@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import EnvironmentFailed, OutputError
-from mapreduce.plain_text import counted, plain, plain_lines, size_text
+from mapreduce.system.plain_text import counted, plain, plain_lines, size_text
 
 if TYPE_CHECKING:
     from mapreduce.traces.trace import JobTrace

@@ -15,8 +15,8 @@ import json
 from collections.abc import Sequence
 from pathlib import Path
 
-from mapreduce.plain_text import plain
 from mapreduce.report.model import page_data
+from mapreduce.system.plain_text import plain
 from mapreduce.traces.trace import JobTrace
 
 __all__ = ["document", "report_html"]

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, TextIO
 
-from mapreduce.plain_text import plain, plain_lines, size_text
+from mapreduce.system.plain_text import plain, plain_lines, size_text
 
 if TYPE_CHECKING:
     from rich.console import Console

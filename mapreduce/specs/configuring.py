@@ -15,7 +15,7 @@ from mapreduce.inputs.planning import paths_of
 from mapreduce.job import Job, Step
 from mapreduce.loading.code import Code, pack, repack
 from mapreduce.loading.parameters import check_param_names
-from mapreduce.spelling import closest
+from mapreduce.system.spelling import closest
 
 if TYPE_CHECKING:
     from mapreduce.specs.options import JobOptions

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, TypeAlias
 from mapreduce.errors import UsageError
 from mapreduce.outputs.styles import COMPRESSIONS, OUT_FORMATS, Style, style_of
 from mapreduce.plan import DEFAULT_REPLICAS, DEFAULT_SPLIT_BYTES, DEFAULT_TTL_S
-from mapreduce.spelling import closest
+from mapreduce.system.spelling import closest
 
 if TYPE_CHECKING:
     import os

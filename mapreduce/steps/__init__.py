@@ -17,7 +17,6 @@ from mapreduce.columns import has_arrow
 from mapreduce.columns.rows import names_of
 from mapreduce.errors import JobDefinitionError
 from mapreduce.job import Job, Mapper, Step, identity
-from mapreduce.spelling import closest
 from mapreduce.steps.inputs import SideReaders, has_fixed_columns, narrowed, undeclared
 from mapreduce.steps.operations import (
     FUNCTIONS,
@@ -29,6 +28,7 @@ from mapreduce.steps.operations import (
     Operation,
     Top,
 )
+from mapreduce.system.spelling import closest
 
 if TYPE_CHECKING:
     from mapreduce.inputs.planning import Reader

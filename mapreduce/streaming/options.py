@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from mapreduce.errors import UsageError
-from mapreduce.spelling import closest
 from mapreduce.streaming.properties import new_name
+from mapreduce.system.spelling import closest
 
 __all__ = ["CommandLine", "parse"]
 

@@ -33,7 +33,7 @@ from typing import Any, BinaryIO, cast
 import mapreduce.outputs.formats
 import mapreduce.outputs.styles  # noqa: F401  # nearly every job needs both, and a child that starts has time
 from mapreduce import compiled
-from mapreduce.errors import EnvironmentFailed, JobError, told
+from mapreduce.errors import EnvironmentFailed, JobError, describe_os_error
 from mapreduce.job import Job
 from mapreduce.loading.code import Code, unpack
 from mapreduce.tasks.attempts.running import run_order
@@ -151,7 +151,10 @@ def _copied(place: _Place, order: Order, run: Callable[[], bytes]) -> bytes:
     except OSError as error:
         return pack_report(
             TaskError(
-                task=order.task, attempt=order.attempt, kind=EnvironmentFailed.__name__, message=told(error)
+                task=order.task,
+                attempt=order.attempt,
+                kind=EnvironmentFailed.__name__,
+                message=describe_os_error(error),
             )
         )
 

@@ -16,7 +16,7 @@ import os
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from mapreduce.excerpts import Excerpt
+from mapreduce.system.excerpts import Excerpt
 
 __all__ = ["MAX_TASK_OUTPUT_BYTES", "SHOWN_OUTPUT_BYTES", "ChildOutput", "Printed"]
 

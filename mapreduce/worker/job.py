@@ -55,7 +55,7 @@ from mapreduce.protocol.messages import (
     Working,
 )
 from mapreduce.protocol.record import Failure
-from mapreduce.protocol.report_limits import exceeded_limit, plain, told
+from mapreduce.protocol.report_limits import exceeded_limit, plain, reportable_failure
 from mapreduce.protocol.stages import StageGraph
 from mapreduce.specs.job_sizes import is_small
 from mapreduce.specs.spec import JobPlan
@@ -361,7 +361,7 @@ class WorkerJob:
             stage=self._stage.index,
             task=held.task,
             attempt=attempt,
-            failure=told(failure),
+            failure=reportable_failure(failure),
             missing=tuple(missing),
         )
         self._reports.failed(failed, now)

@@ -17,11 +17,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mapreduce.failpoints import failpoint
+from mapreduce.system.failpoints import failpoint
 from membership.view import NodeId
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.table import JobTable
 from p2p.jobs.knowledge import MAX_ROWS, FinalRecords, JobKnowledge
 from p2p.jobs.result_keeper import ResultKeeper
 from p2p.jobs.views import age_s, parts_of
@@ -73,7 +73,7 @@ class Gatherings(JobPart):
         if len(self._open) > MAX_GATHERINGS:
             self._open.popitem(last=False)
         for node in sorted(gathering.waiting):
-            self._context.say(node, replace(question, number=number))
+            self._context.send(node, replace(question, number=number))
 
     def on_reply(self, reply: iq.JobsFound | iq.PartsRead, sender: NodeId, now: float) -> None:
         """Take a peer's reply."""
@@ -119,11 +119,11 @@ class JobList:
     def ask(self, ask: q.AskJobs, connection: Connection, now: float) -> None:
         """A client asks which jobs there are."""
         done = partial(self._answer, ask, connection)
-        self.gatherings.ask(self.context.here(), iq.FindJobs(number=0, prefix=ask.prefix), done, now)
+        self.gatherings.ask(self.context.member_ids(), iq.FindJobs(number=0, prefix=ask.prefix), done, now)
 
     def tell_peer(self, find: iq.FindJobs, sender: NodeId) -> None:
         """A peer asks which records this one keeps."""
-        self.context.say(
+        self.context.send(
             sender, iq.JobsFound(number=find.number, jobs=tuple(self.knowledge.rows(find.prefix)))
         )
 
@@ -181,12 +181,14 @@ class ResultQueries:
             total, rows = (-1, ()) if known is None else (known.total, known.rows)
             self.context.answer(connection, q.PartsAre(number=ask.number, total=total, rows=rows))
 
-        peers = self.keepers(ask.job) or self.context.here()
-        self.gatherings.ask(peers, question, partial(answer, self.context.here() - set(peers)), now, _knows)
+        peers = self.keepers(ask.job) or self.context.member_ids()
+        self.gatherings.ask(
+            peers, question, partial(answer, self.context.member_ids() - set(peers)), now, _knows
+        )
 
     def tell_peer(self, read: iq.ReadParts, sender: NodeId, now: float) -> None:
         """Tell a peer the holders of some parts, once the job's record is known to be chosen."""
-        self.finals.when_known(read.job, lambda: self.context.say(sender, self._holders(read)), now)
+        self.finals.when_known(read.job, lambda: self.context.send(sender, self._holders(read)), now)
 
     def _holders(self, read: iq.ReadParts) -> iq.PartsRead:
         record, plan = self.knowledge.chosen(read.job), self.table.plan(read.job)

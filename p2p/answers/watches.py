@@ -25,11 +25,11 @@ from msgspec.structs import replace
 
 from mapreduce.protocol.record import NOBODY
 from membership.view import NodeId
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.queue import EffectQueue
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.queue import EffectQueue
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.jobs.knowledge import NOBODY_ANSWERS, FinalRecords, JobKnowledge
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.views import MOVES, Waits, age_s, quorum_lost
@@ -218,7 +218,7 @@ class JobWatches(JobPart):
 
     def _whom(self, watch: _Watch) -> list[NodeId]:
         """Return the peers to ask about a job: its leader, its record keepers, or all."""
-        here = self._context.here()
+        here = self._context.member_ids()
         heard = self._table.heard.get(watch.job)
         if watch.rounds % 4 < 2:
             for leader in (watch.leader, heard.leader if heard is not None else NOBODY):
@@ -230,7 +230,7 @@ class JobWatches(JobPart):
 
     def keepers(self, job: str) -> list[NodeId]:
         """Return the peers that should know a job: its known group and its last leader."""
-        here = self._context.here()
+        here = self._context.member_ids()
         heard = self._table.heard.get(job)
         group = self._registers.group(JOB_KEY + job)
         watch = self._watches.get(job)
@@ -243,7 +243,7 @@ class JobWatches(JobPart):
 
     def _ask_about(self, watch: _Watch, question: Any) -> None:
         for node in self._whom(watch):
-            self._context.say(node, question)
+            self._context.send(node, question)
 
     def tell_peer(self, read: iq.ReadJob, sender: NodeId, now: float) -> None:
         """Answer a peer: at once, or for an ended job when its record is known to be chosen."""
@@ -251,7 +251,7 @@ class JobWatches(JobPart):
         def answer() -> None:
             leader = self._registers.leader(JOB_KEY + read.job) or NOBODY
             view = self._knowledge.view(read.job)
-            self._context.say(sender, iq.JobRead(number=read.number, job=read.job, leader=leader, view=view))
+            self._context.send(sender, iq.JobRead(number=read.number, job=read.job, leader=leader, view=view))
 
         self._finals.when_known(read.job, answer, now)
 
@@ -368,7 +368,9 @@ class JobWatches(JobPart):
 
     def _tell(self, watch: _Watch, clients: Iterable[_Client], now: float) -> None:
         view = self._dated(watch.view, now)
-        is_sure = view is not None or watch.answered.issuperset(self._context.here() - {self._context.me})
+        is_sure = view is not None or watch.answered.issuperset(
+            self._context.member_ids() - {self._context.me}
+        )
         for client in clients:
             answer = q.JobIs(number=client.number, view=view, is_sure=is_sure)
             self._context.answer(client.connection, answer)

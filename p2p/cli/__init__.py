@@ -9,7 +9,7 @@ Exit codes are those of `mapreduce.cli.console`.
 import gc
 import sys
 
-from mapreduce.interrupts import end_at_once, end_undisturbed
+from mapreduce.system.interrupts import end_at_once, end_undisturbed
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:

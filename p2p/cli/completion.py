@@ -13,7 +13,7 @@ import click
 from click.shell_completion import CompletionItem, get_completion_class
 
 from mapreduce.cli.console import Command
-from mapreduce.plain_text import plain
+from mapreduce.system.plain_text import plain
 
 __all__ = ["add_completers", "completion"]
 

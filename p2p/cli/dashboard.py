@@ -42,7 +42,7 @@ def dashboard(port: int | None, access_token_file: Path | None, **given: Any) ->
         raise UsageError("the dashboard needs starlette and uvicorn: pip install 'ringreduce[dashboard]'")
     import signal
 
-    from mapreduce.interrupts import INTERRUPTED
+    from mapreduce.system.interrupts import INTERRUPTED
     from p2p.dashboard.feeds import Feeds
     from p2p.dashboard.observer import Observer
     from p2p.dashboard.server import listen, serve

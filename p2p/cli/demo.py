@@ -23,7 +23,7 @@ from mapreduce.errors import JobError
 from mapreduce.job import Job
 from mapreduce.loading import finding
 from mapreduce.loading.code import Code
-from mapreduce.work_directory import WorkDirectory
+from mapreduce.system.work_directory import WorkDirectory
 from p2p.client.jobs import JobHandle, progress_line
 from p2p.client.local_swarm import LocalSwarm
 

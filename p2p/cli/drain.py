@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.cli.console import Command
-from mapreduce.plain_text import counted
+from mapreduce.system.plain_text import counted
 from p2p.cli.options import asked_options, key_source, same_swarm, split_addresses
 
 if TYPE_CHECKING:

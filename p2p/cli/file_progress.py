@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from typing import TextIO
 
-from mapreduce.plain_text import plain_lines, size_text
+from mapreduce.system.plain_text import plain_lines, size_text
 
 __all__ = ["FileProgress"]
 

@@ -89,7 +89,7 @@ def put(
     """
     from mapreduce.cli.console import interruptible
     from mapreduce.inputs.remarks import Remarks
-    from mapreduce.interrupts import INTERRUPTED
+    from mapreduce.system.interrupts import INTERRUPTED
     from p2p.cli.file_progress import FileProgress
     from p2p.client.local_files import named_sources
     from p2p.client.many_files import ToPut

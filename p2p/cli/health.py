@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.cli.console import Command
-from mapreduce.plain_text import plain
+from mapreduce.system.plain_text import plain
 from p2p.cli.options import key_source, peer_options, split_addresses
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 import click
 
 from mapreduce.cli.console import Guarded
-from mapreduce.spelling import closest
+from mapreduce.system.spelling import closest
 
 
 class LazyGroup(Guarded, click.Group):

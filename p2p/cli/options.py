@@ -15,7 +15,7 @@ import click
 
 from mapreduce.cli.console import Seconds
 from mapreduce.errors import UsageError
-from mapreduce.plain_text import plain
+from mapreduce.system.plain_text import plain
 
 if TYPE_CHECKING:
     from p2p.client.connection import Client

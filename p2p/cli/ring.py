@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.cli.console import Command, Size
-from mapreduce.plain_text import plain
+from mapreduce.system.plain_text import plain
 from p2p.cli.options import (
     DEFAULT_ADDRESS,
     key_options,

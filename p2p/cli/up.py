@@ -13,7 +13,7 @@ import click
 
 from mapreduce.cli.console import FAILED, Command, Size, interruptible
 from mapreduce.errors import UsageError
-from mapreduce.plain_text import plain
+from mapreduce.system.plain_text import plain
 from p2p.cli.options import key_options, key_source
 
 if TYPE_CHECKING:

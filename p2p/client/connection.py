@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from mapreduce.failpoints import around
+from mapreduce.system.failpoints import around
 from membership.view import NodeId
 from p2p.errors import NameNotResolved, NoPeerReached, RequestRefused, WireError
 from p2p.messages.client_protocol import Topic, client_wire_format

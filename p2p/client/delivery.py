@@ -143,7 +143,7 @@ def print_message(text: str) -> None:
 def run_to_end(handle: JobHandle, temp_dir: str | os.PathLike[str] | None) -> Result:
     """Wait for a job and fetch its pairs, so that the result outlives the swarm. Ctrl-C cancels the job."""
     from mapreduce.local.results import LocalResult
-    from mapreduce.work_directory import WorkDirectory
+    from mapreduce.system.work_directory import WorkDirectory
 
     try:
         result = handle.result()

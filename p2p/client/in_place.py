@@ -18,9 +18,9 @@ from msgspec.structs import replace
 from mapreduce.inputs.failures import reading
 from mapreduce.inputs.identities import UNPROVEN, Identified, identify, local_file, with_digest
 from mapreduce.inputs.planning import Source
-from mapreduce.plain_text import size_text
 from mapreduce.plan import IDENTIFIED
 from mapreduce.specs.spec import InputFile, InputSplit, JobSpec
+from mapreduce.system.plain_text import size_text
 
 __all__ = ["InPlace"]
 

@@ -31,11 +31,11 @@ from mapreduce.inputs.planned import reading_split
 from mapreduce.inputs.planning import Source
 from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
 from mapreduce.inputs.streams import open_stored
-from mapreduce.plain_text import size_text
 from mapreduce.plan import SAMPLE_SPLIT_BYTES, Split
 from mapreduce.specs.building import SubmitOptions
 from mapreduce.specs.spec import InputFile, InputSplit, JobSpec
-from mapreduce.work_directory import WorkDirectory
+from mapreduce.system.plain_text import size_text
+from mapreduce.system.work_directory import WorkDirectory
 from p2p.blocks import RING, RingPath, block_key
 from p2p.client import many_files
 from p2p.client.files import FileClient, FileUnknown

@@ -1,9 +1,9 @@
 """Runs several local peers as child processes, for experiments, tests and the demo.
 
 The first peer starts alone, because the others join through its address. They then start a few at a time and
-share the machine's cores and memory (`mapreduce.machine`). They do not outlive their parent: each holds the
-read end of a pipe and stops when it closes. On Linux the kernel also kills them, in case they are stopped or
-stuck at that moment.
+share the machine's cores and memory (`mapreduce.system.machine`). They do not outlive their parent: each
+holds the read end of a pipe and stops when it closes. On Linux the kernel also kills them, in case they are
+stopped or stuck at that moment.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from mapreduce.machine import usable_cores
+from mapreduce.system.machine import usable_cores
 from p2p.errors import PeerError
 
 __all__ = ["LocalPeers", "PeerProcess", "PeerStartFailed", "how_it_ended"]

@@ -7,7 +7,7 @@
 The peers are processes of their own, with keys of their own in a temporary directory; they end with the
 block, or with this process, however it ends.  So does the directory: a shell waits at a pipe that this
 process and all its peers hold open, and removes it when the last of them is gone, be it by SIGKILL.  Should
-the shell be killed as well, the next run on this machine removes it (`mapreduce.work_directory`).
+the shell be killed as well, the next run on this machine removes it (`mapreduce.system.work_directory`).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from mapreduce.work_directory import WorkDirectory
+from mapreduce.system.work_directory import WorkDirectory
 from p2p.client.connection import Client
 from p2p.client.local_peers import LocalPeers, PeerProcess
 from p2p.client.swarm import Swarm

@@ -183,7 +183,7 @@ class SwarmResult(Result):
     def _parsed_pairs(self) -> Iterator[Pair]:
         from mapreduce.plan import Split
         from mapreduce.readers import Pairs
-        from mapreduce.work_directory import WorkDirectory
+        from mapreduce.system.work_directory import WorkDirectory
 
         style = self._style
         reader = Pairs(format=style.format, max_record_bytes=MAX_PAIR_BYTES)

@@ -168,7 +168,7 @@ class Swarm:
             stdin_path = None
             in_memory = options["lines"] is not None or options["records"] is not None
             if in_memory or "-" in inputs:
-                from mapreduce.work_directory import WorkDirectory
+                from mapreduce.system.work_directory import WorkDirectory
 
                 directory = held.enter_context(WorkDirectory(options["temp_dir"]))
             if in_memory:

@@ -27,7 +27,7 @@ from mapreduce.copies.placement import DRAINING, holders_ring
 from membership.ring import Ring
 from membership.view import NodeId
 from p2p.blocks import attempt_of, block_of, is_file_id, places
-from p2p.engine.context import Context
+from p2p.core.context import Context
 from p2p.files.block_puts import BlockPuts
 from p2p.files.catalogue import Catalogue
 from p2p.files.job_inputs import JobInputs
@@ -170,12 +170,12 @@ class BlockKeeper:
     def on_compare(self, message: f.CompareBlocks, sender: NodeId) -> None:
         """Handle a digest of a peer's blocks."""
         if self.holdings.state(sender) != message.state:
-            self._context.say(sender, f.AskBlocks())
+            self._context.send(sender, f.AskBlocks())
 
     def tell_all(self, to: NodeId) -> None:
         """Send a peer the full list of our blocks."""
         for is_first, rows in _in_frames(self.mine):
-            self._context.say(to, f.HoldsBlocks(rows=rows, is_all=is_first))
+            self._context.send(to, f.HoldsBlocks(rows=rows, is_all=is_first))
 
     def peer_is_gone(self, node: NodeId) -> None:
         """Forget the copies of a peer that died or left."""
@@ -242,7 +242,7 @@ class BlockKeeper:
         for _, rows in _in_frames(changed):
             for member in self._context.view.ring_members:
                 if member.id != self._context.me:
-                    self._context.say(member.id, f.HoldsBlocks(rows=rows, is_all=False))
+                    self._context.send(member.id, f.HoldsBlocks(rows=rows, is_all=False))
 
     # -- copies ----------------------------------------------------------------------------------------
 
@@ -404,9 +404,9 @@ class BlockKeeper:
             self.put_goes_on(file, now)
         for member in self._context.view.ring_members:
             if member.id != self._context.me:
-                self._context.say(member.id, message)
+                self._context.send(member.id, message)
                 if moving:
-                    self._context.say(member.id, f.PutsGoOn(files=moving))
+                    self._context.send(member.id, f.PutsGoOn(files=moving))
         store = self._store
         if store.unremoved:
             self._context.warn(f"a segment cannot be removed: {store.unremoved}")

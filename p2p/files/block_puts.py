@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING
 
 from membership.view import NodeId
 from p2p.blocks import block_of, is_file_id
-from p2p.engine.context import Context
+from p2p.core.context import Context
 from p2p.messages import files as f
 from p2p.reasons import FileReason
 from p2p.storage.segment_writer import SegmentWriter

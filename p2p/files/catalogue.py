@@ -9,7 +9,7 @@ that it is not behind (`p2p.files.confirming`). Entries are small: 16 bytes per 
 
 *Precedence.* The entry with the greater (version, file) wins, so all peers agree regardless of arrival order.
 A removal is an entry too, kept for `REMOVAL_KEPT_S`, so that a returning peer does not resurrect the name. An
-expired entry (`expires_at_s`, by `p2p.engine.ring_clock`) is hidden, and is kept as long as a removal for the
+expired entry (`expires_at_s`, by `p2p.core.ring_clock`) is hidden, and is kept as long as a removal for the
 same reason. A peer that was away for longer drops what the ring has forgotten (`p2p.files.voters`). A version
 is at least the ring time in milliseconds, so the versions of a forgotten name do not begin again.
 
@@ -61,7 +61,7 @@ from dataclasses import dataclass, replace
 from hashlib import blake2b
 from math import inf
 
-from mapreduce.plain_text import is_plain
+from mapreduce.system.plain_text import is_plain
 from p2p.bounds import MAX_NAME_CHARS
 from p2p.messages.entries import Entry, NameRow
 from p2p.reasons import FileReason

@@ -16,7 +16,7 @@ import os
 from collections.abc import Iterable
 from typing import Final
 
-from mapreduce.durable import sync, sync_directory
+from mapreduce.system.durable import sync, sync_directory
 
 __all__ = ["ClaimFile"]
 

@@ -19,7 +19,7 @@ from typing import Final
 
 from membership.features import supports
 from membership.view import NodeId
-from p2p.engine.context import Context
+from p2p.core.context import Context
 from p2p.files.catalogue import Catalogue, is_forgotten, supersedes
 from p2p.messages import files as f
 from p2p.messages.entries import Entry, NameRow
@@ -89,7 +89,7 @@ class Comparisons:
         """Send entries, and the next page."""
         for name in message.names:
             if (known := self._catalogue.known(name)) is not None:
-                self._context.say(sender, f.KeepName(number=-1, entry=known))
+                self._context.send(sender, f.KeepName(number=-1, entry=known))
         if message.more_after:
             self._send_page(message.more_after, message.number, sender)
 
@@ -101,10 +101,10 @@ class Comparisons:
         self._on_page(page, sender)
         better, wanted = self._catalogue.compare(page.rows, page.after, page.last)
         for entry in better[: f.NAMES_AT_A_TIME]:
-            self._context.say(sender, f.KeepName(number=-1, entry=entry))
+            self._context.send(sender, f.KeepName(number=-1, entry=entry))
         more_after = page.last if ours is None else ""
         if wanted or more_after:
-            self._context.say(sender, f.AskNames(names=tuple(wanted), more_after=more_after))
+            self._context.send(sender, f.AskNames(names=tuple(wanted), more_after=more_after))
         if ours is not None:
             rows = {row.name: row for row in page.rows}
             ours.last, ours.wanted = page.last, {name: rows[name] for name in wanted}
@@ -157,11 +157,11 @@ class Comparisons:
     def _request_page(self, node: NodeId, ours: _Comparison, now: float) -> None:
         ours.last, ours.wanted, ours.due_at = None, {}, now + ASK_AGAIN_S
         if ours.after:
-            self._context.say(node, f.AskNames(names=(), more_after=ours.after, number=ours.number))
+            self._context.send(node, f.AskNames(names=(), more_after=ours.after, number=ours.number))
         else:
-            self._context.say(node, f.CompareNames(state=NO_STATE, number=ours.number))
+            self._context.send(node, f.CompareNames(state=NO_STATE, number=ours.number))
 
     def _send_page(self, after: str, number: int, to: NodeId) -> None:
         rows = self._catalogue.rows(after, f.NAMES_AT_A_TIME)
         last = rows[-1].name if len(rows) == f.NAMES_AT_A_TIME else ""
-        self._context.say(to, f.NamesHere(rows=tuple(rows), after=after, last=last, number=number))
+        self._context.send(to, f.NamesHere(rows=tuple(rows), after=after, last=last, number=number))

@@ -36,7 +36,7 @@ from typing import Final
 
 from mapreduce.copies.placement import DRAINING
 from membership.view import Member, NodeId, Status
-from p2p.engine.context import Context
+from p2p.core.context import Context
 from p2p.files.catalogue import REMOVAL_KEPT_S, Catalogue, supersedes
 from p2p.files.comparing import Comparisons
 from p2p.files.voter_file import VoterFile
@@ -150,7 +150,7 @@ class Confirming:
             has_more=has_more,
             partings=tuple(self.voters.partings.values()) if is_other else (),
         )
-        self._context.say(sender, answer)
+        self._context.send(sender, answer)
 
     def on_checked(self, message: f.NamesChecked, sender: NodeId, now: float) -> bool:
         """Take an answer to one of our checks; return False if nothing waits for it."""
@@ -200,11 +200,11 @@ class Confirming:
 
     def absent(self) -> list[NodeId]:
         """Return the voters of the latest known list that are not in the ring."""
-        return sorted(set(self._latest_known().nodes) - self._context.here())
+        return sorted(set(self._latest_known().nodes) - self._context.member_ids())
 
     def is_hopeless(self, now: float) -> bool:
         """Return whether no check can pass until a peer returns or an operator steps in."""
-        here, newest = self._context.here(), self._latest_known()
+        here, newest = self._context.member_ids(), self._latest_known()
         if not self.absent() or self._has_just_woken(now):
             return False
         lists = {node: self._reports[node].voters if node in self._reports else newest for node in here}
@@ -222,18 +222,18 @@ class Confirming:
         return now - self._ticked_at > PAUSED_S or now - self._woke_at < AWAKE_S
 
     def _ask(self, check: Check, now: float) -> None:
-        for node in sorted(self._context.here() - {self._context.me} - check.answers.keys()):
+        for node in sorted(self._context.member_ids() - {self._context.me} - check.answers.keys()):
             if now - check.asked_at.get(node, -inf) >= ASK_AGAIN_S:
                 check.asked_at[node] = now
                 report = self._report(node, now)
                 question = f.CheckNames(
                     number=check.number, report=report, row=check.row, prefix=check.prefix
                 )
-                self._context.say(node, question)
+                self._context.send(node, question)
 
     def _compare(self, check: Check, now: float) -> None:
         if check.to_compare and self.has_met_all(now):
-            for node in sorted(check.to_compare & self._context.here()):
+            for node in sorted(check.to_compare & self._context.member_ids()):
                 self._comparisons.want(node, now, check.number)
 
     def _counting(self, check: Check) -> dict[NodeId, VoterList]:
@@ -247,7 +247,7 @@ class Confirming:
         return {**lists, self._context.me: self.voters.own}
 
     def _has_all_answers(self, check: Check, now: float) -> bool:
-        if not check.to_compare.isdisjoint(self._context.here()):
+        if not check.to_compare.isdisjoint(self._context.member_ids()):
             return False
         alive = {member.id for member in self._context.view.alive} - {self._context.me}
         return alive <= check.answers.keys() or now - check.began_at >= SILENT_S
@@ -331,7 +331,7 @@ class Confirming:
         absent = self.absent()
         if absent:
             self.voters.own = self._latest_known()
-            self.voters.change(self._context.here())
+            self.voters.change(self._context.member_ids())
             self._context.warn(f"names: an operator has declared {', '.join(absent)} lost")
             self._changed(now)
         return absent
@@ -395,7 +395,7 @@ class Confirming:
     def _follow_ring(self, lists: dict[NodeId, VoterList], time_s: float, *, is_sole: bool) -> None:
         """Add ourselves to the list, and drop the voters that are gone."""
         nodes = set(self.voters.own.nodes or lists)
-        gone = sorted(nodes - self._context.here())
+        gone = sorted(nodes - self._context.member_ids())
         # A peer's partings must be ordered, even if they are made by peers whose clocks differ.
         earlier = [self.voters.partings[node].dropped_at_s for node in gone if node in self.voters.partings]
         time_s = max(time_s, nextafter(max(earlier, default=0.0), inf))
@@ -451,7 +451,7 @@ class Confirming:
         if self._has_news():
             self._look_around(now)
         own = self._own
-        is_comparing = own is not None and not own.to_compare.isdisjoint(self._context.here())
+        is_comparing = own is not None and not own.to_compare.isdisjoint(self._context.member_ids())
         if now >= self._due_at and not is_comparing:
             self._begin_own(now)
         for check in self._checks.values():
@@ -480,7 +480,7 @@ class Confirming:
 
     def _look_around(self, now: float) -> None:
         """Membership has news."""
-        swim, here = self._context.swim, self._context.here()
+        swim, here = self._context.swim, self._context.member_ids()
         self._seen = swim.version, frozenset(swim.closed)
         if self.is_in_touch(now) and self._passed_at >= self._woke_at:
             self._hung_up.update(swim.closed)

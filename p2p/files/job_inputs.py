@@ -20,8 +20,8 @@ from mapreduce.specs.spec import JobPlan
 from membership.features import supports
 from membership.view import NodeId
 from p2p.blocks import RingPath, block_count, is_file_id
-from p2p.engine.context import Context
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.table import JobTable
 from p2p.files.catalogue import Catalogue
 from p2p.messages.files import FILES_AT_A_TIME, FileInUse, FilesInUse
 from p2p.storage.store import Store
@@ -121,9 +121,9 @@ class JobInputs:
         }
 
     def _announce(self, rows: tuple[FileInUse, ...]) -> None:
-        for node in sorted(self._context.here() - {self._context.me}):
+        for node in sorted(self._context.member_ids() - {self._context.me}):
             for at in range(0, len(rows), FILES_AT_A_TIME):
-                self._context.say(node, FilesInUse(rows=rows[at : at + FILES_AT_A_TIME]))
+                self._context.send(node, FilesInUse(rows=rows[at : at + FILES_AT_A_TIME]))
 
 
 def _inputs_of(plan: JobPlan) -> dict[str, FileInUse]:

@@ -21,7 +21,7 @@ from functools import cache
 from hashlib import blake2b
 from typing import Final
 
-from mapreduce.durable import sync, sync_directory
+from mapreduce.system.durable import sync, sync_directory
 from p2p.errors import MalformedFrame, NewerFormat
 from p2p.messages.entries import Entry
 from p2p.messages.stored import Stored

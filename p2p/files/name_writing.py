@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import Final
 
 from membership.view import NodeId
-from p2p.engine.context import Context
+from p2p.core.context import Context
 from p2p.files import history
 from p2p.files.catalogue import Catalogue, is_forgotten, supersedes
 from p2p.files.claim_file import ClaimFile
@@ -116,7 +116,7 @@ class NameWriting:
                 answer = f.NameClaimed(
                     number=message.number, version=known.version, reason=FileReason.BUSY, is_replaced=True
                 )
-                self._context.say(sender, answer)
+                self._context.send(sender, answer)
                 continue
             is_late = known is not None and 0 < message.removes_version < known.version
             reason, version = self._catalogue.claim(
@@ -137,7 +137,7 @@ class NameWriting:
                 earlier=earlier,
                 has_whole_history=is_whole,
             )
-            self._context.say(sender, answer)
+            self._context.send(sender, answer)
 
     def _note(self, granted: Sequence[tuple[str, str, int]], now: float) -> bool:
         """Persist claims, or release them if that fails."""
@@ -183,7 +183,7 @@ class NameWriting:
             if message.number >= 0:
                 error = failed.get(name)
                 why = reason or (f"{error.strerror or error}" if error is not None else "")
-                self._context.say(sender, f.NameKept(number=message.number, reason=why))
+                self._context.send(sender, f.NameKept(number=message.number, reason=why))
         if messages:
             self.tidy_claims(now)
 

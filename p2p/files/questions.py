@@ -18,7 +18,7 @@ from math import inf
 from typing import Any, Final, assert_never
 
 from membership.view import NodeId
-from p2p.engine.context import Context
+from p2p.core.context import Context
 from p2p.files.catalogue import INPUTS
 from p2p.files.catching_up import CatchingUp
 from p2p.files.confirming import Check, Confirming

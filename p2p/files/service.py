@@ -24,10 +24,10 @@ from msgspec.structs import replace
 from mapreduce.copies.placement import DRAINING, FAILING, FULL, why_no_holder
 from membership.features import supports
 from membership.view import NodeId
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.service import Origin
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.service import Origin
+from p2p.core.table import JobTable
 from p2p.files import history
 from p2p.files.block_keeper import BlockKeeper
 from p2p.files.catalogue import Catalogue, why_no_name
@@ -394,7 +394,7 @@ class RingFiles(JobPart):
         for step in steps:
             match step:
                 case Told(to=to, message=message):
-                    self._context.say(to, message)
+                    self._context.send(to, message)
                 case Named(client=(connection, number), entry=entry, lacking=lacking) if lacking:
                     count = lacking.bit_count()
                     text = f"{entry.name}: no peer holds {count} of its {entry.blocks} blocks any more"
@@ -445,7 +445,7 @@ class RingFiles(JobPart):
             self._forget_old(now)
         for node in sorted(newcomers):
             if node != self._context.me:
-                self._context.say(node, f.CompareNames(state=self.catalogue.state))
+                self._context.send(node, f.CompareNames(state=self.catalogue.state))
         if now >= self._marks_at:
             self._say_marks(now)
         if self._inputs.tick(now):
@@ -456,7 +456,7 @@ class RingFiles(JobPart):
         """Whether all members follow the list of voters."""
         if self._features_version != self._context.swim.version:
             self._features_version = self._context.swim.version
-            if self._context.here():  # the last peer to leave sees no member, and must keep its list
+            if self._context.member_ids():  # the last peer to leave sees no member, and must keep its list
                 self._has_voters = supports(self._context.view, "names")
         return self._has_voters
 
@@ -523,7 +523,7 @@ class RingFiles(JobPart):
             marks[DRAINING] = "1"
         meta = tuple(sorted(marks.items()))
         if meta != self._context.swim.me.meta and not self._context.swim.stopped:
-            self._context.say_of_ourselves(meta, now)
+            self._context.set_own_meta(meta, now)
 
     def _failing(self, now: float) -> str:
         """Return the error of a failing disk, or "". A failing disk is probed periodically."""

@@ -26,9 +26,9 @@ from mapreduce.protocol.record import Failure
 from mapreduce.specs.spec import InputSplit
 from membership.view import NodeId
 from p2p.blocks import RingPath, attempt_of, block_count
-from p2p.engine.arrivals import JobArrivals
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
+from p2p.core.arrivals import JobArrivals
+from p2p.core.context import Context
+from p2p.core.part import JobPart
 from p2p.files.block_keeper import BlockKeeper
 from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store

@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec import MsgspecError, Struct, json
 
-from mapreduce.durable import write_durably
+from mapreduce.system.durable import write_durably
 from p2p.files.voters import Remembered
 
 __all__ = ["VoterFile"]

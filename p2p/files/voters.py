@@ -54,7 +54,7 @@ from typing import Final
 from msgspec import Struct
 
 from membership.view import NodeId
-from p2p.engine.ring_clock import TOLERANCE_S
+from p2p.core.ring_clock import TOLERANCE_S
 from p2p.messages.entries import Entry, Parting, VoterList
 
 __all__ = ["Remembered", "Voters", "covers", "has_majority", "latest"]

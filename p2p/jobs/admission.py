@@ -35,11 +35,11 @@ from typing import Final
 from mapreduce.copies.placement import can_work
 from mapreduce.specs.job_sizes import is_small
 from membership.view import NodeId
-from p2p.engine.arrivals import JobArrivals
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.arrivals import JobArrivals
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.jobs.groups import next_members, tell_leavers
 from p2p.jobs.leading import JobLeading
 from p2p.messages.keys import JOB_KEY, nodes_of
@@ -190,7 +190,8 @@ class JobAdmission(JobPart):
             waiting.is_fetching = False  # `heal` tries again if it is still missing
 
         others = sorted(
-            self._context.here() - {self._context.me}, key=lambda node: (node not in waiting.group, node)
+            self._context.member_ids() - {self._context.me},
+            key=lambda node: (node not in waiting.group, node),
         )
         if others:
             waiting.is_fetching = True

@@ -42,10 +42,10 @@ from mapreduce.protocol.record import Failure
 from mapreduce.protocol.report_limits import plain
 from membership.consensus.register import Record
 from membership.view import NodeId
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.errors import MalformedFrame, NewerFormat, PeerError
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.lifetimes import JobLifetimes
@@ -208,13 +208,13 @@ class JobFaults(JobPart):
                 return
         heard = self._table.heard.get(job)
         if heard is not None:
-            self._context.say(heard.leader, iq.EndJob(number=0, job=job, by=f"peer {node}", reason=reason))
+            self._context.send(heard.leader, iq.EndJob(number=0, job=job, by=f"peer {node}", reason=reason))
 
     def _tell(self, job: str, now: float) -> None:
         """Announce the job's end to all peers, since it has no leader to do so."""
         self._leading.give_up(job)
         self._registers.resign(JOB_KEY + job, now)
-        for node in sorted(self._context.here()):
+        for node in sorted(self._context.member_ids()):
             self._tell_fate(job, node, now)
 
 

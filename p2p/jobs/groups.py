@@ -25,9 +25,9 @@ from mapreduce.copies.placement import can_work, holders_ring
 from membership.consensus.register import AcceptorId, Group, majority, next_group
 from membership.features import supports
 from membership.view import Member, NodeId, Status, View
-from p2p.engine.context import Context
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.pair_rules import (
     counted_dead,
@@ -143,9 +143,9 @@ def tell_leavers(context: Context, registers: JobRegisters, key: str) -> None:
     """
     group = registers.group(key)
     if group is not None and group.settled:
-        told = _leavers(context.view) if not group.place.generation else context.here()
+        told = _leavers(context.view) if not group.place.generation else context.member_ids()
         for node in sorted(told.difference(member.node for member in group.members)):
-            context.say(node, group)
+            context.send(node, group)
 
 
 def is_needed(

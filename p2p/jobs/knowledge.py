@@ -30,10 +30,10 @@ from msgspec.structs import replace
 from mapreduce.protocol.record import JobRecord, JobStatus
 from mapreduce.worker.worker import Worker
 from membership.consensus.register import Record, majority
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.jobs.admission import JobAdmission
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.locks import JobLocks

@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from functools import partial
 from math import inf
 
-from mapreduce.failpoints import failpoint
 from mapreduce.leader.leader import Leader
 from mapreduce.protocol.changes import Proposal, apply
 from mapreduce.protocol.config import JobsConfig
@@ -20,15 +19,16 @@ from mapreduce.protocol.effects import LeaderEffect
 from mapreduce.protocol.record import JobRecord
 from mapreduce.specs.job_sizes import is_small
 from mapreduce.specs.spec import JobPlan
+from mapreduce.system.failpoints import failpoint
 from membership.consensus import effects as reg
 from membership.consensus.register import Fence, Record
 from membership.view import NodeId, View
-from p2p.engine.arrivals import JobArrivals
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.queue import EffectQueue
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.arrivals import JobArrivals
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.queue import EffectQueue
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.jobs.groups import next_members, tell_leavers
 from p2p.messages.keys import JOB_KEY, nodes_of
 

@@ -29,7 +29,7 @@ peer with both record and spec computes the expiry itself and ignores reports of
 *A peer with a stored final record* (`p2p.jobs.result_records`) knows that the job has ended and when it
 expires, with or without a vote.
 
-Expiry uses ring time (`p2p.engine.ring_clock`). Nothing is forgotten while that clock is unsure. At most
+Expiry uses ring time (`p2p.core.ring_clock`). Nothing is forgotten while that clock is unsure. At most
 `MAX_EXPIRING` jobs are forgotten in one tick.
 """
 
@@ -40,21 +40,21 @@ from functools import partial
 from math import inf
 from typing import Protocol
 
-from mapreduce.failpoints import failpoint
 from mapreduce.protocol.effects import DropJob
 from mapreduce.protocol.record import JobRecord
 from mapreduce.specs.spec import MAX_TTL_S
+from mapreduce.system.failpoints import failpoint
 from mapreduce.worker.worker import Worker
 from membership.consensus.acceptor import Vote
 from membership.consensus.register import NO_BALLOT, Place
 from p2p.blocks import is_file_id
-from p2p.engine.arrivals import JobArrivals
-from p2p.engine.context import Context
-from p2p.engine.deadlines import Deadlines
-from p2p.engine.part import JobPart
-from p2p.engine.queue import EffectQueue
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.arrivals import JobArrivals
+from p2p.core.context import Context
+from p2p.core.deadlines import Deadlines
+from p2p.core.part import JobPart
+from p2p.core.queue import EffectQueue
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.jobs.result_records import ResultRecords
 from p2p.messages.keys import JOB_KEY, LOCK_KEY
 from p2p.storage.segments import SPEC_STAGE
@@ -182,7 +182,7 @@ class JobLifetimes:
         if job not in self._without_spec and not self._end_was_announced(job):
             longest = self._context.clock.moment(record.ended_at_s + MAX_TTL_S)
             self._expiry[job] = max(longest, now + ORPHAN_S)
-        others = sorted(self._context.here() - {self._context.me})
+        others = sorted(self._context.member_ids() - {self._context.me})
         self._without_spec[job] = now + SPEC_AGAIN_S if others else now
         if others:
             self._arrivals.want_spec(job, others, partial(self._spec_fetched, job), now)
@@ -310,7 +310,7 @@ class JobLifetimes:
                 self._expiry[job] = now + ORPHAN_S
                 continue
             end = self.own_end(job)
-            may_go_on = now < self._listens_until and len(self._context.here()) > 1
+            may_go_on = now < self._listens_until and len(self._context.member_ids()) > 1
             if end is not None and may_go_on and not self._end_was_announced(job):
                 self._expiry[job] = min(end, now)
                 continue

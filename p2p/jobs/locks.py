@@ -57,10 +57,10 @@ from membership.consensus.locks import amend, first_table, locks_in
 from membership.consensus.register import AcceptorId, Group, Place, Record
 from membership.errors import TooManyProposals, UnknownRegister
 from membership.view import NodeId
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.jobs.groups import next_members, tell_leavers
 from p2p.jobs.leading import JobLeading
 from p2p.messages.keys import LOCK_KEY
@@ -143,7 +143,7 @@ class JobLocks(JobPart):
                 case SayLocks(message=message):
                     heard = self._table.heard.get(message.job)
                     if heard is not None:
-                        self._context.say(heard.leader, message)
+                        self._context.send(heard.leader, message)
                 case LockGranted(job=job, attempt=attempt, ticket=ticket, token=token):
                     self._runner.answer_lock(job, attempt, LockAnswer(ticket=ticket, token=token))
                 case LockDenied(job=job, attempt=attempt, ticket=ticket, reason=reason):
@@ -169,7 +169,7 @@ class JobLocks(JobPart):
             if message.claims:
                 self._wanted.add(message.job)
             paused = HasLocks(job=message.job, session=message.session, held=(), is_paused=True)
-            self._context.say(sender, paused)
+            self._context.send(sender, paused)
             return
         keeping = self._keepings.get(message.job)
         if keeping is None:
@@ -265,7 +265,7 @@ class JobLocks(JobPart):
         for effect in effects:
             match effect:
                 case TellLocks(to=to, message=message):
-                    self._context.say(to, message)
+                    self._context.send(to, message)
                 case AmendLocks(claims=claims, releases=releases):
                     self._amend(job, claims, releases, now)
                 case _:

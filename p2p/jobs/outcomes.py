@@ -12,9 +12,9 @@ from mapreduce.protocol.record import JobStatus
 from mapreduce.protocol.stages import StageGraph
 from mapreduce.worker.worker import Worker
 from membership.view import NodeId
-from p2p.engine.context import Context
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.jobs.knowledge import FinalRecords
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.messages.keys import JOB_KEY
@@ -39,11 +39,11 @@ class JobOutcomes:
         vote = self.registers.acceptor.get(JOB_KEY + job)
         fate = self.worker.fate_of(job)
         if fate is not None:  # we may know of the end without having voted for it
-            self.context.say(sender, replace(fate, keep_s=self._left_s(job, fate.keep_s, now)))
+            self.context.send(sender, replace(fate, keep_s=self._left_s(job, fate.keep_s, now)))
         elif (vote is not None and vote.record.terminal) or self.finals.get(job) is not None:
             self.finals.when_known(job, partial(self._tell_from_record, job, sender, now), now)
         elif self.table.is_gone(job):
-            self.context.say(sender, TimeIsOver(job=job))
+            self.context.send(sender, TimeIsOver(job=job))
 
     def _left_s(self, job: str, most_s: float, now: float) -> float:
         """Return how long other peers should keep an ended job's data: no longer than this peer."""
@@ -62,4 +62,4 @@ class JobOutcomes:
                 keep_stage=keep,
                 keep_s=self._left_s(job, plan.ttl_s, asked_at),
             )
-            self.context.say(sender, over)
+            self.context.send(sender, over)

@@ -33,12 +33,12 @@ from membership.consensus.acceptor import Vote
 from membership.consensus.messages import Accept, Birth, Hearing, Heartbeat
 from membership.consensus.register import NO_BALLOT, AcceptorId, Group, Place, Record
 from membership.view import Member, NodeId, Status
-from p2p.engine.arrivals import JobArrivals
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.queue import EffectQueue
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.arrivals import JobArrivals
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.queue import EffectQueue
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.jobs import pair_rules as rules
 from p2p.jobs.pair_rules import Move, Standing
 from p2p.jobs.result_records import ResultRecords
@@ -166,7 +166,7 @@ class JobPairs(JobPart):
             self._give_up([], now)
         if now < self._look_at:
             return
-        here = self._context.here()
+        here = self._context.member_ids()
         if here != self._here:
             self._here = here
             for watched in self._watched.values():
@@ -226,7 +226,7 @@ class JobPairs(JobPart):
         if marks != meta.pop(GIVEN_UP_META, "").split():
             if marks:
                 meta[GIVEN_UP_META] = " ".join(marks)
-            self._context.say_of_ourselves(tuple(sorted(meta.items())), now)
+            self._context.set_own_meta(tuple(sorted(meta.items())), now)
 
     def _lost_partner(self, vote: Vote, now: float) -> AcceptorId | None:
         if len(vote.record.members) != 2:
@@ -306,7 +306,7 @@ class JobPairs(JobPart):
         if watched.absent:
             standing = self._standing(job)
             for node in others:
-                self._context.say(node, standing)
+                self._context.send(node, standing)
 
     def _standing(self, job: str) -> Standing:
         vote, me = self._vote(job), self._registers.me
@@ -345,7 +345,7 @@ class JobPairs(JobPart):
             return True
         if now - watched.told_at >= LOOK_S:
             watched.told_at = now
-            self._context.say(sender, self._standing(job))
+            self._context.send(sender, self._standing(job))
         return False
 
     def _is_of_a_rival(self, message: Any, sender: NodeId, vote: Vote, watched: _Watched) -> bool:
@@ -381,7 +381,7 @@ class JobPairs(JobPart):
                 pass
             case Move.REPLY:
                 if not theirs.is_reply:
-                    self._context.say(sender, replace(mine, is_reply=True))
+                    self._context.send(sender, replace(mine, is_reply=True))
             case Move.RETIRE:
                 assert theirs.group is not None
                 # Its birth does not depend on our generation, so it need not be settled yet.
@@ -389,7 +389,7 @@ class JobPairs(JobPart):
                     self._registers.learn(replace(theirs.group, settled=True), now)
             case Move.RESEND:
                 assert vote is not None
-                self._context.say(sender, _replayed(JOB_KEY + job, vote, theirs.acceptor))
+                self._context.send(sender, _replayed(JOB_KEY + job, vote, theirs.acceptor))
             case Move.MERGE:
                 assert record is not None
                 self._merge(record, theirs, now)

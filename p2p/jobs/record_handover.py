@@ -29,9 +29,9 @@ from math import inf
 
 from membership.consensus.register import AcceptorId, Record, next_group
 from membership.errors import UnknownRegister
-from p2p.engine.context import Context
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.jobs.groups import acceptors
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.messages.keys import JOB_KEY

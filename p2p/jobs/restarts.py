@@ -54,11 +54,11 @@ from mapreduce.protocol.record import born
 from mapreduce.worker.worker import Worker
 from membership.consensus.register import Group, Record
 from membership.view import NodeId
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.registers import JobRegisters
-from p2p.engine.service import Origin
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.registers import JobRegisters
+from p2p.core.service import Origin
+from p2p.core.table import JobTable
 from p2p.jobs.groups import first_group
 from p2p.jobs.restart_votes import AskVote, Left, Refusal, VoteIs, find
 from p2p.jobs.result_records import ResultRecords
@@ -134,7 +134,7 @@ class JobRestarts(JobPart):
                 if origin.connection is not None:
                     self._begin(job, (origin.connection, number), now)
             case AskVote():
-                self._context.say(origin.node, self._vote(message, origin.node, now))
+                self._context.send(origin.node, self._vote(message, origin.node, now))
             case VoteIs(job=job):
                 restart = self._restarts.get(job)
                 if restart is not None and restart.number == message.number and restart.answer is None:
@@ -167,7 +167,7 @@ class JobRestarts(JobPart):
         if any(vote.busy_with for vote in restart.votes.values()):
             self._decide(job, restart, now)
             return
-        silent = sorted(self._context.here().difference(restart.votes))
+        silent = sorted(self._context.member_ids().difference(restart.votes))
         if not silent:
             self._decide(job, restart, now)
         elif now >= restart.until:
@@ -176,10 +176,10 @@ class JobRestarts(JobPart):
         elif now >= restart.ask_at:
             restart.ask_at = now + AGAIN_S
             for node in silent:
-                self._context.say(node, AskVote(number=restart.number, job=job))
+                self._context.send(node, AskVote(number=restart.number, job=job))
 
     def _decide(self, job: str, restart: _Restart, now: float) -> None:
-        here = self._context.here()
+        here = self._context.member_ids()
         votes = {node: vote for node, vote in restart.votes.items() if node in here}
         running = [vote.record for vote in votes.values() if vote.record and not vote.record.terminal]
         absent = {node for record in running for node in self._table.record_in(record).absent}
@@ -227,8 +227,8 @@ class JobRestarts(JobPart):
         if restart is None or restart.answer is None:
             return
         nodes = nodes_of(group.members)
-        for node in sorted(self._context.here().difference(nodes)):
-            self._context.say(node, group)
+        for node in sorted(self._context.member_ids().difference(nodes)):
+            self._context.send(node, group)
         self._end(job, replace(restart.answer, members=nodes))
 
     def _end(self, job: str, answer: JobRestarted) -> None:

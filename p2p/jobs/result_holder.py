@@ -10,9 +10,9 @@ from functools import partial
 
 from mapreduce.protocol.stages import StageGraph
 from membership.view import NodeId
-from p2p.engine.arrivals import JobArrivals
-from p2p.engine.context import Context
-from p2p.engine.table import JobTable
+from p2p.core.arrivals import JobArrivals
+from p2p.core.context import Context
+from p2p.core.table import JobTable
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.result_records import ResultRecords
 from p2p.messages import results as r
@@ -84,7 +84,7 @@ class ResultHolder:
             self._lifetimes.keep_result(job, now + ask.left_s)
         attempts = tuple(sorted(self._outputs(job, ask.stage)))
         record = self._records.stored_number(job)
-        self._context.say(sender, r.KeptHere(number=ask.number, job=job, attempts=attempts, record=record))
+        self._context.send(sender, r.KeptHere(number=ask.number, job=job, attempts=attempts, record=record))
 
     def _outputs(self, job: str, stage: int) -> dict[int, int]:
         return {
@@ -99,7 +99,7 @@ class ResultHolder:
     def send_part(self, order: r.SendKept, sender: NodeId, now: float) -> None:
         """Send a part to another peer, and report the outcome."""
         sources = self._store.sources(order.job, order.stage, (order.attempt,), ())
-        if not sources or order.to not in self._context.here():
+        if not sources or order.to not in self._context.member_ids():
             self._part_sent(order, sender, "the part is not stored here, or its receiver has left")
             return
         copy = (order.job, order.attempt, order.to)
@@ -147,4 +147,4 @@ class ResultHolder:
 
     def _reply(self, sender: NodeId, number: int, job: str, attempt: int, to: NodeId, reason: str) -> None:
         reply = r.KeptSent(number=number, job=job, attempt=attempt, to=to, reason=reason[:MAX_REASON_CHARS])
-        self._context.say(sender, reply)
+        self._context.send(sender, reply)

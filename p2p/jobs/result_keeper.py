@@ -57,11 +57,11 @@ from mapreduce.specs.spec import JobPlan
 from membership.consensus.register import majority
 from membership.features import supports
 from membership.view import Member, NodeId
-from p2p.engine.context import Context
-from p2p.engine.deadlines import Deadlines
-from p2p.engine.part import JobPart
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.deadlines import Deadlines
+from p2p.core.part import JobPart
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.files.block_keeper import BlockKeeper
 from p2p.jobs.knowledge import FinalRecords
 from p2p.jobs.lifetimes import JobLifetimes
@@ -222,7 +222,7 @@ class ResultKeeper(JobPart):
         Args:
             recorded: its holders at commit.
         """
-        here = self._context.here()
+        here = self._context.member_ids()
         result, plan = self._results.get(job), self._table.plan(job)
         known: list[NodeId] = []
         if result is not None:
@@ -328,10 +328,10 @@ class ResultKeeper(JobPart):
             result.is_postponed = True
             self._scheduled[job] = max(self._scheduled[job], now + REST_S + self._stagger_s(job))
 
-    def hurt(self, job: str) -> None:
+    def report_damage(self, job: str) -> None:
         """Report local damage to the peers that maintain the job's result, if the job has ended."""
-        for node in sorted(self._context.here()):
-            self._context.say(node, r.KeptHurt(job=job))
+        for node in sorted(self._context.member_ids()):
+            self._context.send(node, r.KeptHurt(job=job))
 
     # ---- scheduling ----------------------------------------------------------------------------------------
 
@@ -371,7 +371,7 @@ class ResultKeeper(JobPart):
     def _members_changed(self, now: float) -> None:
         # Results that the last change has not reached yet come first, so that frequent changes starve none.
         self._to_review = deque(dict.fromkeys((*self._to_review, *self._results)))
-        here = self._context.here()
+        here = self._context.member_ids()
         for job, check in self._checks.items():
             self._results[job].tries = 0
             check.waiting &= here
@@ -419,12 +419,12 @@ class ResultKeeper(JobPart):
             result.is_short = True  # in case the clock is corrected
             self._finish(job)
             return
-        here = self._context.here()
+        here = self._context.member_ids()
         check = self._checks[job] = _Check(self._context.fresh_number(), now + ANSWER_LIMIT_S, set(here))
         stage = StageGraph(plan).result_stage
         ask = r.AskKept(number=check.number, job=job, stage=stage, left_s=until - now, record=result.record)
         for node in sorted(here):
-            self._context.say(node, ask)
+            self._context.send(node, ask)
 
     def _learn_parts(self, job: str, result: _Result, plan: JobPlan, now: float) -> bool:
         """Take a result's parts from its record; return False if that has yet to be read."""
@@ -463,7 +463,7 @@ class ResultKeeper(JobPart):
         if check.orders:
             check.until = now + SEND_LIMIT_S
             self._send_orders(check, now)
-        elif result.is_short and not self._context.here() <= check.held.keys():
+        elif result.is_short and not self._context.member_ids() <= check.held.keys():
             self._check_again(job, now)
         else:
             del self._checks[job]
@@ -471,7 +471,7 @@ class ResultKeeper(JobPart):
 
     def _order_parts(self, job: str, result: _Result, check: _Check, plan: JobPlan) -> None:
         staying = {node for node, _ in self._staying()}
-        silent = self._context.here() - check.held.keys()
+        silent = self._context.member_ids() - check.held.keys()
         wanted, stage = min(plan.replicas, len(self._blocks.ring)), StageGraph(plan).result_stage
         for attempt, part in result.attempts.items():
             holders = sorted(node for node, attempts in result.held.items() if attempt in attempts)
@@ -517,7 +517,7 @@ class ResultKeeper(JobPart):
     def _send_orders(self, check: _Check, now: float) -> None:
         check.again_at = now + ORDER_AGAIN_S
         for node, order in check.orders.values():
-            self._context.say(node, order)
+            self._context.send(node, order)
 
     def _check_again(self, job: str, now: float) -> None:
         """End a check that has not found all copies."""
@@ -561,7 +561,7 @@ class ResultKeeper(JobPart):
 
     def _has_quorum(self, job: str) -> bool:
         """Whether a read of the job's register can succeed. Otherwise it would retransmit until expiry."""
-        group, here = self._registers.job_group(job), self._context.here()
+        group, here = self._registers.job_group(job), self._context.member_ids()
         if group is None or not self._is_member(job):
             return False
         return sum(member.node in here for member in group.members) >= majority(group.members)

@@ -34,15 +34,15 @@ from math import inf
 from msgspec.structs import replace
 
 from mapreduce.copies.placement import holders_ring, why_no_holder
-from mapreduce.failpoints import failpoint
 from mapreduce.protocol.record import born
 from mapreduce.specs.spec import JobPlan, job_id_of
+from mapreduce.system.failpoints import failpoint
 from membership.consensus.register import AcceptorId, Group, Record
 from membership.view import NodeId, View
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.errors import MalformedFrame
 from p2p.jobs.groups import first_group, shortfall
 from p2p.jobs.lifetimes import JobLifetimes
@@ -154,7 +154,7 @@ class JobSubmissions(JobPart):
         is_inline = len(packed) <= q.INLINE_SPEC_BYTES
         early = [node for node in here if node != self._context.me] if is_inline and not chosen else []
         for node in early:
-            self._context.say(node, replace(vet, spec=packed))
+            self._context.send(node, replace(vet, spec=packed))
         self._context.flush(now)
         try:
             self._vetting.take_spec(job, packed, digest, spec.plan, now)
@@ -172,7 +172,7 @@ class JobSubmissions(JobPart):
         )
         for node in here:
             if node not in early:
-                self._context.say(node, vet)
+                self._context.send(node, vet)
         failpoint("submit.asked")
 
     def _give_birth(self, job: str, digest: str, members: tuple[AcceptorId, ...], now: float) -> None:

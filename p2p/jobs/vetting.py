@@ -21,21 +21,21 @@ from itertools import accumulate
 from typing import NamedTuple
 
 from mapreduce.errors import JobError
-from mapreduce.failpoints import failpoint
 from mapreduce.inputs.identities import Identified
 from mapreduce.inputs.names import is_url
 from mapreduce.protocol.outcome import FailureKind
 from mapreduce.protocol.record import Failure
 from mapreduce.protocol.report_limits import MAX_MESSAGE_CHARS, plain
 from mapreduce.specs.spec import JobPlan
+from mapreduce.system.failpoints import failpoint
 from mapreduce.tasks.orders import TaskError
 from membership.view import NodeId
 from p2p.blocks import RING
-from p2p.engine.arrivals import JobArrivals
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.registers import JobRegisters
-from p2p.engine.table import JobTable
+from p2p.core.arrivals import JobArrivals
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
 from p2p.errors import MalformedFrame, NewerFormat
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.messages import inquiries as iq
@@ -221,7 +221,7 @@ class JobVetting(JobPart):
         elif not self.reserve(job, message.spec_digest, message.nonce, now):
             reason, text = SubmitReason.BUSY, CONTESTED
         if reason:
-            self._context.say(sender, iq.Vetted(number=message.number, job=job, reason=reason, text=text))
+            self._context.send(sender, iq.Vetted(number=message.number, job=job, reason=reason, text=text))
             return
         self._vets.setdefault(job, []).append((sender, message.number))
         del self._vets[job][:-MAX_ASKERS]
@@ -297,7 +297,7 @@ class JobVetting(JobPart):
             self.release(job)  # a corrected job need not wait
         text = plain(text, MAX_MESSAGE_CHARS)  # the job's own code may have chosen it
         for sender, number in self._vets.pop(job, ()):
-            self._context.say(
+            self._context.send(
                 sender, iq.Vetted(number=number, job=job, reason=reason, text=text, paths=paths)
             )
 

@@ -135,7 +135,7 @@ class AskDrain(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class DrainIs(Struct, frozen=True, kw_only=True, array_like=True):
-    """What a peer that leaves has still to hand on (`p2p.engine.service.LeftHere`).
+    """What a peer that leaves has still to hand on (`p2p.core.service.LeftHere`).
 
     `refusal` says why it does not begin; `waits_for` why it cannot come to an end at the moment.
     """
@@ -151,7 +151,7 @@ class DrainIs(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class ClockIs(Struct, frozen=True, kw_only=True, array_like=True):
-    """This is the time here, from peer to peer; `asks`: tell me yours. See `p2p.engine.ring_clock`."""
+    """This is the time here, from peer to peer; `asks`: tell me yours. See `p2p.core.ring_clock`."""
 
     time_s: Finite
     is_sure: bool

@@ -20,7 +20,7 @@ from http import HTTPStatus
 from typing import Any
 
 from membership.swim.effects import Event
-from p2p.engine.service import Effect, Origin
+from p2p.core.service import Effect, Origin
 from p2p.errors import BadAddress
 from p2p.messages.questions import MembersAre
 from p2p.metrics.families import CONTENT_TYPE, Samples

@@ -19,7 +19,7 @@ from mapreduce.copies.placement import can_hold
 from membership.swim.effects import Event
 from membership.swim.swim import Swim
 from membership.view import NodeId
-from p2p.engine.service import Effect, Engine, LeftHere, Origin, Reply, Say
+from p2p.core.service import Effect, Engine, LeftHere, Origin, Reply, Say
 from p2p.messages.ring import AskDrain, DrainIs
 from p2p.transport.interface import Connection
 

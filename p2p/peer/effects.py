@@ -23,10 +23,10 @@ from mapreduce.protocol.record import Failure
 from mapreduce.worker.worker import Worker
 from membership.view import NodeId
 from p2p.answers.watches import JobWatches
-from p2p.engine.arrivals import JobArrivals
-from p2p.engine.context import Context
-from p2p.engine.queue import EffectQueue
-from p2p.engine.table import JobTable
+from p2p.core.arrivals import JobArrivals
+from p2p.core.context import Context
+from p2p.core.queue import EffectQueue
+from p2p.core.table import JobTable
 from p2p.files.task_inputs import RingInputs
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.lifetimes import JobLifetimes
@@ -66,7 +66,7 @@ class EffectPerformer:
         """Do what a leader or the worker wants."""
         match effect:
             case e.Send(to=to, message=message):
-                self.context.say(to, message)
+                self.context.send(to, message)
             case e.Propose(job=job, proposal=proposal):
                 self.leading.propose(job, proposal, now)
             case e.StepDown(job=job):
@@ -111,7 +111,7 @@ class EffectPerformer:
             if stage >= 0:
                 self.queue.perform(self.worker.on_missing(job, stage, tasks, attempts, now))
         for job in sorted({job for job, stage in gone if stage >= SPEC_STAGE}):
-            self.results.hurt(job)
+            self.results.report_damage(job)
 
     def _push(self, push: e.Push, now: float) -> None:
         sources = self.runner.sources(push.job, push.group)

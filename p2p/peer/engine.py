@@ -7,7 +7,7 @@ a `Save` is on disk before the `SendTo` behind it leaves. Messages to this peer 
 `p2p.peer.effects` performs what leaders and the worker want.
 
 Messages are routed by type. Messages about a job that has expired here are not delivered, since they would
-resurrect it. The sender of a leader's message is recorded (`p2p.engine.table.Heard`), so that queries about
+resurrect it. The sender of a leader's message is recorded (`p2p.core.table.Heard`), so that queries about
 the job can be directed to it.
 
 Register events are routed by key: "job/ID" is a job's record, and "locks/ID" its named locks.
@@ -26,15 +26,15 @@ from functools import partial
 from math import inf
 from typing import Any, assert_never, get_args
 
-from mapreduce.failpoints import on_hearing
 from mapreduce.protocol import messages as m
 from mapreduce.protocol.locking import HasLocks, WantLocks
+from mapreduce.system.failpoints import on_hearing
 from membership.consensus import effects as reg
 from membership.consensus.messages import AskHearing, Prepare, RegisterMessage
 from membership.swim.effects import Event, MemberDied, MemberLeft
 from membership.view import NodeId
-from p2p.engine.service import Effect, LeftHere, Origin
-from p2p.engine.table import Heard
+from p2p.core.service import Effect, LeftHere, Origin
+from p2p.core.table import Heard
 from p2p.files.service import RingFiles
 from p2p.jobs.pair_rules import Standing
 from p2p.jobs.restarts import JobRestarts
@@ -96,7 +96,7 @@ _LOCKS = frozenset((WantLocks, HasLocks))
 
 
 class PeerEngine:
-    """The engine of a peer (`p2p.engine.service.Engine`)."""
+    """The engine of a peer (`p2p.core.service.Engine`)."""
 
     handles = frozenset(get_args(OtherMessage)).union(
         _REGISTER_MESSAGES,
@@ -216,7 +216,7 @@ class PeerEngine:
                     return  # our votes on its locks are forgotten, so we would help to issue a token twice
                 parts.registers.receive(message, sender, now)
             elif kind in _OF_CANDIDATES and sender != parts.context.me:
-                parts.context.say(sender, TimeIsOver(job=job))
+                parts.context.send(sender, TimeIsOver(job=job))
         elif kind in _TO_WORKER:
             self._hear_leader(message, sender, now)
         elif kind in _TO_LEADER:
@@ -429,7 +429,7 @@ class PeerEngine:
         for node, answer in said:
             answers[node, answer.session, answer.transfer] = answer
         for (node, _, _), answer in answers.items():
-            parts.context.say(node, answer)
+            parts.context.send(node, answer)
             if isinstance(answer, Stored) and not answer.reason:
                 parts.arrivals.something_arrived(now)
         for event in self._children_said(now):
@@ -463,16 +463,16 @@ class PeerEngine:
     def _clock_said(self, message: ClockIs, sender: NodeId, now: float) -> None:
         """A peer says what time it is."""
         for to, answer in self.parts.clock.receive(message, sender, now):
-            self.parts.context.say(to, answer)
+            self.parts.context.send(to, answer)
         self._compare_clocks(now)
 
     def _compare_clocks(self, now: float) -> None:
         parts = self.parts
         before = parts.clock.offset_s, parts.clock.is_sure
         has_data = parts.clock.is_sure or parts.lifetimes.has_jobs or parts.ring_files.has_names
-        others = parts.context.here() - {parts.me}
+        others = parts.context.member_ids() - {parts.me}
         for to, message in parts.clock.look(others, now, is_joining=parts.swim.is_joining, has_data=has_data):
-            parts.context.say(to, message)
+            parts.context.send(to, message)
         if before != (parts.clock.offset_s, parts.clock.is_sure):
             parts.leading.clock_was_set()
             parts.lifetimes.clock_was_set()

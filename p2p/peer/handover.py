@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from mapreduce.copies.placement import can_hold
-from p2p.engine.service import LeftHere
+from p2p.core.service import LeftHere
 from p2p.jobs.groups import is_needed
 from p2p.peer.parts import EngineParts
 

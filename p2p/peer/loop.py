@@ -38,7 +38,7 @@ from membership.swim.effects import (
 )
 from membership.swim.swim import Swim
 from membership.view import NodeId
-from p2p.engine.service import Effect, Engine, Origin, Reply, Say, Service
+from p2p.core.service import Effect, Engine, Origin, Reply, Say, Service
 from p2p.errors import (
     IdentityTaken,
     MalformedFrame,

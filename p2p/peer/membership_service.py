@@ -8,7 +8,7 @@ from typing import Any, get_args
 from membership.swim.effects import Event
 from membership.swim.messages import Message
 from membership.swim.swim import Swim
-from p2p.engine.service import Effect, Origin
+from p2p.core.service import Effect, Origin
 
 __all__ = ["MembershipService"]
 

@@ -1,7 +1,7 @@
 """Builds the parts of a peer's engine and connects them.
 
 Each part names in its constructor what it uses; none of them gets `EngineParts`. They are defined in
-`p2p.engine`, `p2p.jobs`, `p2p.answers`, `p2p.files` and `p2p.traces`, and `p2p.peer.engine` drives them.
+`p2p.core`, `p2p.jobs`, `p2p.answers`, `p2p.files` and `p2p.traces`, and `p2p.peer.engine` drives them.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from membership.swim.swim import Swim
 from membership.view import NodeId
 from p2p.answers.queries import Gatherings, JobList, ResultQueries
 from p2p.answers.watches import JobWatches
-from p2p.engine.arrivals import JobArrivals
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.queue import EffectQueue
-from p2p.engine.registers import JobRegisters
-from p2p.engine.ring_clock import RingClock
-from p2p.engine.table import JobTable
+from p2p.core.arrivals import JobArrivals
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.queue import EffectQueue
+from p2p.core.registers import JobRegisters
+from p2p.core.ring_clock import RingClock
+from p2p.core.table import JobTable
 from p2p.files.name_files import NameFiles
 from p2p.files.service import RingFiles
 from p2p.files.task_inputs import RingInputs

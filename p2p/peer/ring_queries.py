@@ -17,7 +17,7 @@ from membership.swim import effects as events
 from membership.swim.effects import Event
 from membership.swim.swim import Swim
 from membership.view import Member, NodeId
-from p2p.engine.service import Effect, Origin, Reply
+from p2p.core.service import Effect, Origin, Reply
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.messages.ring import (
     AskWhere,

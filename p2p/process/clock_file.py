@@ -1,4 +1,4 @@
-"""What a peer remembers of ring time (`p2p.engine.ring_clock`) for its next start.
+"""What a peer remembers of ring time (`p2p.core.ring_clock`) for its next start.
 
 `clock.json` stores the offset of ring time from two clocks of this machine:
 
@@ -26,11 +26,11 @@ from typing import Any, Final
 from msgspec import MsgspecError, Struct
 from msgspec.json import decode
 
-from mapreduce.durable import write_durably
+from mapreduce.system.durable import write_durably
 from membership.bounds import Finite
 from membership.swim.effects import Event
-from p2p.engine.ring_clock import TOLERANCE_S, RingClock
-from p2p.engine.service import Effect, Origin
+from p2p.core.ring_clock import TOLERANCE_S, RingClock
+from p2p.core.service import Effect, Origin
 
 __all__ = ["ClockFile", "boot_id", "clock_of"]
 

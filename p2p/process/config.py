@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from mapreduce.machine import MIN_MEMORY_BYTES, room_for_tasks
+from mapreduce.system.machine import MIN_MEMORY_BYTES, room_for_tasks
 from membership.ring import MAX_WEIGHT
 from membership.swim.config import LAN, LOCAL, WAN, SwimConfig
 from p2p.errors import BadConfig, NameNotResolved

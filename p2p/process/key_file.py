@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from membership.swim.effects import Event
-from p2p.engine.service import Effect, Origin
+from p2p.core.service import Effect, Origin
 from p2p.errors import PeerError
 from p2p.transport import keys
 from p2p.transport.keys import KeySet

@@ -4,7 +4,7 @@ A peer that restarts on its data directory also tries these addresses, even with
 first peer of a ring would come back alone and act as a second cluster until another peer found it.
 
 `peers.json` is stored next to `node.json`. It is synced, because after a power cut it tells how many clocks
-must be compared before anything expires (`p2p.engine.ring_clock`). What cannot be read of it is ignored.
+must be compared before anything expires (`p2p.core.ring_clock`). What cannot be read of it is ignored.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
-from mapreduce.durable import write_durably
+from mapreduce.system.durable import write_durably
 from membership.swim.effects import Event
 from membership.swim.swim import Swim
-from p2p.engine.service import Effect, Origin
+from p2p.core.service import Effect, Origin
 from p2p.errors import BadAddress
 from p2p.transport.addresses import parse_address
 

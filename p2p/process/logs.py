@@ -12,7 +12,7 @@ import select
 import time
 from typing import Final
 
-from mapreduce.plain_text import plain
+from mapreduce.system.plain_text import plain
 
 __all__ = ["FORMATS", "JSON", "TEXT", "peer_logger"]
 

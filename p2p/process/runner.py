@@ -20,17 +20,17 @@ from functools import partial
 from logging import Logger
 from pathlib import Path
 
-from mapreduce.durable import sync_directory, waited_s
-from mapreduce.failpoints import around
 from mapreduce.protocol.config import JobsConfig
+from mapreduce.system.durable import sync_directory, waited_s
+from mapreduce.system.failpoints import around
 from mapreduce.traces.archive import MAX_BYTES, Archive
 from membership.consensus.config import LAN_REGISTER, LOCAL_REGISTER
 from membership.features import said_of_us
 from membership.swim.config import LOCAL
 from membership.swim.swim import Swim
 from membership.view import Member
-from p2p.engine.ring_clock import RingClock
-from p2p.engine.service import Service
+from p2p.core.ring_clock import RingClock
+from p2p.core.service import Service
 from p2p.errors import DataDirectoryUnusable, NoPeerReached
 from p2p.files.name_files import NameFiles
 from p2p.messages.keys import ALONE_META, DISK_META

@@ -19,7 +19,7 @@ import os
 from collections.abc import Sequence
 from typing import Final
 
-from mapreduce.failpoints import failpoint
+from mapreduce.system.failpoints import failpoint
 from p2p.storage.disk import write_all
 from p2p.storage.segments import HEAD_BYTES, Header, Source, head_of
 

@@ -38,8 +38,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from mapreduce.durable import sync, sync_directory
-from mapreduce.work_directory import lock_against_cleaners
+from mapreduce.system.durable import sync, sync_directory
+from mapreduce.system.work_directory import lock_against_cleaners
 from membership.view import NodeId
 from p2p.errors import DataDirectoryBusy, DataDirectoryUnusable
 

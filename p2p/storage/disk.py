@@ -23,7 +23,7 @@ import os
 import shutil
 from typing import Any, BinaryIO, Final
 
-from mapreduce.failpoints import failpoint
+from mapreduce.system.failpoints import failpoint
 
 __all__ = [
     "HIGH_FREE_BYTES",

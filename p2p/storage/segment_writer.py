@@ -16,7 +16,7 @@ from typing import BinaryIO
 
 import xxhash
 
-from mapreduce.failpoints import failpoint
+from mapreduce.system.failpoints import failpoint
 from p2p.storage import disk
 from p2p.storage.segments import Covers, DamagedSegment, Header, with_head
 from p2p.storage.syncing import Syncing, Syncs, give_name

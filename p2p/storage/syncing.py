@@ -26,8 +26,8 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import BinaryIO, Protocol, TypeVar
 
-from mapreduce.durable import sync, sync_directory
-from mapreduce.failpoints import failpoint
+from mapreduce.system.durable import sync, sync_directory
+from mapreduce.system.failpoints import failpoint
 
 __all__ = ["SyncAtOnce", "SyncThread", "Syncing", "Syncs", "give_name", "side_by_side"]
 

@@ -39,8 +39,8 @@ from collections.abc import Callable
 from functools import partial
 from hashlib import blake2b
 
-from mapreduce.durable import sync, sync_directory
-from mapreduce.failpoints import failpoint
+from mapreduce.system.durable import sync, sync_directory
+from mapreduce.system.failpoints import failpoint
 from membership.consensus.vote_format import UnknownVote, decode_vote
 from membership.errors import DamagedVote
 from p2p.errors import DataDirectoryUnusable

@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import chain
 
-from mapreduce.excerpts import Excerpt
 from mapreduce.plan import task_name
 from mapreduce.protocol.effects import RunTask
+from mapreduce.system.excerpts import Excerpt
 from p2p.messages.jobs import MAX_LOG_BYTES
 from p2p.messages.traces import OutputRow
 

@@ -38,10 +38,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from mapreduce.errors import EnvironmentFailed, told
-from mapreduce.failpoints import failpoint
+from mapreduce.errors import EnvironmentFailed, describe_os_error
 from mapreduce.inputs.pieces import BlockDamaged, BlockNotHere
-from mapreduce.machine import usable_cores
 from mapreduce.protocol.effects import RunTask, TaskOutput
 from mapreduce.protocol.failures import INPUT_GONE
 from mapreduce.protocol.left_out import bounded
@@ -49,6 +47,8 @@ from mapreduce.protocol.messages import HeldGroup
 from mapreduce.protocol.outcome import FailureKind
 from mapreduce.protocol.record import Failure
 from mapreduce.specs.bounds import MAX_MEASURES_BYTES
+from mapreduce.system.failpoints import failpoint
+from mapreduce.system.machine import usable_cores
 from mapreduce.tasks.child_output import Printed
 from mapreduce.tasks.child_process import Child
 from mapreduce.tasks.loads import Load
@@ -390,7 +390,7 @@ class TaskRunner:
                 child = self._executor.start(forked)
             except OSError as error:
                 kind, order = EnvironmentFailed.__name__, run.order
-                self._failed(run, TaskError(order.task, order.attempt, kind, told(error)))
+                self._failed(run, TaskError(order.task, order.attempt, kind, describe_os_error(error)))
                 return
         self._submit(child, run)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgpack
 
 from mapreduce.traces.archive import Archive, job_in
-from p2p.engine.context import Context
+from p2p.core.context import Context
 from p2p.messages.traces import AskHistory, HistoryIs, Sizes
 from p2p.traces.copies import TraceCopy
 

@@ -29,11 +29,11 @@ from mapreduce.protocol.record import JobRecord
 from mapreduce.traces.archive import Archive
 from mapreduce.traces.head import HEAD, pack_head
 from membership.view import NodeId
-from p2p.engine.context import Context
-from p2p.engine.part import JobPart
-from p2p.engine.registers import JobRegisters
-from p2p.engine.service import Origin
-from p2p.engine.table import JobTable
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.registers import JobRegisters
+from p2p.core.service import Origin
+from p2p.core.table import JobTable
 from p2p.jobs.knowledge import FinalRecords
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.views import view_of
@@ -137,7 +137,7 @@ class TraceKeeper(JobPart):
 
     def _say(self, node: NodeId, message: TracePiece | PullTrace) -> None:
         if node != self._context.me:
-            self._context.say(node, message)
+            self._context.send(node, message)
 
     # ---- messages ------------------------------------------------------------------------------------------
 
@@ -244,7 +244,8 @@ class TraceKeeper(JobPart):
         for job in self._to_offer[:OFFERS_AT_A_TIME]:
             if sizes := self._history.sizes(job):
                 ranked = (
-                    (xxhash.xxh3_64_intdigest(f"{job}{node}".encode()), node) for node in self._context.here()
+                    (xxhash.xxh3_64_intdigest(f"{job}{node}".encode()), node)
+                    for node in self._context.member_ids()
                 )
                 for _, node in heapq.nlargest(COPIES, ranked):
                     self._say(node, TracePiece(number=0, job=job, sizes=sizes))

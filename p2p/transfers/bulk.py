@@ -52,7 +52,7 @@ from typing import Final
 
 import msgpack
 
-from mapreduce.failpoints import failpoint
+from mapreduce.system.failpoints import failpoint
 from membership.view import NodeId
 from p2p.storage.file_ranges import FileRange, read_ranges
 from p2p.storage.segments import ROW_COST_BYTES, Covers, DamagedSegment, Source, known_digest, ranges_of

@@ -29,7 +29,7 @@ from typing import Final
 import msgpack
 from msgspec import Struct
 
-from mapreduce.failpoints import failpoint
+from mapreduce.system.failpoints import failpoint
 from membership.bounds import Text, UInt
 from membership.view import NodeId
 from p2p.storage.file_ranges import FileRange, read_here

@@ -41,7 +41,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
-from mapreduce.durable import sync
+from mapreduce.system.durable import sync
 from p2p.errors import BadConfig, KeysMissing, KeysUnsafe, KeysUnusable
 from p2p.messages.roles import Role
 

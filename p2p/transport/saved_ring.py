@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from mapreduce.durable import write_durably
+from mapreduce.system.durable import write_durably
 from p2p.errors import BadConfig, NewerFormat
 from p2p.transport.key_source import KeySource
 

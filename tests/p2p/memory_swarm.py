@@ -15,7 +15,7 @@ from membership.consensus.config import LOCAL_REGISTER
 from membership.swim.config import LOCAL
 from membership.swim.swim import Swim
 from membership.view import Member, NodeId
-from p2p.engine.ring_clock import RingClock
+from p2p.core.ring_clock import RingClock
 from p2p.files.name_files import NameFiles
 from p2p.messages.keys import DISK_META
 from p2p.messages.roles import Role
@@ -133,7 +133,7 @@ class MemorySwarm:
     def crash(self, name: str, *, wipe: bool = False) -> None:
         """End a peer without a word; its directory stays, unless it is wiped."""
         node = self.nodes.pop(name)
-        self._known[name] = 0 if wipe else len(node.engine.parts.context.here() - {node.id})
+        self._known[name] = 0 if wipe else len(node.engine.parts.context.member_ids() - {node.id})
         node.end.close()
         node.engine.parts.runner.close()
         if wipe:

@@ -82,8 +82,8 @@ class House:
             me=me,
             swim=self.swim,
             clock=self.clock,
-            here=lambda: set(self.members),
-            say=self.say,
+            member_ids=lambda: set(self.members),
+            send=self.say,
             fresh_number=lambda: next(numbers),
             warn=self.log.append,
         )

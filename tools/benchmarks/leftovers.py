@@ -32,7 +32,7 @@ MORE_DESCRIPTORS: Final = 4
 """Connections come and go."""
 
 MORE_BYTES: Final = 3_000_000
-"""Names of expired jobs are remembered, up to a limit (`p2p.engine.table`), and the heap has holes."""
+"""Names of expired jobs are remembered, up to a limit (`p2p.core.table`), and the heap has holes."""
 
 SETTLES_S: Final = 40.0
 LIMIT_S: Final = 120.0

@@ -9,7 +9,7 @@ import sys
 from tools.engines.clusters import CLUSTERS, ENGINE_VARIABLE
 from tools.release.environments import ROOT, environment, lowest, requirements, run
 
-TESTS = "tests/mapreduce/engines/test_jobs_on_engines.py"
+TESTS = "tests/mapreduce/backends/test_jobs_on_engines.py"
 EXTRAS = ("arrow", "warc")
 
 

@@ -32,7 +32,7 @@ SAFETY_CORE = (
     "p2p/jobs/groups.py",
     "p2p/jobs/lifetimes.py",
     "p2p/jobs/locks.py",
-    "p2p/engine/registers.py",
+    "p2p/core/registers.py",
     "p2p/files/naming.py",
     "p2p/jobs/record_handover.py",
     "p2p/files/replication.py",

@@ -25,7 +25,7 @@ CHECKS = ("packages", "minimum", *PYTHONS[1:])
 # `python -m tools.engines --minimum` covers the two engines.
 EXTRAS = sorted(PROJECT["optional-dependencies"].keys() - {"test", "docs", "bench", "dask", "ray"})
 BUILD_TOOLS = ("build", "twine", *PYPROJECT["build-system"]["requires"])
-TESTS = ("tests/test_installation.py", "tests/mapreduce/engines/test_lock_use.py")
+TESTS = ("tests/test_installation.py", "tests/mapreduce/backends/test_lock_use.py")
 _NOT_SOURCE = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "*.so", "build", "dist")
 
 

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 from mapreduce.context import task as context
 from mapreduce.errors import BadValue, JobDefinitionError
-from mapreduce.failpoints import failpoint
 from mapreduce.job import Job, TotalOrder, batch_kind, identity
 from mapreduce.outputs.part_writing import write_part
 from mapreduce.plan import task_name
@@ -28,6 +27,7 @@ from mapreduce.shuffle.merging import fan_in_for, gather, gather_sorted, merge_r
 from mapreduce.shuffle.partitioner import Splitter, split_by_borders, split_by_function, split_by_hash
 from mapreduce.shuffle.run_format import RunWriter
 from mapreduce.shuffle.run_ranges import memory_needed
+from mapreduce.system.failpoints import failpoint
 from mapreduce.tasks.attempts.attempt_input import AttemptInput
 from mapreduce.tasks.attempts.user_results import (
     checked_counters,

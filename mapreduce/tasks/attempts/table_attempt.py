@@ -31,7 +31,6 @@ from mapreduce.columns.shuffle import (
     divide_whole_rows,
     rounds,
 )
-from mapreduce.failpoints import failpoint
 from mapreduce.job import Job, TotalOrder
 from mapreduce.outputs.part_writing import write_encoded
 from mapreduce.outputs.styles import PARQUET, style_of
@@ -40,6 +39,7 @@ from mapreduce.shuffle.heavy_keys import LEAST_IN_SAMPLE, SAMPLE_KEYS, HeavyKeys
 from mapreduce.shuffle.run_format import BLOCK_BYTES, RunWriter
 from mapreduce.steps import aggregates, joins, operations
 from mapreduce.steps.column_fields import with_csv_types, with_one_zero
+from mapreduce.system.failpoints import failpoint
 from mapreduce.tasks.attempts.row_attempt import RowAttempt
 from mapreduce.tasks.orders import MapOrder, ReduceOrder, SampleOrder
 from mapreduce.tasks.task_files import stay_one

@@ -14,10 +14,17 @@ from collections.abc import Callable, Iterator
 from types import TracebackType
 from typing import Any
 
-from mapreduce.errors import BadKey, EnvironmentFailed, JobError, TaskFailed, TooManyBadRecords, told
+from mapreduce.errors import (
+    BadKey,
+    EnvironmentFailed,
+    JobError,
+    TaskFailed,
+    TooManyBadRecords,
+    describe_os_error,
+)
 from mapreduce.loading.user_frames import begins_users, frames_of, is_users, near_path
-from mapreduce.plain_text import size_text
 from mapreduce.shuffle.run_format import DamagedRun
+from mapreduce.system.plain_text import size_text
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.orders import Order, TaskError
 from mapreduce.values.columns import short_repr
@@ -94,7 +101,7 @@ def describe(
         message = f"MemoryError: the task needs more than its memory limit of {limit} (--memory)"
     elif isinstance(error, OSError) and users is None:
         kind = EnvironmentFailed.__name__
-        message = told(error)
+        message = describe_os_error(error)
     elif isinstance(error, _OUR_MISTAKES) and users is None:
         kind, message = JobError.__name__, f"a bug in ringreduce: {message}"
     elif isinstance(error, SystemExit):

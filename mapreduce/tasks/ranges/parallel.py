@@ -25,7 +25,7 @@ from time import monotonic, process_time
 
 from mapreduce.context import task
 from mapreduce.job import Pair, Step
-from mapreduce.machine import available_memory_bytes
+from mapreduce.system.machine import available_memory_bytes
 from mapreduce.tasks.fresh_globals import can_be_copied
 from mapreduce.tasks.ranges.forks import RangeFork
 from mapreduce.tasks.ranges.reducing import Cores, Ranges

@@ -40,8 +40,8 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
-from mapreduce import failpoints
 from mapreduce.loading.code import executing_user_code
+from mapreduce.system import failpoints
 from mapreduce.tasks import task_files
 from mapreduce.tasks.starting import LIMIT_BYTES, NOTICE_FORMAT, STARTED
 from mapreduce.tasks.starting.process import limit_memory

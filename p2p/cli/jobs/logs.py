@@ -14,7 +14,7 @@ import click
 
 from mapreduce.cli.console import Command
 from mapreduce.errors import UsageError
-from mapreduce.plain_text import plain_lines
+from mapreduce.system.plain_text import plain_lines
 from p2p.cli.jobs.traces import trace_client
 from p2p.cli.options import peer_options, print_json
 

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec import to_builtins
 
-from mapreduce.plain_text import plain, size_text
 from mapreduce.protocol.changes import ROUTINE_KINDS
+from mapreduce.system.plain_text import plain, size_text
 from mapreduce.traces.trace import JobTrace, StageTrace, TraceEvent
 from p2p.reasons import Condition
 

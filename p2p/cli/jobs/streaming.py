@@ -121,7 +121,7 @@ class _Streaming(Command):
 
 
 def _streaming(command_line: Any, **given: Any) -> int:
-    from mapreduce.work_directory import WorkDirectory
+    from mapreduce.system.work_directory import WorkDirectory
 
     with WorkDirectory(given["temp_dir"]) as downloads:
         return _plan_and_run(command_line, given, downloads)

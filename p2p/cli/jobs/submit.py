@@ -136,7 +136,7 @@ def run_on_swarm(
         try:
             if "-" in inputs:
                 from mapreduce.inputs.standard_input import spool_stdin
-                from mapreduce.work_directory import WorkDirectory
+                from mapreduce.system.work_directory import WorkDirectory
 
                 stdin_copy = spool_stdin(stack.enter_context(WorkDirectory()))
             client.connect()

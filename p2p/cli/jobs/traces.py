@@ -147,7 +147,7 @@ def _peer_source() -> ParameterSource | None:
 
 
 def _task_row(one: AttemptRecord, job: JobSummary) -> dict[str, Any]:
-    from mapreduce.plain_text import size_text
+    from mapreduce.system.plain_text import size_text
     from p2p.cli.jobs.status import seconds_text
 
     row = dict.fromkeys(_TASK_COLUMNS, "-")
@@ -162,7 +162,7 @@ def _task_row(one: AttemptRecord, job: JobSummary) -> dict[str, Any]:
 
 
 def _job_row(job: JobSummary) -> dict[str, Any]:
-    from mapreduce.plain_text import size_text
+    from mapreduce.system.plain_text import size_text
     from p2p.cli.jobs.status import seconds_text
 
     return {

@@ -121,7 +121,7 @@ def engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Engine]:
     fake = Engine(tmp_path)
     module = ModuleType("mapreduce.local.run")
     module.run = fake.run  # type: ignore[attr-defined]
-    monkeypatch.setattr("mapreduce.work_directory.WorkDirectory", fake.work_directory)
+    monkeypatch.setattr("mapreduce.system.work_directory.WorkDirectory", fake.work_directory)
     monkeypatch.setitem(sys.modules, "mapreduce.local.run", module)
     monkeypatch.setattr(mapreduce.local, "run", module, raising=False)
     monkeypatch.chdir(tmp_path)

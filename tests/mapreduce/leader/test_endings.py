@@ -305,7 +305,7 @@ def test_a_wrong_place_for_temporary_files_is_told_from_a_full_disk(
     def mkdir(path: str, mode: int = 0o777) -> None:
         raise OSError(code, os.strerror(code), path)
 
-    monkeypatch.setattr("mapreduce.work_directory.os.mkdir", mkdir)
+    monkeypatch.setattr("mapreduce.system.work_directory.os.mkdir", mkdir)
     assert type(place.failure(Job(ones(), totals()), place.lines("a"))) is kind
 
 

@@ -14,7 +14,7 @@ from mapreduce.protocol.effects import CancelTask, RunTask, Send, TaskOutput
 from mapreduce.protocol.messages import AttemptResult, Claim, Done, Failed, Finished, HeldGroup
 from mapreduce.protocol.outcome import Failure, JobStatus, StageKind
 from mapreduce.protocol.record import MAX_EVENT_CHARS
-from mapreduce.protocol.report_limits import MAX_DONE_IN_MESSAGE, in_messages, plain, told
+from mapreduce.protocol.report_limits import MAX_DONE_IN_MESSAGE, in_messages, plain, reportable_failure
 from mapreduce.specs.spec import MAX_TASKS, PackedColumn
 from mapreduce.values.columns import pack_column
 from mapreduce.worker.claiming import Claiming
@@ -59,7 +59,9 @@ def test_a_failure_ends_its_job_however_long_its_texts_are_and_whatever_is_in_th
 
 
 def test_of_a_long_traceback_the_end_is_told() -> None:
-    failure = told(Failure(kind="UserCode", message="m", details="x" * 100_000 + "ValueError: no"))
+    failure = reportable_failure(
+        Failure(kind="UserCode", message="m", details="x" * 100_000 + "ValueError: no")
+    )
     assert failure.details.endswith("ValueError: no")
 
 
@@ -238,7 +240,9 @@ def test_attempts_that_a_former_leader_gave_are_not_taken_from_what_was_never_co
 
 
 def test_the_largest_news_of_one_attempt_fit_into_a_frame() -> None:
-    failure = told(Failure(kind="Died", message="𝄞" * 99_999, details="𝄞" * 99_999, position="𝄞" * 99_999))
+    failure = reportable_failure(
+        Failure(kind="Died", message="𝄞" * 99_999, details="𝄞" * 99_999, position="𝄞" * 99_999)
+    )
     failed = Failed(job="0" * 32, ballot=1, stage=0, task=0, attempt=1, failure=failure)
     assert sent_bytes(failed) < MAX_CONTROL_BYTES
     sample = PackedColumn(form=0, data=bytes(750 << 10))

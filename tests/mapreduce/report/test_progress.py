@@ -7,8 +7,8 @@ import re
 
 import pytest
 
-from mapreduce.plain_text import size_text
 from mapreduce.report.progress import Progress, Reporter, line
+from mapreduce.system.plain_text import size_text
 
 
 class Clock:

@@ -63,10 +63,10 @@ class Desk:
         self.watches = JobWatches(*parts, finals=None)
         self.pass_time(0.0)
 
-    def here(self) -> set[NodeId]:
+    def member_ids(self) -> set[NodeId]:
         return {self.me, LEADER, KEEPER}
 
-    def say(self, _node: NodeId, _question: Any) -> None:
+    def send(self, _node: NodeId, _question: Any) -> None:
         pass
 
     def answer(self, _connection: Any, answer: q.JobIs) -> None:

@@ -15,8 +15,8 @@ import pytest
 from click.testing import CliRunner
 
 from mapreduce.errors import EnvironmentFailed
-from mapreduce.plain_text import counted
 from mapreduce.protocol.outcome import NOBODY, JobStatus, Totals
+from mapreduce.system.plain_text import counted
 from p2p.cli import COMMANDS, cli
 from p2p.cli import files as commands_files
 from p2p.cli.jobs.following import FollowOptions

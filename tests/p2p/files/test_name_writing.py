@@ -18,7 +18,7 @@ class Peer:
     def __init__(self, directory):
         self.said = []
         context = SimpleNamespace(
-            say=lambda _to, message: self.said.append(message),
+            send=lambda _to, message: self.said.append(message),
             clock=SimpleNamespace(expires=float),
             swim=SimpleNamespace(me=SimpleNamespace(status=SimpleNamespace(in_ring=True))),
         )

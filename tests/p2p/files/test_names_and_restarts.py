@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from membership.view import NodeId
-from p2p.engine.service import Origin
+from p2p.core.service import Origin
 from p2p.files.catalogue import CLAIM_S, Catalogue
 from p2p.files.catching_up import ALONE_AGAIN_S, ALONE_S, ASK_AGAIN_S, LONGEST_S, CatchingUp
 from p2p.files.claim_file import ClaimFile

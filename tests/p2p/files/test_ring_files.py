@@ -16,7 +16,7 @@ from mapreduce.copies.placement import DRAINING, FAILING, FULL
 from mapreduce.specs.spec import InputSplit, JobPlan, StepPlan
 from p2p.blocks import MAX_BLOCKS, RingPath, attempt_of
 from p2p.client.files import block_segment
-from p2p.engine.table import Heard
+from p2p.core.table import Heard
 from p2p.files.block_puts import MAX_UPLOADS
 from p2p.files.catalogue import REMOVAL_KEPT_S
 from p2p.files.replication import SURPLUS_S

@@ -13,8 +13,8 @@ from mapreduce.protocol.messages import AskFate, Beat, Dissolve
 from mapreduce.protocol.record import JobStatus
 from mapreduce.specs.spec import InputSplit, JobPlan, StepPlan
 from membership.view import Member, NodeId
-from p2p.engine import table as job_table
-from p2p.engine.service import Say
+from p2p.core import table as job_table
+from p2p.core.service import Say
 from p2p.jobs.lifetimes import LISTENS_S
 from p2p.jobs.locks import LOCK_KEY
 from p2p.jobs.vetting import UNBORN_S

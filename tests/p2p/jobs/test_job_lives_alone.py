@@ -16,8 +16,8 @@ from mapreduce.specs.spec import MAX_TTL_S
 from membership.consensus.acceptor import Vote
 from membership.consensus.register import NO_BALLOT, AcceptorId, Ballot, Record
 from membership.view import NodeId
-from p2p.engine.part import JobPart
-from p2p.engine.table import JobTable
+from p2p.core.part import JobPart
+from p2p.core.table import JobTable
 from p2p.jobs.lifetimes import ORPHAN_S, SPEC_AGAIN_S, JobLifetimes
 from p2p.jobs.result_records import ResultRecords
 from p2p.messages.keys import JOB_KEY, LOCK_KEY
@@ -62,7 +62,7 @@ class House(JobPart):
         )
         self.table = JobTable(store)
         context: Any = SimpleNamespace(
-            me=ME.node, clock=self.clock, here=lambda: {ME.node, *self.others}, warn=self.note("warns")
+            me=ME.node, clock=self.clock, member_ids=lambda: {ME.node, *self.others}, warn=self.note("warns")
         )
         worker: Any = SimpleNamespace(
             on_stored=self.note("asks"), fate_of=self.fates.get, forget=self.note("worker forgets")

@@ -155,7 +155,7 @@ def test_an_old_majority_that_was_only_cut_off_gives_way_when_it_is_back(swarm: 
 
     def see_no_others(side: list[Node]) -> bool:
         names = {node.id for node in side}
-        return all(node.engine.parts.context.here() == names for node in side)
+        return all(node.engine.parts.context.member_ids() == names for node in side)
 
     for one, other in product(away, here):
         for source, target in permutations((one.end.address, other.end.address)):

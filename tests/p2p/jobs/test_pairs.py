@@ -57,7 +57,9 @@ def cut(swarm: MemorySwarm, *sides: list[Node]) -> None:
             swarm.network.cut(source.end.address, target.end.address)
     assert swarm.run(
         LONG_S,
-        lambda: all(len(node.engine.parts.context.here()) == len(side) for side in sides for node in side),
+        lambda: all(
+            len(node.engine.parts.context.member_ids()) == len(side) for side in sides for node in side
+        ),
     )
     swarm.run(2.0)
 

@@ -22,7 +22,7 @@ from membership.consensus.messages import Accept, Birth
 from membership.consensus.register import AcceptorId, Ballot, Record
 from membership.ring import Ring
 from membership.view import NodeId
-from p2p.engine.arrivals import JobArrivals
+from p2p.core.arrivals import JobArrivals
 from p2p.jobs.record_handover import RecordHandover
 from p2p.jobs.result_keeper import ORDER_AGAIN_S, ResultKeeper
 from p2p.messages import jobs as q

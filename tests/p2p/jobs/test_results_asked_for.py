@@ -82,7 +82,7 @@ def test_what_does_not_lie_here_or_has_nobody_to_take_it_is_not_sent() -> None:
 
 def test_when_something_was_damaged_everybody_is_told_and_who_looks_after_it_looks() -> None:
     house = House()
-    house.keeper.hurt(JOB)
+    house.keeper.report_damage(JOB)
     assert house.said == [(node, KeptHurt(job=JOB)) for node in PEERS]
     house.settle()
     house.hear(KeptHurt(job=JOB), D, 5.0)

@@ -51,10 +51,10 @@ class House:
     def group(self, _key: str) -> Group:
         return self.known
 
-    def here(self) -> set[NodeId]:
+    def member_ids(self) -> set[NodeId]:
         return {member.id for member in self.view.ring_members}
 
-    def say(self, to: NodeId, message: Group) -> None:
+    def send(self, to: NodeId, message: Group) -> None:
         assert message is self.known
         self.told.append(to)
 

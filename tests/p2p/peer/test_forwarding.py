@@ -10,7 +10,7 @@ from pathlib import Path
 import msgpack
 import pytest
 
-from p2p.engine.service import Say
+from p2p.core.service import Say
 from p2p.messages.questions import Refused
 from p2p.messages.roles import Role
 from p2p.messages.wire import MAX_CONTROL_BYTES, Envelope

@@ -15,8 +15,8 @@ from membership.consensus.config import LOCAL_REGISTER
 from membership.swim.config import LOCAL
 from membership.swim.swim import Swim
 from membership.view import Member, NodeId
-from p2p.engine.ring_clock import RingClock
-from p2p.engine.service import Origin
+from p2p.core.ring_clock import RingClock
+from p2p.core.service import Origin
 from p2p.errors import MalformedFrame, OversizedFrame
 from p2p.messages.files import FILE_KINDS
 from p2p.messages.inquiries import INQUIRY_KINDS

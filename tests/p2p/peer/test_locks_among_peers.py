@@ -78,7 +78,7 @@ class Home:
             return number
 
         context: Any = SimpleNamespace(
-            say=lambda to, message: self.todo.append(lambda: self.hear(to, message, NodeId(me))),
+            send=lambda to, message: self.todo.append(lambda: self.hear(to, message, NodeId(me))),
             swim=SimpleNamespace(me=SimpleNamespace(session=1)),
         )
         table: Any = SimpleNamespace(

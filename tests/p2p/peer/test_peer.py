@@ -12,7 +12,7 @@ from msgspec import Struct
 from membership.swim.config import LOCAL
 from membership.swim.swim import Swim
 from membership.view import Member, NodeId, Status
-from p2p.engine.service import Say
+from p2p.core.service import Say
 from p2p.errors import IdentityTaken
 from p2p.messages.questions import AskMembers, MembersAre, Refused
 from p2p.messages.ring import AskWhere, AskWhy, Happened, Watch, WhereIs, WhyIs

@@ -25,8 +25,8 @@ from membership.swim.messages import Gossip, Rumour
 from membership.swim.swim import Swim
 from membership.view import Member, NodeId, Status
 from p2p.answers.watches import MAX_FOLLOWERS
-from p2p.engine.ring_clock import RingClock
-from p2p.engine.service import Effect, Origin, Reply, Say
+from p2p.core.ring_clock import RingClock
+from p2p.core.service import Effect, Origin, Reply, Say
 from p2p.jobs.locks import LOCK_KEY
 from p2p.jobs.vetting import UNBORN_S
 from p2p.jobs.views import MOVES, Waits, view_of

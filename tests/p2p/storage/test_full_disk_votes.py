@@ -12,13 +12,13 @@ import pytest
 
 from membership.consensus.messages import Prepare
 from membership.consensus.register import Ballot, Place
-from p2p.engine.unsaved_votes import RETRY_S
+from p2p.core.unsaved_votes import RETRY_S
 from p2p.errors import DataDirectoryUnusable
 from p2p.messages.keys import JOB_KEY
 from p2p.storage import votes
 from p2p.storage.reserve import STEP_BYTES
 from p2p.storage.votes import NoRoomForVote, VoteStore
-from tests.p2p.engine.test_job_registers import JOB, B, House
+from tests.p2p.core.test_job_registers import JOB, B, House
 
 KEY, OTHER_KEY = JOB_KEY + JOB, JOB_KEY + "1" * 32
 

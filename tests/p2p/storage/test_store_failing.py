@@ -17,7 +17,7 @@ from mapreduce.protocol.effects import RunTask
 from p2p.answers.queries import ResultQueries
 from p2p.client.connection import Client
 from p2p.client.scrub import STALLED_S, scrub_all
-from p2p.engine.table import JobTable
+from p2p.core.table import JobTable
 from p2p.errors import NoPeerReached
 from p2p.files.scrubbing import Scrubber
 from p2p.messages.jobs import ReadPart

@@ -9,7 +9,7 @@ import pytest
 
 from mapreduce.loading import finding
 from mapreduce.loading.code import replace_job
-from mapreduce.machine import usable_cores
+from mapreduce.system.machine import usable_cores
 from p2p import LocalSwarm
 from tests.mapreduce.tasks.ranges.test_parallel import HEAD, KEYS, MANY_TYPES, NEVER_CUT, TAIL, Run
 

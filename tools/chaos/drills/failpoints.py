@@ -4,10 +4,10 @@
 Theory
 ------
 One *round* is one combination.  A swarm of real peers, all started with the variable that lets failpoints be
-armed, waits; the round writes the file that arms one of them (`mapreduce.failpoints`), submits a small job
-from a client process, follows it with a second one that fetches the result into a directory, and meanwhile
-does what an operator would: a peer that was stopped is resumed after `STOP_S`, one that was killed is started
-again on its data, a client that was killed is started again.
+armed, waits; the round writes the file that arms one of them (`mapreduce.system.failpoints`), submits a small
+job from a client process, follows it with a second one that fetches the result into a directory, and
+meanwhile does what an operator would: a peer that was stopped is resumed after `STOP_S`, one that was killed
+is started again on its data, a client that was killed is started again.
 
 Then the *claims*: the failpoint fired, once, in the process that left the proof; every command ended in time
 with code 0; the parts are byte for byte the embedded engine's; the counters are exact; all peers agree that
@@ -33,7 +33,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from mapreduce import failpoints
+from mapreduce.system import failpoints
 from tools.chaos import proc
 from tools.chaos.chaos_peer import PeerState, PeerWouldNotStart, all_below
 from tools.chaos.drills.moments import AFTER_A_LOSS, IN_CHILDREN, OFTEN

@@ -1,4 +1,4 @@
-"""What hurts a process at its failpoints (`mapreduce.failpoints`), as an armed file says.
+"""What hurts a process at its failpoints (`mapreduce.system.failpoints`), as an armed file says.
 
 `RINGREDUCE_HOOK=tools.chaos.injectors.hook` has a process import this module, and `RINGREDUCE_FAILPOINT`
 names a file. It holds one line, ``NAME=ACTION@N``: the N-th time (1 without) that one process reaches NAME
@@ -156,7 +156,7 @@ _state = _State()
 
 
 def reached(name: str) -> None:
-    """See `mapreduce.failpoints.Hook`; so are the next three.
+    """See `mapreduce.system.failpoints.Hook`; so are the next three.
 
     Raises:
         OSError: the action is ``eio``.

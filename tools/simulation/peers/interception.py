@@ -1,8 +1,8 @@
 """Where the product's calls to its operating system are redirected while a world runs.
 
 Only what is named here is replaced: clocks, sleep, randomness, the process id, and the moments of
-`mapreduce.failpoints`, at which the product itself says that a fault would be interesting. Files are real,
-in memory where the system has such a place; `disks` says what happens to them.
+`mapreduce.system.failpoints`, at which the product itself says that a fault would be interesting. Files are
+real, in memory where the system has such a place; `disks` says what happens to them.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from random import Random
 from types import TracebackType
 from typing import Any
 
-from mapreduce import failpoints
+from mapreduce.system import failpoints
 from mapreduce.tasks import task_files
 from tools.chaos.injectors import hook
 from tools.simulation.peers.kernel import Kernel

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from p2p.client import many_files
-from p2p.engine.ring_clock import RingClock
+from p2p.core.ring_clock import RingClock
 from p2p.files import history
 from p2p.files import service as ring_files
 from p2p.files.catching_up import CatchingUp

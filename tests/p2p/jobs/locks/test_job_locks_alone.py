@@ -44,7 +44,7 @@ class House:
         self.table = Record(generation=0, epoch=0, members=(A, B, C))
         context: Any = SimpleNamespace(
             swim=SimpleNamespace(me=SimpleNamespace(session=1)),
-            say=lambda to, message: self.told.append(("says", to, message)),
+            send=lambda to, message: self.told.append(("says", to, message)),
         )
         self.context = context
         self.come("abc")

@@ -8,7 +8,7 @@ from mapreduce.protocol.messages import Dissolve
 from mapreduce.protocol.outcome import JobStatus
 from membership.consensus.messages import Birth
 from membership.consensus.register import Record
-from p2p.engine.service import Origin
+from p2p.core.service import Origin
 from p2p.messages.keys import LOCK_KEY
 from p2p.messages.roles import Role
 from tests.p2p.memory_swarm import MemorySwarm

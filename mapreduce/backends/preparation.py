@@ -1,0 +1,121 @@
+"""Checks a cluster before any task runs, and copies to the store what its workers lack.
+
+Shell: talks to a cluster and copies files.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+
+from mapreduce.backends import calls
+from mapreduce.backends.backend import Backend, ClusterUnavailable
+from mapreduce.backends.messages import HEARTBEAT, WorkerFacts
+from mapreduce.backends.store import Store, open_store, unique_name
+from mapreduce.backends.worker import fingerprint
+from mapreduce.errors import EnvironmentFailed, UsageError
+from mapreduce.inputs.identities import local_file
+from mapreduce.inputs.names import shown
+from mapreduce.inputs.planning import Source
+from mapreduce.loading.code import Code, is_installed
+from mapreduce.system.machine import MIN_MEMORY_BYTES
+
+FIRST_WORKER_TIMEOUT_S = 60.0
+
+
+def create_store(url: str | None, work_dir: str) -> Store:
+    """Create the run's store below a URL, or else in its work directory."""
+    if url is not None and ("::" in url or "?" in url):
+        raise UsageError(f"--temp-dir {shown(url)}: chained URLs and queries are not supported")
+    root = f"{url.removesuffix('/')}/ringreduce-{unique_name()}" if url else os.path.join(work_dir, "shared")
+    store = open_store(root)
+    try:
+        store.create()
+        store.write(HEARTBEAT, b"0")
+    except EnvironmentFailed as error:
+        raise UsageError(f"cannot write to --temp-dir: {error}") from error
+    return store
+
+
+def await_workers(backend: Backend, tell: Callable[[str], None]) -> dict[str, int]:
+    """Return the cores of each worker, once there is one."""
+    if cores := calls.cores(backend):
+        return cores
+    tell(f"the {backend.name} cluster has no workers; waiting up to {FIRST_WORKER_TIMEOUT_S:g} s")
+    demand = backend.submit(f"ringreduce-wait-{unique_name()}", int)  # makes an autoscaler add a worker
+    deadline = time.monotonic() + FIRST_WORKER_TIMEOUT_S
+    try:
+        while not (cores := calls.cores(backend)):
+            if time.monotonic() >= deadline:
+                raise ClusterUnavailable(f"the {backend.name} cluster has no workers")
+            time.sleep(0.2)
+    finally:
+        demand.cancel()
+    return cores
+
+
+def working_directory() -> str:
+    """Return the driver's working directory, or "" if it was removed."""
+    try:
+        return os.getcwd()
+    except OSError:
+        return ""
+
+
+def check_workers(backend: Backend, store: Store, sources: Sequence[Source]) -> dict[str, WorkerFacts]:
+    """Ask every worker what it sees.
+
+    Raises:
+        UsageError: a worker has another release, or cannot use the store.
+    """
+    files = {local_file(source.path)[1] for source in sources} - {""}
+    inputs = {path: fingerprint(path) for path in files}
+    facts: dict[str, WorkerFacts] = calls.broadcast(backend, "inspect", store.root, inputs)
+    for worker, found in facts.items():
+        if found.store_problem:
+            raise UsageError(
+                f"{backend.name} worker {worker} cannot use {shown(store.root)}: {found.store_problem}; "
+                "set --temp-dir to a directory or an fsspec URL that all workers can read and write"
+            )
+    return facts
+
+
+def task_memory_bytes(facts: Mapping[str, WorkerFacts], cores: Mapping[str, int]) -> int:
+    """Return the memory that a task can have on any host while all its cores are busy."""
+    host_cores: Counter[str] = Counter()
+    for worker, found in facts.items():
+        host_cores[found.host] += cores.get(worker, 1)
+    shares = [found.memory_bytes // host_cores[found.host] for found in facts.values()]
+    return max(MIN_MEMORY_BYTES, min(shares, default=0))
+
+
+def copy_missing_inputs(
+    store: Store, facts: Mapping[str, WorkerFacts], tell: Callable[[str], None]
+) -> dict[str, str]:
+    """Copy the local inputs that some worker does not see; return {local path: path in the store}."""
+    missing = sorted({path for found in facts.values() for path in found.missing_inputs})
+    if missing:
+        size_bytes = sum(map(os.path.getsize, missing))
+        tell(f"copying {size_bytes:,} bytes of input that not all workers see to {shown(store.root)}")
+    return {path: store.add_file(path) for path in missing}
+
+
+def paths_for_workers(sources: Sequence[Source], copies: Mapping[str, str]) -> dict[str, str]:
+    """Return {the driver's path: the workers' path} of the inputs for which they differ."""
+    paths = {}
+    for source in sources:
+        prefix, file = local_file(source.path)
+        if (path := prefix + copies.get(file, file)) != source.path:
+            paths[source.path] = path
+    return paths
+
+
+def own_module_path(code: Code) -> tuple[str, ...]:
+    """Return the entries of the driver's module path that do not belong to its Python installation."""
+    library = os.path.join(sys.base_prefix, sys.platlibdir, "python")
+    return tuple(
+        entry for entry in code.sys_path if not is_installed(entry) and not entry.startswith(library)
+    )

@@ -1,0 +1,110 @@
+"""Ray as a `mapreduce.backends.backend.Backend`.  A "worker" here is a Ray node with CPUs.
+
+Shell: talks to a Ray cluster.
+"""
+
+from __future__ import annotations
+
+import logging
+import signal
+import socket
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, InvalidStateError
+from contextlib import suppress
+from importlib.util import find_spec
+from typing import Any
+from urllib.parse import urlsplit
+
+import ray
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+from mapreduce.backends.backend import CONNECT_TIMEOUT_S, ClusterUnavailable
+from mapreduce.errors import UsageError
+from mapreduce.inputs.names import one_line
+
+
+class RayBackend:
+    """A connection to a Ray cluster.
+
+    Args:
+        address: "ray://HOST:PORT"; None uses this process's connection, or whatever `ray.init()` finds.
+    """
+
+    name = "Ray"
+
+    def __init__(self, address: str | None) -> None:
+        self._owns_connection = not ray.is_initialized()
+        if self._owns_connection:
+            _connect(address)
+        elif address is not None:
+            raise UsageError("this process is connected to Ray already: use on='ray', or call ray.shutdown()")
+        self._call = ray.remote(lambda function, *arguments: function(*arguments))
+
+    def cores(self) -> dict[str, int]:
+        """Return the number of CPUs of each node."""
+        return {name: int(node["Resources"]["CPU"]) for name, node in _nodes().items()}
+
+    def submit(self, label: str, function: Callable[..., Any], *arguments: Any) -> Future[Any]:
+        """Submit a Ray task that reserves one CPU."""
+        # Ray keeps metrics for each name, so the unique suffix is left out.
+        task = self._call.options(name=label.rpartition("-")[0], num_cpus=1)
+        return _cancellable(task.remote(function, *arguments))
+
+    def broadcast(self, function: Callable[..., Any], *arguments: Any) -> dict[str, Any]:
+        """Run a function on every node."""
+        futures = {}
+        for name, node in _nodes().items():
+            there = NodeAffinitySchedulingStrategy(node["NodeID"], soft=False)
+            task = self._call.options(name="ringreduce-node", num_cpus=0, scheduling_strategy=there)
+            futures[name] = _cancellable(task.remote(function, *arguments))
+        return {name: future.exception() or future.result() for name, future in futures.items()}
+
+    def close(self) -> None:
+        """Disconnect if the connection was made here."""
+        if self._owns_connection:
+            ray.shutdown()
+
+
+def _nodes() -> dict[str, Any]:
+    return {
+        f"{node['NodeManagerAddress']}:{node['NodeManagerPort']}": node
+        for node in ray.nodes()
+        if node["Alive"] and node["Resources"].get("CPU", 0) >= 1
+    }
+
+
+def _cancellable(reference: Any) -> Future[Any]:
+    """Return a future of a task; unlike Ray's own, cancelling it cancels the task."""
+    future: Future[Any] = Future()
+
+    def forward(done: Future[Any]) -> None:
+        with suppress(InvalidStateError):  # cancelled meanwhile
+            if (error := done.exception()) is not None:
+                future.set_exception(error)
+            else:
+                future.set_result(done.result())
+
+    future.add_done_callback(lambda done: ray.cancel(reference) if done.cancelled() else None)
+    reference.future().add_done_callback(forward)
+    return future
+
+
+def _connect(address: str | None) -> None:
+    if address is not None and find_spec("grpc") is None:
+        raise UsageError("ray:// needs Ray's client: pip install 'ringreduce[ray]'")
+    on_sigterm = signal.getsignal(signal.SIGTERM)
+    try:
+        if address is None:
+            ray.init(include_dashboard=False, logging_level=logging.ERROR, log_to_driver=False)
+        else:
+            url = urlsplit(address)
+            # Ray's client retries a closed port for most of a minute.
+            socket.create_connection((url.hostname, url.port or 0), CONNECT_TIMEOUT_S).close()
+            ray.init(address, logging_level=logging.ERROR, log_to_driver=False)
+    except Exception as error:  # sockets, gRPC and version checks each raise their own
+        where = f" at {address}" if address else ""
+        raise ClusterUnavailable(f"cannot connect to Ray{where}: {one_line(error)}") from error
+    finally:
+        if on_sigterm is not None and threading.current_thread() is threading.main_thread():
+            signal.signal(signal.SIGTERM, on_sigterm)  # ray.init replaces it

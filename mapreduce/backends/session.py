@@ -1,0 +1,197 @@
+"""What a Dask or Ray worker process keeps between the calls of one run: files and idle child processes.
+
+Neither engine stops a running thread, or tells a worker that a client is gone.  So a session watches the
+driver's heartbeat file.  When that disappears or stops changing, running tasks are killed and everything is
+removed.
+
+Shell: files, threads and child processes.
+"""
+
+from __future__ import annotations
+
+import os
+import pickle
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from operator import itemgetter
+from typing import Any, cast
+
+from mapreduce.backends.messages import HEARTBEAT, Call, Manifest
+from mapreduce.backends.store import UrlStore, open_store, unique_name
+from mapreduce.errors import EnvironmentFailed
+from mapreduce.loading.code import Code
+from mapreduce.loading.pickles import opened
+from mapreduce.readers import bad_records
+from mapreduce.specs.bundling import unbundle
+from mapreduce.system.work_directory import WorkDirectory
+from mapreduce.tasks.loads import Load, packed_code
+from mapreduce.tasks.pool import Executor
+
+DRIVER_TIMEOUT_S = 60.0
+
+_sessions: dict[str, Session] = {}  # by the root of the store
+_lock = threading.Lock()
+
+
+@dataclass(slots=True)
+class Runner:
+    """A child process and its directory, used by one call at a time.
+
+    Attributes:
+        setup: the digest of the step that `load` belongs to.
+    """
+
+    pool: Executor
+    directory: str
+    setup: str = ""
+    load: Load | None = None
+
+
+@contextmanager
+def session_for(call: Call) -> Iterator[Session]:
+    """Use this process's session of the call's run, starting one if there is none."""
+    with _lock:
+        session = _sessions.get(call.store)
+        if session is None:
+            session = _sessions[call.store] = Session(call)
+        session.users += 1
+    try:
+        yield session
+    finally:
+        with _lock:
+            session.users -= 1
+            session.clean_up_if_unused()
+
+
+def end_session(root: str) -> None:
+    """End this process's session of a run, if it has one."""
+    if (session := _sessions.get(root)) is not None:
+        session.end()
+
+
+class Session:
+    """One run in one worker process.
+
+    Attributes:
+        heartbeat: what the driver wrote last.
+        ended: set when the run is over or the driver is lost.
+        users: the number of running calls.
+    """
+
+    def __init__(self, call: Call) -> None:
+        self.store = open_store(call.store)
+        self.manifest: Manifest = opened(self.store.blob(call.manifest))
+        self.heartbeat: bytes | None = b""
+        self.ended = threading.Event()
+        self.users = 0
+        self._idle: list[Runner] = []
+        with ExitStack() as stack:
+            if isinstance(self.store, UrlStore):
+                self._directory = stack.enter_context(WorkDirectory())
+            else:  # it holds map outputs, so the driver removes it
+                self._directory = _new_directory(self.store.root)
+            self._code_directory = _new_directory(self._directory)
+            code = unbundle(self.manifest.code, self._code_directory)
+            # Dask's upload_file and Ray's runtime environments add to the worker's module path.
+            path = (*code.sys_path, *self.manifest.module_path, *map(os.path.abspath, filter(None, sys.path)))
+            self._code = _packed(replace(code, sys_path=path), self.manifest.directory)
+            self._side_files = {}
+            for name, (stored, file_name) in self.manifest.side_files.items():
+                self._side_files[name] = os.path.join(_new_directory(self._directory), file_name)
+                self.store.fetch(stored, self._side_files[name])
+            threading.Thread(target=self._watch_driver, name="ringreduce-session", daemon=True).start()
+            self._resources = stack.pop_all()
+
+    @contextmanager
+    def runner(self, setup: str, task_timeout_s: float | None = None) -> Iterator[Runner]:
+        """Borrow a runner for the step whose setup has this digest."""
+        try:
+            runner = self._idle.pop()
+        except IndexError:
+            runner = self._new_runner()
+        try:
+            if runner.setup != setup:
+                runner.setup, runner.load = setup, self._load(setup, runner.directory, task_timeout_s)
+            yield runner
+        except BaseException:
+            runner.pool.close()
+            raise
+        self._idle.append(runner)
+
+    def with_original_paths(self, text: str) -> str:
+        """Return a traceback with the job's files where the user has them."""
+        return text.replace(self._code_directory, self.manifest.code.root)
+
+    def end(self) -> None:
+        """Make running calls stop; the last of them cleans up."""
+        with _lock:
+            if _sessions.get(self.store.root) is self:
+                del _sessions[self.store.root]
+            self.ended.set()
+            self.clean_up_if_unused()
+
+    def clean_up_if_unused(self) -> None:
+        """Remove child processes and local files if the session has ended and no call runs."""
+        if self.ended.is_set() and not self.users:
+            with self._resources:
+                while self._idle:
+                    self._idle.pop().pool.close()
+
+    def _new_runner(self) -> Runner:
+        directory = _new_directory(self._directory)
+        if self.manifest.lists_bad_records:
+            os.mkdir(os.path.join(directory, bad_records.FOLDER))
+        return Runner(Executor(None, workers=1, memory_limit_bytes=self.manifest.memory_bytes), directory)
+
+    def _load(self, digest: str, directory: str, task_timeout_s: float | None) -> Load:
+        # A setup may hold objects of the user's classes, so only the child can open it and fill in the paths.
+        relocate = partial(replace, work_dir=directory, side_files=self._side_files)
+        setup = pickle.dumps(_Deferred(relocate, _Deferred(opened, self.store.blob(digest))))
+        return Load(
+            self._code,
+            setup,
+            directory,
+            task_timeout_s or self.manifest.task_timeout_s,
+            self.manifest.is_fresh,
+        )
+
+    def _watch_driver(self) -> None:
+        changed_at = time.monotonic()
+        while not self.ended.wait(self.store.poll_s) and time.monotonic() - changed_at < DRIVER_TIMEOUT_S:
+            with suppress(OSError, EnvironmentFailed):  # the store may recover before the timeout
+                heartbeat = self.store.read(HEARTBEAT)
+                if heartbeat != self.heartbeat:
+                    self.heartbeat, changed_at = heartbeat, time.monotonic()
+                elif heartbeat is None:  # missing twice: some services remove a file to overwrite it
+                    break
+        self.end()
+
+
+@dataclass(frozen=True, slots=True)
+class _Deferred:
+    """Unpickles as `function(argument)`."""
+
+    function: Callable[[Any], Any]
+    argument: Any
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return self.function, (self.argument,)
+
+
+def _packed(code: Code, directory: str) -> bytes:
+    """Pack a job so that a child enters the directory, if it exists here, before it loads the job."""
+    if not (os.path.isdir(directory) and os.access(directory, os.X_OK)):
+        return packed_code(code)
+    # The worker cannot change its own directory: other people's tasks share it.
+    return packed_code(cast(Code, _Deferred(itemgetter(1), (_Deferred(os.chdir, directory), code))))
+
+
+def _new_directory(parent: str) -> str:
+    path = os.path.join(parent, unique_name()[:16])
+    os.mkdir(path)  # without parents: a late call must not recreate the store of a finished run
+    return path

@@ -1,1 +1,0 @@
-"""Runs a job's tasks on Dask or Ray: `ringreduce run --on`.  Start with `mapreduce.engines.executor`."""

@@ -1,0 +1,120 @@
+"""Fetches specs, parts and blocks for this peer, and serves other peers' fetches.
+
+`p2p.transfers.fetches` chooses the holder to ask. The caller passes a callback, which runs when the output
+has arrived or the fetch has failed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from membership.view import NodeId
+from p2p.core.context import Context
+from p2p.core.part import JobPart
+from p2p.core.table import JobTable
+from p2p.messages import inquiries as iq
+from p2p.messages.keys import SPEC_ATTEMPT
+from p2p.storage.segments import SPEC_STAGE
+from p2p.storage.store import Store
+from p2p.transfers.bulk import Bulk, BulkEvent
+from p2p.transfers.fetches import PATIENCE_S, FetchEnded, Fetches, Sought
+from p2p.transfers.outgoing import Transfers
+
+__all__ = ["JobArrivals"]
+
+
+class JobArrivals(JobPart):
+    """The fetches of one peer.
+
+    Args:
+        context: this peer.
+        table: its jobs.
+        store: receives the fetched outputs.
+        bulk: says what is coming.
+        transfers: sends what others want.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        table: JobTable,
+        store: Store,
+        bulk: Bulk,
+        transfers: Transfers,
+    ) -> None:
+        self._context = context
+        self._table = table
+        self._store = store
+        self._bulk = bulk
+        self._transfers = transfers
+        self._fetches = Fetches()
+
+    def want(
+        self, job: str, stage: int, attempt: int, holders: Sequence[NodeId], sought: Sought, now: float
+    ) -> None:
+        """Begin to fetch an output; `sought` is told how that ended."""
+        self._fetches.want(job, stage, attempt, holders, sought, now)
+        self.tick(now)
+
+    def want_spec(self, job: str, holders: Sequence[NodeId], sought: Sought, now: float) -> None:
+        """Start fetching a job's spec, unless our copy has an unknown format: all copies are identical."""
+        if (reason := self._table.unreadable.get(job)) is not None:
+            sought(reason, now)
+        else:
+            self.want(job, SPEC_STAGE, SPEC_ATTEMPT, holders, sought, now)
+
+    def serve(self, message: iq.FetchSegment, sender: NodeId, now: float) -> None:
+        """Answer a peer's request for an output."""
+        sources = self._store.sources(message.job, message.stage, (message.attempt,), ())
+        if not sources:
+            answer = iq.NotHeld(
+                number=message.number, job=message.job, stage=message.stage, attempt=message.attempt
+            )
+            self._context.send(sender, answer)
+            return
+        key = ("serve", sender, message.job, message.stage, message.attempt)
+        if not self._transfers.is_under_way(key):  # a requester repeats itself until bytes arrive
+            self._transfers.send(message.job, message.stage, sources, sender, key, _ignored, now)
+
+    # ---- going on ------------------------------------------------------------------------------------------
+
+    def tick(self, now: float) -> None:
+        """Do what is due."""
+        if self._fetches.next_deadline() > now:
+            return
+        for job, stage, attempts in self._bulk.inbound.arriving(now - PATIENCE_S):
+            self._fetches.comes(job, stage, attempts, now)
+        asked, ended = self._fetches.tick(now)
+        for node, question in asked:
+            self._context.send(node, question)
+        self._ended(ended, now)
+
+    def something_arrived(self, now: float) -> None:
+        """The store holds more than before."""
+        for job, stage, attempt in self._fetches.wanted():
+            if self._store.holds(job, stage, attempt):
+                self._ended(self._fetches.arrived(job, stage, attempt), now)
+
+    def on_not_held(self, message: iq.NotHeld, sender: NodeId, now: float) -> None:
+        """Handle a peer's reply that it lacks the output."""
+        self._fetches.on_not_held(message, sender, now)
+
+    def peer_is_gone(self, node: NodeId, now: float) -> None:
+        """Move the fetches from this peer to the next holder."""
+        self._fetches.peer_is_gone(node, now)
+
+    def drop_job(self, job: str) -> None:
+        """Fetch nothing more for it."""
+        self._fetches.drop_job(job)
+
+    def next_deadline(self) -> float:
+        """When to be ticked again."""
+        return self._fetches.next_deadline()
+
+    def _ended(self, ended: Iterable[FetchEnded], now: float) -> None:
+        for one in ended:
+            one.sought(one.reason, now)
+
+
+def _ignored(_event: BulkEvent, _now: float) -> None:
+    """Ignore the outcome; the requester retries."""
