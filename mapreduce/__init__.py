@@ -91,7 +91,7 @@ __all__ = [
 _HOMES = {
     "columns.table": "Table",
     "context": "task",
-    "engines.backend": "ClusterUnavailable",
+    "backends.backend": "ClusterUnavailable",
     "job": "Job Step TotalOrder batch identity",
     "mrjobs": "provide_mrjob",
     "report.result": "Result",

@@ -123,7 +123,7 @@ def follow_job(
     from mapreduce.cli.console import told_if_full
     from mapreduce.errors import JobError
     from mapreduce.report.job_report import is_page, show_summary, write_bad_records, write_report
-    from p2p.client.jobs import JobTimeout, QuorumMissing
+    from p2p.client.jobs import JobTimeout
     from p2p.errors import NoPeerReached, PeerError
 
     name = f"job {handle.id[:ID_CHARS]}"
@@ -137,7 +137,7 @@ def follow_job(
             way_back = options.through(handle.client.addresses).way_back(handle.id)
             click.echo(f"detached: {name} continues; {way_back}", err=True)
         return INTERRUPTED
-    except (JobTimeout, QuorumMissing) as error:
+    except JobTimeout as error:
         if reads_stdin:
             error.add_note("it fails if it still needs this command's standard input; --detach keeps that")
         error.add_note(options.through(handle.client.addresses).way_back(handle.id))

@@ -19,8 +19,9 @@ def test_a_spec_that_is_not_understood_stays_and_is_not_fetched_again(
     swarm = Ended(tmp_path)
     swarm.run(15)
     for name in PEERS:
-        (path,) = (tmp_path / name / "segments" / JOB).glob("-1.*.seg")
-        assert path.read_bytes().endswith(LATER)
+        # The job's final record lies in the same stage.
+        paths = (tmp_path / name / "segments" / JOB).glob("-1.*.seg")
+        assert sum(path.read_bytes().endswith(LATER) for path in paths) == 1
     said = [line for node in swarm.nodes.values() for line in node.log if "has format 99" in line]
     assert said
     assert all("/segments/" in line and "reads formats up to " in line for line in said)
