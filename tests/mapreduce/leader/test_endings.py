@@ -87,7 +87,9 @@ def test_a_task_that_needs_too_much_memory_is_told_its_limit(place: Place) -> No
 
     error = place.failure(once(mapper), place.lines("a"), memory_bytes=256 << 20)
     assert isinstance(error, TaskFailed)
-    assert str(error).endswith("MemoryError: the task needs more than its memory limit of 256 MiB (--memory)")
+    assert str(error).endswith(
+        "MemoryError: the task needs more than its memory limit of 256.0 MiB (--memory)"
+    )
 
 
 def test_a_task_that_prints_without_end_is_ended(place: Place) -> None:
