@@ -52,10 +52,6 @@ class StageGraph:
     def __getitem__(self, index: int) -> Stage:
         return self.stages[index]
 
-    def parts_stage(self, step: int) -> int:
-        """Return the index of the stage whose outputs are the step's parts."""
-        return self._parts_stage[step]
-
     @property
     def result_stage(self) -> int:
         """The index of the stage whose outputs are the job's result."""

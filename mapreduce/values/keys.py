@@ -254,20 +254,6 @@ def in_key_order(keys: list[Any], rows: list[Any], *, distinct: bool) -> tuple[l
     return list(map(keys.__getitem__, order)), list(map(rows.__getitem__, order))
 
 
-def one_for_equal(keys: list[Any]) -> list[Any]:
-    """Return sorted keys with the first of equal ones in the place of all of them."""
-    if sorts_by_itself(keys) or all(map(is_plain, keys)):
-        return keys
-    before, place = None, None
-    result = []
-    for key in keys:
-        own = order_key(key)
-        if own != place:
-            before, place = key, own
-        result.append(before)
-    return result
-
-
 def cuts_at(borders: Sequence[Any], keys: Sequence[Any]) -> list[int]:
     """Return where keys have to be cut so that behind each cut they are greater than its border.
 

@@ -278,13 +278,6 @@ def test_bytecode_is_reported_as_it_is(tmp_path: Path, monkeypatch: pytest.Monke
     assert Checkout(tmp_path).prepare()["bytecode"] == "cached"
 
 
-def test_targets_stand_below_the_ratios_at_their_own_size_only() -> None:
-    results = some_results()
-    assert "target" not in tables(results, markdown=True)
-    results.settings["size_bytes"] = 256_000_000
-    assert "| target, swarm-2x2 | 0.70 | 0.95 |" in tables(results, markdown=True)
-
-
 # --- arguments --------------------------------------------------------------------------------------
 
 

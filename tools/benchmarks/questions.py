@@ -17,8 +17,6 @@ PAGERANK_ROUNDS = 5
 DAMPING = 0.85
 JOBS = "tools/benchmarks/jobs.py"
 STARTUP = "startup"
-TARGET_SIDES = ("embedded", "swarm-2x2")
-TARGET_BYTES = 256_000_000
 
 
 class Answers(Enum):
@@ -41,7 +39,6 @@ class Question:
         options: what our command gets besides.
         answers: how answers are compared.
         share: of the size that is asked for.
-        targets: the ratios to the single-thread script that `TARGET_SIDES` aim at, on 2 cores with 256 MB.
         on_columns: our job needs the `[arrow]` extra.
     """
 
@@ -52,7 +49,6 @@ class Question:
     options: tuple[str, ...] = ()
     answers: Answers = Answers.LINES
     share: float = 1.0
-    targets: tuple[float, float] | None = None
     on_columns: bool = False
 
 
@@ -65,21 +61,18 @@ QUESTIONS = {
         kind="text",
         job=f"{JOBS}:wordcount",
         asked="wordcount-pairs",
-        targets=(0.70, 0.72),
     ),
     "wordcount-batch": Question(
         title="word count, the best form",
         kind="text",
         job=f"{JOBS}:wordcount_batch",
         asked="wordcount",
-        targets=(0.50, 0.50),
     ),
     "inverted-index": Question(
         title="inverted index",
         kind="text",
         job=f"{JOBS}:inverted_index",
         asked="inverted-index",
-        targets=(0.55, 0.58),
     ),
     "sort": Question(
         title="total sort",
@@ -88,21 +81,15 @@ QUESTIONS = {
         asked="sort",
         options=("--out-format", "msgpack"),
         answers=Answers.ORDERED,
-        targets=(0.52, 0.70),
     ),
-    "log-hits": Question(
-        title="log hits", kind="logs", job=f"{JOBS}:log_hits", asked="log-hits", targets=(0.51, 0.55)
-    ),
+    "log-hits": Question(title="log hits", kind="logs", job=f"{JOBS}:log_hits", asked="log-hits"),
     "log-visitors": Question(
         title="distinct users",
         kind="logs",
         job=f"{JOBS}:log_visitors",
         asked="log-visitors",
-        targets=(0.90, 0.95),
     ),
-    "join": Question(
-        title="join of two tables", kind="tables", job=f"{JOBS}:join", asked="join", targets=(0.85, 0.95)
-    ),
+    "join": Question(title="join of two tables", kind="tables", job=f"{JOBS}:join", asked="join"),
     "pagerank": Question(
         title=f"PageRank, {PAGERANK_ROUNDS} rounds",
         kind="graph",
@@ -122,21 +109,21 @@ QUESTIONS = {
 }
 
 
-def _on_columns(name: str, job: str, targets: tuple[float, float], *options: str) -> Question:
+def _on_columns(name: str, job: str, *options: str) -> Question:
     title = QUESTIONS[name].title.partition(",")[0] + ", columns"
     job = f"tools/benchmarks/columns/{job}"
     options = (*QUESTIONS[name].options, *options)
-    return replace(QUESTIONS[name], title=title, job=job, options=options, targets=targets, on_columns=True)
+    return replace(QUESTIONS[name], title=title, job=job, options=options, on_columns=True)
 
 
 QUESTIONS |= {
-    "wordcount-columns": _on_columns("wordcount-batch", "jobs.py:wordcount", (0.33, 0.30)),
-    "inverted-index-columns": _on_columns("inverted-index", "jobs.py:inverted_index", (0.54, 0.55)),
-    "sort-columns": _on_columns("sort", "jobs.py:sort", (0.50, 0.50)),
+    "wordcount-columns": _on_columns("wordcount-batch", "jobs.py:wordcount"),
+    "inverted-index-columns": _on_columns("inverted-index", "jobs.py:inverted_index"),
+    "sort-columns": _on_columns("sort", "jobs.py:sort"),
     "log-hits-columns": _on_columns(
-        "log-hits", "jobs.py:log_hits", (0.42, 0.30), "--split-size", "128M", "--partitions", "2"
+        "log-hits", "jobs.py:log_hits", "--split-size", "128M", "--partitions", "2"
     ),
-    "log-visitors-columns": _on_columns("log-visitors", "jobs.py:log_visitors", (0.76, 0.45)),
-    "join-columns": _on_columns("join", "jobs.py:join", (0.45, 0.42)),
-    "pagerank-columns": _on_columns("pagerank", "pagerank.py", (0.50, 0.55)),
+    "log-visitors-columns": _on_columns("log-visitors", "jobs.py:log_visitors"),
+    "join-columns": _on_columns("join", "jobs.py:join"),
+    "pagerank-columns": _on_columns("pagerank", "pagerank.py"),
 }

@@ -23,7 +23,7 @@ from contextlib import ExitStack
 from itertools import product
 from pathlib import Path
 
-TARGETS_MS = {"run": 160, "script": 160, "submit": 180, "handle": 50, "in a row": 50}
+WAYS = ("run", "script", "submit", "handle", "in a row")
 IN_A_ROW = 10
 JOB = """\
 from mapreduce import Job
@@ -100,7 +100,7 @@ def measure(
                 sys.exit(f"{way} failed with {pythons[row[1]]}")
             return tuple(map(float, answer.split()))
 
-        return in_turns(product(TARGETS_MS, drivers), rounds, run, warm_up=1)
+        return in_turns(product(WAYS, drivers), rounds, run, warm_up=1)
 
 
 def main() -> None:
@@ -117,10 +117,10 @@ def main() -> None:
         if not os.path.isfile(options.against):
             parser.error(f"--against: there is no file {options.against}")
         pythons["other"] = os.path.abspath(options.against)
-    print("| way | installation | median | fastest | CPU | target |\n|---|---|--:|--:|--:|--:|")
+    print("| way | installation | median | fastest | CPU |\n|---|---|--:|--:|--:|")
     for (way, side), runs in measure(pythons, options.rounds, options.peers).items():
         wall, cpu = zip(*runs, strict=True)
-        cells = statistics.median(wall), min(wall), statistics.median(cpu), TARGETS_MS[way]
+        cells = statistics.median(wall), min(wall), statistics.median(cpu)
         print(f"| {way} | {side} |", *(f"{cell:.0f} ms |" for cell in cells))
 
 

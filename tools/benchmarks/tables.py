@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from tools.benchmarks.questions import QUESTIONS, STARTUP, TARGET_BYTES, TARGET_SIDES
+from tools.benchmarks.questions import QUESTIONS, STARTUP
 from tools.benchmarks.results import SINGLE, Line, Recovery, Results
 
 Row = tuple[str, ...]
@@ -23,8 +23,7 @@ def tables(results: Results, *, markdown: bool) -> str:
     found = []
     has_ratios = any(line.ratio is not None for line in asked)
     if has_ratios:
-        targets = target_rows(asked) if results.settings.get("size_bytes") == TARGET_BYTES else []
-        found.append(written(matrix(asked, ratio_cell) + targets, labels=1, markdown=markdown))
+        found.append(written(matrix(asked, ratio_cell), labels=1, markdown=markdown))
     if any("@" in line.side for line in lines):
         found.append(written(share_rows(lines), labels=1, markdown=markdown))
     if markdown and has_ratios:
@@ -49,16 +48,6 @@ def condition_lines(settings: Mapping[str, Any]) -> list[str]:
         for each in settings.get("checkouts", ())
     ]
     return [*found, f"Warm: {settings['warm']}."] if "warm" in settings else found
-
-
-def target_rows(lines: Sequence[Line]) -> list[Row]:
-    """Return the targets of the sides that were measured, as further rows of the ratios."""
-    targets = [QUESTIONS[name].targets for name in dict.fromkeys(line.question for line in lines)]
-    return [
-        (f"target, {side}", *(f"{each[index]:.2f}" if each else "–" for each in targets))
-        for index, side in enumerate(TARGET_SIDES)
-        if any(line.side == side for line in lines)
-    ]
 
 
 def share_rows(lines: Sequence[Line]) -> list[Row]:

@@ -83,10 +83,6 @@ class Watch:
         """Whether a node holds another one for alive."""
         return self._member(observer, target).status.in_ring
 
-    def reached_at(self, observer: Node, target: Node) -> float:
-        """When one last reached the other, in world time."""
-        return self._reached[observer.name, target.name]
-
     def _turn(self) -> None:
         network = self._world.network
         assert isinstance(network, WatchedNetwork)
