@@ -61,6 +61,9 @@ NUDGE_S = 1.0
 SILENCE_S = 4.0
 NAMING_LIMIT_S = 15.0
 # A peer that missed a block's holders learns them at its next comparison, every 5 s.
+# Outlasts the claim that an interrupted put leaves on its name (`p2p.files.catalogue.CLAIM_S`).
+CONTESTED_WAIT_S = 12.0
+CONTESTED_PAUSE_S = 0.5
 LACKING_WAIT_S = 6.0
 LACKING_PAUSE_S = 0.1
 SENT_AGAIN = 3
@@ -265,14 +268,17 @@ class FileClient(JobClient):
     def _give_name(self, entry: Entry, *, replaces: bool) -> list[int]:
         """Assign a name; return the blocks that must first be resent, or none on success."""
         timeout_s, self._timeout_s = self._timeout_s, NAMING_LIMIT_S
-        deadline = time.monotonic() + LACKING_WAIT_S
+        began_at = time.monotonic()
         try:
             while True:
                 answer = self._ask_current(f.NameFile(number=0, entry=entry, replaces=replaces), f.FileNamed)
+                if _is_contested(answer) and time.monotonic() < began_at + CONTESTED_WAIT_S:
+                    time.sleep(CONTESTED_PAUSE_S)  # repeating an entry takes effect once
+                    continue
                 if answer.reason != FileReason.LACKING:
                     _check(answer)
                     return []
-                if time.monotonic() >= deadline:
+                if time.monotonic() >= began_at + LACKING_WAIT_S:
                     bits = int.from_bytes(answer.lacking, "little")
                     lacking = [number for number in range(entry.blocks) if bits >> number & 1]
                     if not lacking:
@@ -490,6 +496,11 @@ def _check_sendable(name: str) -> None:
     """Not `why_no_name`: files that earlier releases stored under odd names must stay reachable."""
     if len(name) > MAX_NAME_CHARS or name.encode(errors="replace").decode() != name:
         raise FileUnknown(f"no file of that name can be on the ring: {why_no_name(name)}")
+
+
+def _is_contested(answer: f.FileNamed) -> bool:
+    """Whether a naming failed only because of a claim: another put's, or its own that a peer lacks."""
+    return answer.reason in (FileReason.BUSY, FileReason.DISK) and answer.text.endswith(": try again")
 
 
 def _check(answer: f.PutBegun | f.FileNamed) -> None:
