@@ -24,7 +24,8 @@ def main() -> None:
     arguments = parser.parse_args()
     for engine in arguments.engines:
         needed = requirements(engine, *EXTRAS)
-        variables = {**os.environ, ENGINE_VARIABLE: engine, "PYTHONPATH": str(ROOT)}
+        sources = os.pathsep.join((str(ROOT), str(ROOT / "p2p" / "public")))
+        variables = {**os.environ, ENGINE_VARIABLE: engine, "PYTHONPATH": sources}
         with environment(
             sys.executable, "pytest", *(lowest(needed) if arguments.minimum else needed)
         ) as python:
