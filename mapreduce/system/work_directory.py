@@ -119,7 +119,10 @@ def _locked_directory(root: str) -> tuple[str, int]:
         path = tempfile.mkdtemp(prefix=_PREFIX, dir=root)
         owner = os.path.join(path, OWNER)
         # Executable: so it is known for ours before it has its text.
-        lock = os.open(owner, os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o700)
+        try:
+            lock = os.open(owner, os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o700)
+        except FileNotFoundError:
+            continue  # a run whose clock is ahead took the empty directory for an old one
         try:
             fcntl.flock(lock, fcntl.LOCK_EX)
             os.write(lock, OWNER_TEXT)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
+import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -193,3 +194,17 @@ def test_a_cleaner_that_respects_locks_finds_the_directory_locked_while_its_run_
     with WorkDirectory(place.temp) as path:
         assert is_spared(path)
         assert not is_spared(str(place.temp))
+
+
+def test_a_directory_that_is_swept_before_it_has_its_lock_file_is_made_again(tmp_path, monkeypatch):
+    mkdtemp, made = tempfile.mkdtemp, []
+
+    def swept_once(**options):
+        made.append(mkdtemp(**options))
+        if len(made) == 1:
+            os.rmdir(made[0])
+        return made[-1]
+
+    monkeypatch.setattr(tempfile, "mkdtemp", swept_once)
+    with WorkDirectory(tmp_path) as path:
+        assert path == made[1]
