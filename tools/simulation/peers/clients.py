@@ -238,7 +238,8 @@ class Users:
         if dict(view.counters) != call.task.counters:
             self._fail(f"job {call.id[:12]} ({call.task.name}) counted {dict(view.counters)}")
         call.attempts = tuple((row.stage, row.attempt) for row in rows if row.attempt and row.size_bytes)
-        call.ended_at = view.ended_at_s
+        # Ring time may be ahead of a right clock, but the job had ended when its user first learnt of it.
+        call.ended_at = min(view.ended_at_s, call.ended_at or WALL_S + self._now())
         call.outcome = Done.YES
         self._note(f"user: job {call.id[:12]} ({call.task.name}): its answer is right")
 
