@@ -26,10 +26,22 @@ if TYPE_CHECKING:  # an embedded run needs only `RELEASE`
 __all__ = ["LEVEL", "LEVELS", "RELEASE", "common_level", "level_of", "release_of", "said_of_us", "supports"]
 
 RELEASE: Final = "0.3.0"
-LEVELS: Final[Mapping[str, int]] = {"pairs": 2, "names": 3, "results": 4, "peer_deaths": 5, "input_checks": 6}
+LEVELS: Final[Mapping[str, int]] = {
+    "pairs": 2,
+    "names": 3,
+    "results": 4,
+    "peer_deaths": 5,
+    "input_checks": 6,
+    "environments": 7,
+    "links": 8,
+    "placement": 9,
+    "kept": 10,
+    "profiles": 11,
+    "direct_outputs": 12,
+}
 """From which level on a feature is known.  Rows stay for ever: a level is never given to two features."""
 
-LEVEL: Final = 6
+LEVEL: Final = 12
 """Of this release: the highest in the table. Release 0.2 has level 1."""
 
 RELEASE_META: Final = "release"
