@@ -119,9 +119,15 @@ def _victim(text: str) -> str:
 
 def _words(parsed: argparse.Namespace) -> Workload:
     spec = bench_inputs.InputSpec(kind="text", size_bytes=parsed.size, books=parsed.books)
-    paths = bench_inputs.make(spec, parsed.cache)
+    inputs = tuple(map(str, bench_inputs.make(spec, parsed.cache)))
+    if not parsed.nap:
+        return Workload(name=f"words-{parsed.size}", job="wordcount", inputs=inputs, options=("-r", "8"))
     return Workload(
-        name=f"words-{parsed.size}", job="wordcount", inputs=tuple(map(str, paths)), options=("-r", "8")
+        name=f"napping-{parsed.size}",
+        job=str(JOBS / "napping.py"),
+        inputs=inputs,
+        options=("-r", "8", "--param", f"nap_s={parsed.nap}"),
+        alone=("--param", "nap_s=0"),
     )
 
 
@@ -161,6 +167,7 @@ def _parser(name: str, scenario: Scenario) -> argparse.ArgumentParser:
     else:
         add("--size", type=size, default=size("64MB"), metavar="SIZE", help="of the input (64MB)")
         add("--books", default="", metavar="DIR", help="text to make the input of [Python's own sources]")
+        add("--nap", type=float, default=0.0, metavar="S", help="each task first sleeps this long (0)")
     return parser
 
 

@@ -202,7 +202,7 @@ def shortfall(results: Sequence[Result]) -> str:
     if wrong := sum(bool(result.problems) for result in results):
         return f"{wrong} of {len(results)} runs went wrong"
     if all(result.missed for result in results if result.trial.blows):
-        return "nobody was hit: every job was over too soon (a larger --size makes it last)"
+        return "nobody was hit: every job was over too soon (--nap or a larger --size makes it last)"
     return ""
 
 

@@ -37,7 +37,8 @@ def parts(seed: int, cache: Path) -> list[list[str]]:
             *("--faults", "kill,wipe,stop,leave,join", "--every", "kill=8,wipe=8,stop=10,leave=8,join=12"),
             *("--lasting", "stop=1-12,join=5-15", *numbered),
         ],
-        ["pair", "--size", "8MB", "--runs", "1", "--cache", str(cache), *numbered],
+        # With naps the job lasts long enough to be hit, however fast the machine is.
+        ["pair", "--size", "8MB", "--nap", "1.5", "--runs", "1", "--cache", str(cache), *numbered],
         ["split", "--shapes", "partition,oneway,bridge", *numbered],
         ["rot", "--ways", "flip,swap", *numbered],
         ["hostile", "--ways", "segfault,gigabyte,swallowed-interrupt", *numbered],

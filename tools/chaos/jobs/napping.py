@@ -1,4 +1,4 @@
-"""The job of the failpoint runs: it counts words, and naps before each task to leave time for faults."""
+"""A job that counts words, and naps before each task to leave time for faults."""
 
 from __future__ import annotations
 
