@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from mapreduce.copies.eligibility import Eligibility
 from mapreduce.copies.keeper import Keeper
 from mapreduce.leader.counts import LeaderCounts
-from mapreduce.leader.offers import able_to_read, local_homes, offer_of, ring_homes, workers_of
+from mapreduce.leader.offers import local_homes, offer_of
 from mapreduce.leader.stage_run import StageRun
 from mapreduce.leader.workers import PeerStates
 from mapreduce.protocol.config import JobsConfig
@@ -80,19 +81,20 @@ class CurrentStage:
         self._inputs = inputs
         for peer in self._peers:
             peer.begin_stage()
+        eligible = Eligibility(self._plan, stage, view)
         self.run = self._run_type(
             plan=self._plan,
             stage=stage,
             opened=opened,
             inputs=inputs,
-            homes=self._local_homes(stage, record, view) or ring_homes(inputs, view),
+            homes=self._local_homes(stage, record, eligible) or eligible.ring_homes(opened.tasks),
+            eligible=eligible,
             peers=self._peers,
             keeper=self._keeper,
             counts=self._counts,
             config=self._config,
             now=now,
         )
-        self.run.workers = able_to_read(inputs, view)
         return None
 
     def describe(self) -> str:
@@ -101,18 +103,18 @@ class CurrentStage:
         stage = self.run.stage
         return f"{stage.kind} of step {self._plan.steps[stage.step].name!r}: {self.run.pool.count} tasks"
 
-    def begin(self, record: JobRecord, view: View, now: float) -> None:
+    def begin(self, record: JobRecord, now: float) -> None:
         """Start granting tasks, now that the locations of their inputs are known."""
         if self.run is not None:
-            self.run.begin(self._local_homes(self.run.stage, record, view), now)
+            self.run.begin(self._local_homes(self.run.stage, record, self.run.eligible), now)
 
     def follow_view(self, record: JobRecord, view: View, *, anyone_gone: bool) -> None:
         """Update the workers and the tasks' homes after a membership change."""
         if self.run is None:
             return
-        self.run.workers = able_to_read(self._inputs, view)
+        self.run.eligible = Eligibility(self._plan, self.run.stage, view)
         self.run.places_gone()
-        if anyone_gone and (local := self._local_homes(self.run.stage, record, view)):
+        if anyone_gone and (local := self._local_homes(self.run.stage, record, self.run.eligible)):
             self.run.pool.rehome(local)
 
     def new_offer(self, record: JobRecord, view: View, members: tuple[NodeId, ...]) -> Offer:
@@ -123,7 +125,7 @@ class CurrentStage:
         """
         assert self.run is not None
         stage = self.run.stage
-        local = self._local_homes(stage, record, view)
+        local = self._local_homes(stage, record, self.run.eligible)
         self.offer = offer_of(
             record, stage, self._keeper, local, members, lambda node: self._session(node, view)
         )
@@ -138,5 +140,5 @@ class CurrentStage:
         """The job is over: nothing runs any more."""
         self.run = None
 
-    def _local_homes(self, stage: Stage, record: JobRecord, view: View) -> list[NodeId]:
-        return local_homes(self._plan, record, stage, self._inputs, self._keeper, workers_of(view))
+    def _local_homes(self, stage: Stage, record: JobRecord, eligible: Eligibility) -> list[NodeId]:
+        return local_homes(self._plan, record, stage, self._inputs, self._keeper, eligible.workers)

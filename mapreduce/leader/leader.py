@@ -49,6 +49,7 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from mapreduce.copies.disks import Disks
+from mapreduce.copies.eligibility import left_out, view_for_places
 from mapreduce.copies.keeper import Keeper
 from mapreduce.copies.placement import can_work
 from mapreduce.errors import RanTooLong
@@ -144,10 +145,11 @@ class Leader:
         self._token = token
         self._members = members
         self._view = view
+        self._places_view = view_for_places(plan, view)
         self._config = config
         self._counts = LeaderCounts(record.job, record.ballot)
         self.journal = self._counts.journal
-        self._keeper = self.keeper_type(self._graph, record.job, view, config)
+        self._keeper = self.keeper_type(self._graph, record.job, self._places_view, config)
         self._peers = PeerStates()
         self._inventories = self.inventories_type(record.job, self._peers, self._keeper, config)
         self._stage = CurrentStage(
@@ -170,6 +172,7 @@ class Leader:
         self._quorum_missing: tuple[NodeId, ...] = ()
         self._beat_at = inf
         self._stalls = StallWatch(config.stall_s, inf)
+        self._unserved = ""
         self._ending: Ending | None = None
         self._out = Outbox(record.job, wall_offset_s, self._proposals.note)
         self._deaths = PeerDeaths(plan, record, view)
@@ -192,6 +195,8 @@ class Leader:
             self._departures.log_death(node, now)
         for text in warnings_of(self._plan, len(self._view.ring_members)):
             self._out.event("warning", self._me, text, now)
+        for node, reason in left_out(self._plan, self._view).items():
+            self._out.event("warning", node, f"is left out: it {reason}", now)
         self._note_disks(now)
         if cancelled_by is not None:
             self._proposals.cancel(cancelled_by, now)
@@ -231,7 +236,8 @@ class Leader:
         for peer in restarted:  # at once: until it reports, other workers could vouch for copies that it lost
             self._departures.restarted(peer, session_of(peer, view), now)
         self._note_disks(now)
-        moved = self._keeper.on_view(view)
+        self._places_view = view_for_places(self._plan, view)
+        moved = self._keeper.on_view(self._places_view)
         if self.phase is LeaderPhase.TAKING_OVER:
             return []
         for peer in joined:
@@ -507,7 +513,7 @@ class Leader:
         if self.phase is LeaderPhase.GATHERING and self._inventories.has_gathered(self._view, now):
             self.phase = LeaderPhase.RUNNING
             self._inventories.end_gathering()
-            self._stage.begin(self.record, self._view, now)
+            self._stage.begin(self.record, now)
         if now >= self._limit.due_at and self.phase is not LeaderPhase.TAKING_OVER:
             message = f"job {self._plan.name!r}: {self._limit.text()}: {self.waiting_for}"
             self._limit.end()
@@ -520,7 +526,16 @@ class Leader:
             if self._may_grant and self._stage.run is not None:
                 self._grant_more(self._stage.run, now)
         self._propose(now)
+        self._announce_waiting(now)
+
+    def _announce_waiting(self, now: float) -> None:
+        """Report a task that no peer may run at once, and any other stall after a while."""
         text = self._stalls.check(self._counts.moves, now, lambda: self.waiting_for)
+        unserved = "" if self._stage.run is None else self._stage.run.unserved
+        if unserved != self._unserved:
+            text = self._unserved = unserved
+        elif unserved:
+            return
         if text is not None:
             self._out.add(Announce(event=Stalled(job=self._job, text=text)))
 
@@ -552,7 +567,7 @@ class Leader:
         if run is not None:
             deaths, is_urgent = self._deaths.change(self.record, self._peers.get(self._me), run)
         proposal = proposals.next(
-            self.record, run, self._view, losses, now, is_urgent=takes_over or is_urgent, deaths=deaths
+            self.record, run, self._places_view, losses, now, is_urgent=takes_over or is_urgent, deaths=deaths
         )
         if proposal is not None:
             self._out.add(Propose(job=self._job, proposal=proposal))

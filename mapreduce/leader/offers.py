@@ -10,30 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from mapreduce.copies.keeper import Keeper
-from mapreduce.copies.placement import can_work, workers_ring
-from mapreduce.plan import IDENTIFIED
-from mapreduce.protocol.claims import homes
 from mapreduce.protocol.messages import Offer, Piece
 from mapreduce.protocol.record import NOBODY, JobRecord, StageKind
 from mapreduce.protocol.stages import Stage, TaskInput
-from mapreduce.specs.spec import InputSplit, JobPlan
-from membership.features import LEVELS, level_of
-from membership.view import NodeId, View
+from mapreduce.specs.spec import JobPlan
+from membership.view import NodeId
 
-__all__ = ["able_to_read", "local_homes", "offer_of", "ring_homes", "workers_of"]
-
-
-def workers_of(view: View) -> frozenset[NodeId]:
-    """Return the peers that take tasks."""
-    return frozenset(member.id for member in view if can_work(member))
-
-
-def able_to_read(inputs: Sequence[TaskInput], view: View) -> frozenset[NodeId]:
-    """Return the workers for a stage; peers of earlier releases cannot open files that are read in place."""
-    older = {member.id for member in view if level_of(member) < LEVELS["input_checks"]}
-    paths = (file.path for split in inputs if isinstance(split, InputSplit) for file in split.each)
-    is_in_place = bool(older) and any(path.startswith(IDENTIFIED) for path in paths)
-    return workers_of(view) - older if is_in_place else workers_of(view)
+__all__ = ["local_homes", "offer_of"]
 
 
 def local_homes(
@@ -50,7 +33,7 @@ def local_homes(
         record: in which the stage is open.
         inputs: of the stage's tasks.
         keeper: tracks the holders of outputs.
-        workers: the peers that accept tasks.
+        workers: the peers that may run the stage's tasks.
 
     Returns:
         Nothing for a stage that reads the job's inputs.
@@ -68,13 +51,6 @@ def local_homes(
     else:
         return []
     return [next((node for node in nodes if node in workers), NOBODY) for nodes in holders]
-
-
-def ring_homes(inputs: Sequence[TaskInput], view: View) -> list[NodeId]:
-    """Return the peers to which the ring gives the tasks that read the job's inputs, by task."""
-    ring = workers_ring(view)
-    keys = [split.key for split in inputs if isinstance(split, InputSplit)]
-    return homes(keys, ring) or [NOBODY] * len(keys)
 
 
 def offer_of(

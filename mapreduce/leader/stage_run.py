@@ -19,6 +19,7 @@ from math import ceil, inf
 
 from msgspec.structs import replace
 
+from mapreduce.copies.eligibility import Eligibility
 from mapreduce.copies.keeper import Keeper
 from mapreduce.leader.counts import LeaderCounts
 from mapreduce.leader.missing_inputs import MissingInputs
@@ -67,6 +68,7 @@ class StageRun:
         opened: its record.
         inputs: what its tasks read; empty for a reduce stage.
         homes: the node that should run each task.
+        eligible: which members may run them; replaced when the view changes.
         peers: the workers.
         keeper: tracks the holders of outputs.
         counts: of this leadership.
@@ -81,6 +83,7 @@ class StageRun:
         opened: StageRecord,
         inputs: Sequence[TaskInput],
         homes: Sequence[NodeId],
+        eligible: Eligibility,
         peers: PeerStates,
         keeper: Keeper,
         counts: LeaderCounts,
@@ -94,7 +97,7 @@ class StageRun:
         self.samples: dict[int, PackedColumn] = {}
         self.status = ""
         self.suspects: tuple[int, ...] = ()  # see `mapreduce.leader.peer_deaths`
-        self._workers: frozenset[NodeId] = frozenset()
+        self.eligible = eligible
         self._missing = MissingInputs()
         self._inputs = inputs
         self._peers = peers
@@ -112,12 +115,13 @@ class StageRun:
 
     @property
     def workers(self) -> frozenset[NodeId]:
-        """The peers that get tasks: of those that were set, not the ones that lack the job's input files."""
-        return self._missing.usable(self._workers)
+        """The peers that get tasks: the eligible ones, unless they lack the job's input files."""
+        return self._missing.usable(self.eligible.workers)
 
-    @workers.setter
-    def workers(self, workers: frozenset[NodeId]) -> None:
-        self._workers = workers
+    @property
+    def unserved(self) -> str:
+        """What the stage waits for if no living peer may run one of its unfinished tasks; else ""."""
+        return "" if self.is_finished else self.eligible.unserved()
 
     @property
     def is_finished(self) -> bool:
@@ -141,8 +145,8 @@ class StageRun:
         Args:
             storage_problem: appended to a task's name if no peer accepts copies.
         """
-        if not self.workers:
-            return "waiting for a peer that takes tasks"
+        if unserved := self.unserved:
+            return unserved
         if self.pool.attempts:
             oldest = min(self.pool.attempts.values(), key=lambda a: (a.granted_at, a.number))
             return (
@@ -324,7 +328,7 @@ class StageRun:
         failure = replace(report.failure, node=peer.node, measures=b"")
         self._journal.failed(report.attempt, report.task, peer.node, report.failure)
         counts = not is_innocent(failure)
-        missing = self._missing.failed(report.task, failure, self._workers)
+        missing = self._missing.failed(report.task, failure, self.eligible.workers)
         # What was not there a moment ago is not there now: without a pause the task would spin.
         resume_at = now + self._config.retry_s if missing.pauses else 0.0
         if missing.moves:

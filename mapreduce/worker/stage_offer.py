@@ -6,8 +6,8 @@ module combines it with the plan once, so that each attempt's order and output p
 
 from __future__ import annotations
 
-from mapreduce.copies.placement import Rows, output_places, workers_ring
-from mapreduce.protocol.claims import homes
+from mapreduce.copies.eligibility import Eligibility
+from mapreduce.copies.placement import Rows, output_places
 from mapreduce.protocol.effects import RunTask, StageSetup
 from mapreduce.protocol.messages import Offer
 from mapreduce.protocol.record import StageKind
@@ -45,6 +45,7 @@ class StageOffer:
         self.reads = offer.reads
         self._stage = stage = graph[offer.stage]
         self._step = step = plan.steps[stage.step]
+        self._plan = plan
         self._graph = graph
         self._me = me
         self._replicas = plan.replicas
@@ -82,9 +83,7 @@ class StageOffer:
         offer = self.offer
         if offer.homes:
             return [offer.nodes[index] for index in offer.homes]
-        splits = self._step.samples if offer.kind is StageKind.SAMPLE else self._step.splits
-        ring = workers_ring(view)
-        return homes([split.key for split in splits[: offer.tasks]], ring)
+        return Eligibility(self._plan, self._stage, view).ring_homes(offer.tasks)
 
     def order(self, held: Held) -> RunTask:
         """Return what runs an attempt."""

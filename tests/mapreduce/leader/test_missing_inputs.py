@@ -5,15 +5,16 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from mapreduce.copies.eligibility import Eligibility
 from mapreduce.leader.missing_inputs import MAX_TRIES
-from mapreduce.leader.offers import able_to_read
 from mapreduce.plan import IDENTIFIED
 from mapreduce.protocol import messages as m
 from mapreduce.protocol.record import Failure
-from mapreduce.specs.spec import InputSplit
+from mapreduce.protocol.stages import StageGraph
+from mapreduce.specs.spec import InputSplit, StepPlan
 from membership.features import said_of_us
 from membership.view import NodeId, View
-from tests.mapreduce.fake_swarm import FakeSwarm
+from tests.mapreduce.fake_swarm import FakeSwarm, plan, plan_with
 from tests.mapreduce.leader.test_stage_run import BALLOT, CONFIG, A, B, C, Table, granted
 
 
@@ -39,7 +40,7 @@ def test_a_worker_with_other_files_gets_no_more_tasks_and_costs_no_attempt() -> 
 
 def test_a_retry_does_not_wait_for_a_worker_that_lacks_the_files() -> None:
     table = Table()
-    table.run.workers = frozenset((A, B))
+    table.run.eligible.workers = frozenset((A, B))
     fail(table, B, "InputNotHere")
     fail(table, A, "UserCode")
     assert granted(table.claim(A, 0, seen=1)) == {A: [0]}
@@ -50,7 +51,7 @@ def test_a_retry_does_not_wait_for_a_worker_that_lacks_the_files() -> None:
 )
 def test_an_input_that_nobody_has_fails_the_job(kind: str, final: str) -> None:
     table = Table()
-    table.run.workers = frozenset((A,))
+    table.run.eligible.workers = frozenset((A,))
     *early, last = [fail(table, A, kind, number * CONFIG.retry_s) for number in range(MAX_TRIES[kind])]
     assert not any(early)
     assert last is not None
@@ -62,5 +63,6 @@ def test_a_peer_of_an_earlier_release_gets_no_task_that_reads_in_place() -> None
     old = FakeSwarm(3).view
     view = View.of([one if one.id == C else replace(one, meta=said_of_us()) for one in old.members])
     in_place, url = (InputSplit(path=path, name="a", key="a") for path in (f"{IDENTIFIED}…/a", "s3://b/a"))
-    assert able_to_read([url, in_place], view) == {A, B}
-    assert able_to_read([url], view) == {A, B, C}
+    for splits, workers in (((url, in_place), {A, B}), ((url,), {A, B, C})):
+        job_plan = plan_with(plan(), StepPlan(name="main", splits=splits))
+        assert Eligibility(job_plan, StageGraph(job_plan)[0], view).workers == workers

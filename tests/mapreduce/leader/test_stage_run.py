@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from mapreduce.copies.eligibility import Eligibility
 from mapreduce.copies.keeper import Keeper
 from mapreduce.leader import stage_run
 from mapreduce.leader.counts import LeaderCounts
@@ -58,13 +59,13 @@ class Table:
             opened=record.stages[0],
             inputs=inputs,
             homes=[A] * tasks,
+            eligible=Eligibility(job_plan, graph[0], swarm.view),
             peers=self.seats,
             keeper=self.keeper,
             counts=self.numbers,
             config=CONFIG,
             now=0.0,
         )
-        self.run.workers = frozenset((A, B, C))
 
     def claim(
         self, worker: NodeId, *tasks: int, room: int = 4, idle: int = 1, seen: int = 0, now: float = 0.0
@@ -103,7 +104,7 @@ def test_who_names_tasks_gets_those_that_wait_and_have_not_failed_there() -> Non
         0.0,
     )
     assert granted(table.claim(B, 0, 1, 2, seen=1)) == {B: [2]}
-    table.run.workers = frozenset((B,))
+    table.run.eligible.workers = frozenset((B,))
     assert granted(table.claim(B, 1, seen=2)) == {B: [1]}  # there is nobody else
     assert table.numbers.moves == 3  # tasks that were begun
 
@@ -139,7 +140,7 @@ def test_who_has_not_seen_its_last_grants_gets_no_more_than_it_has_room_for() ->
 
 def test_who_takes_no_tasks_any_more_gets_none() -> None:
     table = Table()
-    table.run.workers = frozenset((B, C))
+    table.run.eligible.workers = frozenset((B, C))
     assert granted(table.claim(A, 0)) == {A: []}
 
 
@@ -177,12 +178,12 @@ def test_a_stage_says_what_it_waits_for() -> None:
     table.claim(B, 1, now=2.0)
     table.claim(A, 0, now=1.0)
     said.append(table.run.waiting_for(""))
-    table.run.workers = frozenset()
+    table.run.eligible.workers, table.run.eligible.refused = frozenset(), {A: "is leaving"}
     said.append(table.run.waiting_for(""))
     assert said == [
         "waiting for a peer that can take one of 3 tasks",
         "waiting for map-00000 on n0",
-        "waiting for a peer that takes tasks",
+        "waiting for a peer that can run step 'main': peer n0 is leaving",
     ]
 
 
