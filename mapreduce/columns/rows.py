@@ -93,6 +93,12 @@ def row_of(record: Any) -> Row:
     return {"value": record}
 
 
+def bare_row(record: Any) -> Any:
+    """Return the row of a pair `(None, row)`, and any other record as it is."""
+    is_wrapped = type(record) is tuple and len(record) == 2 and record[0] is None
+    return record[1] if is_wrapped and isinstance(record[1], dict) else record
+
+
 def names_of(what: str, given: Any) -> Names:
     """Return one column name, or a list of them, as a tuple.
 

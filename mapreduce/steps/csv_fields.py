@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator
+from dataclasses import replace
 from typing import Any
 
 from mapreduce import readers
@@ -59,6 +60,13 @@ class CsvFields:
         self.numeric = tuple(name for name in untyped if name in operation.numeric)
         self.compared = tuple(name for name in self.numeric if name in operation.compared)
         self.blank_keys = tuple(untyped) if isinstance(operation, Join) else ()
+        if isinstance(operation, Join) and operation.right_key and self._is_from_csv:
+            left, right = (replace(step, after=(name,)) for name in (operation.left, operation.right))
+            self.blank_keys = tuple(
+                name
+                for name, right_name in zip(operation.key, operation.right_key, strict=True)
+                if _is_untyped(job, left, name) or _is_untyped(job, right, right_name)
+            )
         self._examples: dict[tuple[str, bool], str] = {}
 
     def spelled(self, names: Collection[str]) -> Names:
@@ -146,7 +154,7 @@ def _is_untyped(job: Job, step: Step, column: str, *, is_renamed: bool = False) 
     """Whether strings in a column that a step's operation or reducer gets may be undeclared CSV fields."""
     is_renamed = is_renamed or step.mapper not in (None, identity)
     if not step.after:
-        return _is_undeclared(_readers_of(step), column, is_renamed)
+        return is_undeclared(_readers_of(step), column, is_renamed)
     for before in map(job.steps.__getitem__, step.after):
         operation = before.operation
         source = column if operation is None or is_renamed else _source_of(operation, column)
@@ -164,7 +172,8 @@ def _source_of(operation: Operation, column: str) -> str | None:
     return re.sub(r"(?<=.)(_right)+$", "", column) if isinstance(operation, Join) else column
 
 
-def _is_undeclared(sides: tuple[Any, ...], column: str, is_renamed: bool) -> bool:
+def is_undeclared(sides: tuple[Any, ...], column: str, is_renamed: bool) -> bool:
+    """Whether a column from these readers may hold undeclared CSV fields."""
     declared = {name: kind for one in sides for name, kind in (getattr(one, "types", None) or {}).items()}
     texts = tuple(name for name, kind in declared.items() if kind is str)
     if columns_like(texts, column) or (is_renamed and texts and column in ("key", "value")):

@@ -67,6 +67,7 @@ class JoinColumns(Reduction):
         for name in table.column_names:
             # Null columns cost nothing, and show the reducer that this side has a schema.
             is_sent = name not in self.key and self._join.may_select(name)
+            is_sent &= side == LEFT or not self._join.anti
             columns[_PREFIXES[side] + name] = table[name] if is_sent else pa.nulls(len(table))
         sides = np.where(has_key, np.int8(side), np.int8(LEFT if side == LEFT else UNMATCHED))
         table = table_of({**columns, _SIDE: array_of(sides)})
@@ -130,6 +131,8 @@ class JoinColumns(Reduction):
         starts = offsets_of(sizes)[ids]
         is_left = sides == LEFT
         counts = np.maximum(rights, int(self._join.keeps(LEFT))) * is_left
+        if self._join.anti:
+            counts *= rights == 0
         if self._join.keeps(RIGHT):
             counts += (sides == UNMATCHED) | (rights == sizes[ids])
         row_bytes = row_sizes(table)[order]

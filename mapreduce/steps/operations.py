@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Any
@@ -128,12 +128,43 @@ class Top(Operation):
 
 @dataclass(frozen=True, kw_only=True)
 class Join(Operation):
-    """See `mapreduce.steps.join`."""
+    """See `mapreduce.steps.join`, and `mapreduce.steps.step_joins` for these.
+
+    Attributes:
+        of_steps: both tables are steps, whose pairs `(None, row)` are rows.
+        right_key: the names of the key columns in the right table, if they differ.
+        anti: of a left join: only the left rows without a match are in the output.
+    """
 
     left: str
     right: str
     how: str
     select: Names
+    of_steps: bool = False
+    right_key: Names = ()
+    anti: bool = False
+
+    def right_names(self, names: Collection[str]) -> Names:
+        """Return the right table's column names, with the key named as in the left table.
+
+        Raises:
+            JobDefinitionError: it lacks a key column.
+        """
+        check_columns(self.right_key, names)
+        return tuple(self.right_name(name, names) for name in names)
+
+    def right_name(self, name: str, names: Collection[str]) -> str:
+        """Return one of `right_names`."""
+        if name in self.right_key:
+            return self.key[self.right_key.index(name)]
+        if name in self.key and self.right_key:
+            while name in self.key or name in names:
+                name += "_right"
+        return name
+
+    def renames(self, input_name: str) -> bool:
+        """Whether `right_names` applies to an input."""
+        return bool(self.right_key) and self.side_of(input_name) == RIGHT
 
     def keeps(self, side: int) -> bool:
         """Whether the rows of a side that have no match are in the output."""
@@ -180,6 +211,8 @@ class Join(Operation):
 
     def output(self, left: Sequence[str], right: Sequence[str]) -> dict[str, tuple[int | None, str]]:
         """Return {output column: (its side or None for the key, its name there)}, given all input columns."""
+        if self.anti:
+            return {name: (None if name in self.key else LEFT, name) for name in left or self.key}
         columns: dict[str, tuple[int | None, str]] = {name: (None, name) for name in self.key}
         columns |= {name: (LEFT, name) for name in left if name not in self.key}
         for name in right:

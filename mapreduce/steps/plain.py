@@ -91,7 +91,7 @@ class PlainForm(ABC, Generic[T]):
             if name in grouped and any(issubclass(kind, float) for kind in kinds):
                 rows = _replaced(rows, name, float, _one_zero)
             if any(issubclass(kind, datetime) for kind in kinds):
-                rows = _replaced(rows, name, datetime, _unambiguous)
+                rows = _replaced(rows, name, datetime, unambiguous)
         columns = [map(dict.get, rows, repeat(name)) for name in self.operation.key]
         return self._pairs(list(zip(*columns, strict=True)) if columns else [()] * len(rows), rows, side)
 
@@ -176,7 +176,7 @@ def _one_zero(number: float) -> float:
     return number or 0.0
 
 
-def _unambiguous(moment: datetime) -> datetime:
+def unambiguous(moment: datetime) -> datetime:
     """Give a time in a zone's repeated hour a fixed offset, so that Python compares it by its instant."""
     offset = moment.utcoffset()
     if offset is None or moment.replace(fold=1 - moment.fold).utcoffset() == offset:
@@ -415,8 +415,8 @@ class _Join(PlainForm[Join]):
         matchable = list(compress(keys, can_match))
         examples = {tuple(map(type, key)): key for key in matchable}
         if any(issubclass(kind, (datetime, time)) for kinds in examples for kind in kinds):
-            self._key_types[side].update(map(_type_names, matchable))
-        self._key_types[side].update(map(_type_names, examples.values()))
+            self._key_types[side].update(map(type_names, matchable))
+        self._key_types[side].update(map(type_names, examples.values()))
         for key, row, can in zip(keys, rows, can_match, strict=True):
             if can:
                 yield key, (side, dict(row))
@@ -449,6 +449,8 @@ class _Join(PlainForm[Join]):
         is_matched = False
         for side, row in values:
             if side == RIGHT:
+                if self.operation.anti:
+                    return
                 rights.append(row)
             elif side == LEFT:
                 is_matched = True
@@ -463,7 +465,8 @@ class _Join(PlainForm[Join]):
         return tuple([rows[side].get(name) for side, name in self._output.values()])
 
 
-def _type_names(key: Cells) -> Names:
+def type_names(key: Cells) -> Names:
+    """Return the types of a join key's values; keys of different types never match."""
     return tuple(
         type(one).__name__ + (" with a time zone" if getattr(one, "tzinfo", None) else "")
         for one in plain_key(normal_key(key))

@@ -13,7 +13,7 @@ from typing import Any, BinaryIO
 
 from mapreduce.columns import require_arrow
 from mapreduce.columns.checks import has_typed_rows, is_arrow, runs_on_arrow
-from mapreduce.columns.rows import Names, Row, Rows, row_of, rows_of_block
+from mapreduce.columns.rows import Names, Row, Rows, bare_row, row_of, rows_of_block
 from mapreduce.columns.table import is_table
 from mapreduce.errors import BadValue, InputError, JobDefinitionError
 from mapreduce.job import Job, Mapper, batch, batch_kind, identity
@@ -25,6 +25,7 @@ from mapreduce.readers.first_records import FirstRecords, whole_batch
 from mapreduce.shuffle.run_format import ARROW_CODEC, ROWS_CODEC, RunWriter, decode_block, read_payloads
 from mapreduce.steps.csv_fields import CsvFields
 from mapreduce.steps.inputs import EvolvingParquet, TextInFolders, reader_of_task, with_join_hint
+from mapreduce.steps.operations import Join
 from mapreduce.tasks.attempts.attempt import CHUNK_PAIRS, Attempt, cuts_of
 from mapreduce.values.columns import short_repr
 from mapreduce.values.keeping import keep
@@ -59,6 +60,7 @@ class RowAttempt(Attempt):
             step.reader.reader if isinstance(step.reader, FirstRecords) else step.reader or Text()
         )
         self._given_reader = self._reader
+        self._join = step.operation if isinstance(step.operation, Join) else None
         self._fields = CsvFields(job, step)  # before the readers are wrapped
         if step.operation is not None and step.mapper is None:
             self._reader = reader_of_task(self._reader, step.operation)
@@ -178,6 +180,9 @@ class PlainAttempt(RowAttempt):
         yield self._form.announcements(*((parquet.absent, tuple(parquet.seen)) if parquet else ()))
 
     def _pairs(self, input_name: str, names: Names | None, rows: list[Row]) -> Iterable[Pair]:
+        if (join := self._join) and join.renames(input_name):
+            names = names and join.right_names(names)
+            rows = [{join.right_name(name, row): value for name, value in row.items()} for row in rows]
         names, rows = self._fields.prepared(names, rows)
         try:
             return self._form.map(input_name, names, rows)
@@ -206,6 +211,8 @@ class PlainAttempt(RowAttempt):
             name = None if self._step.after else getattr(self._reader, "column_name", None)
             for some in self._batches((file,)):
                 records = self._good_records(some, self._check)
+                if self._join and self._join.of_steps:
+                    records = list(map(bare_row, records))
                 rows = [{name: record} for record in records] if name else list(map(_row, records))
                 names = getattr(whole_batch(some), "columns", None)
                 if known := self._folder_values(file):

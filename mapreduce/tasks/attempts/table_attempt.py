@@ -81,6 +81,8 @@ class TableAttempt(RowAttempt):
     def _tables(self, split: Split) -> Iterator[pa.Table]:
         for file in split.files or (split,):
             for table in self._mapped_tables(file, self._reduction.key):
+                if self._join and table.num_columns and self._join.renames(file.name):
+                    table = table.rename_columns(self._join.right_names(table.column_names))
                 if self._step.operation is not None:
                     table = with_csv_types(table, self._fields)
                     table = with_one_zero(table, self._step.operation.grouped(table.column_names))

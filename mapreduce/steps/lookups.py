@@ -1,0 +1,122 @@
+"""The broadcast join on Arrow columns: a hash table of the right rows, which left tables probe."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import reduce
+
+import numpy as np
+import pyarrow as pa
+
+from mapreduce.columns.arrays import (
+    Numbers,
+    array_of,
+    bytes_of,
+    is_valid,
+    offsets_of,
+    size_of,
+    table_of,
+    taken,
+)
+from mapreduce.columns.key_index import KeyIndex
+from mapreduce.columns.ordering import check_key, stable_order
+from mapreduce.columns.rows import Names
+from mapreduce.columns.schemas import concatenated, conformed, unified
+from mapreduce.errors import BadValue
+from mapreduce.steps.column_fields import with_one_zero
+from mapreduce.steps.operations import RIGHT, Join
+
+OUTPUT_BYTES = 8 << 20
+
+
+class TableLookup:
+    """Holds the right table of an inner, left or anti join.
+
+    Args:
+        join: the join.
+        tables: the right rows.
+        blank_keys: the key columns in which "" matches nothing.
+    """
+
+    def __init__(self, join: Join, tables: list[pa.Table], blank_keys: Names) -> None:
+        self._join = join
+        right = concatenated(tables, join.right_key or join.key)
+        if not right.num_columns:
+            right = table_of({name: pa.nulls(0) for name in join.right_key or join.key})
+        right = with_one_zero(right.rename_columns(join.right_names(right.column_names)), join.key)
+        check_key(right, join.key)
+        has_key = reduce(np.logical_and, (is_valid(right[name]) for name in join.key))
+        for name in blank_keys:
+            if pa.types.is_string(right[name].type):
+                has_key = has_key & (np.diff(bytes_of(right[name])[0]) > 0)
+        self._right = taken(right.select(join.key) if join.anti else right, np.flatnonzero(has_key))
+        self._output_rows = 1 + OUTPUT_BYTES * (1 + len(self._right)) // (1 + size_of(self._right))
+        self._left_keys = self._keys = pa.schema([])
+
+    def _build(self, left_keys: pa.Schema) -> None:
+        """Index the right keys in the type that they have in common with the left ones."""
+        join, fields = self._join, []
+        for left in left_keys:
+            right = self._right.field(left.name)
+            try:
+                fields += unified([pa.schema([left]), pa.schema([right])], join.key)
+            except BadValue:
+                raise join.key_types_differ(left.name, left.type, right.type, "a cast") from None
+        self._left_keys, keys = left_keys, pa.schema(fields)
+        if keys.equals(self._keys):
+            return
+        self._keys = keys
+        self._index = KeyIndex(conformed(self._right.select(join.key), keys))
+        ids, count = self._index.ids, self._index.count
+        self._is_unique = count == len(ids)
+        self._order = stable_order((ids, count))
+        # One more group without rows, for the number -1 of a key that is not found.
+        self._sizes = np.bincount(ids, minlength=count + 1)
+        self._starts = offsets_of(self._sizes)
+
+    def joined(self, table: pa.Table) -> Iterator[pa.Table]:
+        """Yield the output for some left rows, in one table or more: it may be far larger than they are."""
+        join = self._join
+        if not table.num_columns:
+            yield table
+            return
+        check_key(table, join.key)
+        keys = with_one_zero(table.select(join.key), join.key)
+        if not keys.schema.equals(self._left_keys):
+            self._build(keys.schema)
+        keys = conformed(keys, self._keys)
+        ids = self._index.find(keys)
+        if join.anti:
+            yield taken(table, np.flatnonzero(ids < 0))
+            return
+        output = join.output(table.column_names, self._right.column_names)
+        for lefts, rights in self._matches(ids):
+            partners = array_of(rights, rights >= 0)
+            columns = {}
+            for name, (side, source) in output.items():
+                if side == RIGHT:
+                    column = self._right[source]
+                    columns[name] = column.take(partners) if partners.null_count else taken(column, rights)
+                else:
+                    column = (keys if side is None else table)[source]
+                    columns[name] = column[lefts] if isinstance(lefts, slice) else taken(column, lefts)
+            yield table_of(columns)
+
+    def _matches(self, ids: Numbers) -> Iterator[tuple[Numbers | slice, Numbers]]:
+        """Yield the left and the right rows of the output; -1 stands for no right row."""
+        keeps_left = self._join.how == "left"
+        if self._is_unique:  # keys are numbered by first appearance, so a key's number is its row
+            for start in range(0, len(ids) or 1, self._output_rows):
+                some = ids[start : start + self._output_rows]
+                if keeps_left or some.min(initial=0) >= 0:
+                    yield slice(start, start + len(some)), some
+                else:
+                    found = np.flatnonzero(some >= 0)
+                    yield start + found, some[found]
+            return
+        offsets = offsets_of(np.maximum(self._sizes[ids], int(keeps_left)))
+        for start in range(0, offsets[-1] or 1, self._output_rows):
+            rows = np.arange(start, min(offsets[-1], start + self._output_rows))
+            lefts = np.searchsorted(offsets, rows, "right") - 1
+            places = self._starts[ids[lefts]] + rows - offsets[lefts]
+            yield lefts, np.where(ids[lefts] >= 0, self._order.take(places, mode="clip"), -1)

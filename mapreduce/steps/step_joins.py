@@ -1,0 +1,274 @@
+"""The joins of datasets: through the shuffle, or with a small right table that every task holds.
+
+Both give the same rows and columns. A shuffled join orders them by partition and key. A broadcast join is a
+function for a mapper: left rows keep their order, and the matches of each come in the right table's order.
+
+Shell: reads side files.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import datetime, time
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from mapreduce.columns import has_arrow
+from mapreduce.columns.rows import Names, Row, bare_row, check_columns, names_of, row_of, rows_of_block
+from mapreduce.context import task
+from mapreduce.errors import EnvironmentFailed, JobDefinitionError
+from mapreduce.job import Mapper, Step, identity
+from mapreduce.plan import Split
+from mapreduce.shuffle.run_format import ARROW_CODEC, ROWS_CODEC, RunWriter, decode_block, read_payloads
+from mapreduce.steps.csv_fields import is_undeclared
+from mapreduce.steps.operations import JOINS, Join
+from mapreduce.steps.plain import type_names, unambiguous
+from mapreduce.values.keys import normal_key
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+__all__ = ["BroadcastJoin", "join_of_steps", "write_side_file"]
+
+Columns = str | Sequence[str]
+T = TypeVar("T")
+BROADCAST_JOINS = ("inner", "left", "anti")
+BATCH_BYTES = 1 << 20
+REMEDY = "the reader's types= or in a mapper"
+
+
+def join_of_steps(
+    left: str,
+    right: str,
+    on: Columns,
+    *,
+    right_on: Columns | None = None,
+    how: str = "inner",
+    mapper: Mapper | None = None,
+    partitions: int | None = None,
+    plain: bool = False,
+) -> Step:
+    """Return the step that joins the rows of two different steps through the shuffle.
+
+    Raises:
+        JobDefinitionError: the arguments make no join.
+    """
+    if left == right:
+        raise JobDefinitionError(f"join: both tables are step {left!r}; give one of them a step of its own")
+    join = _join(left, right, on, right_on, how, (*JOINS, "anti"), use_arrow=not plain and has_arrow())
+    return Step(mapper=mapper, reducer=identity, partitions=partitions, after=(left, right), operation=join)
+
+
+def _join(
+    left: str,
+    right: str,
+    on: Columns,
+    right_on: Columns | None,
+    how: str,
+    allowed: Names,
+    *,
+    use_arrow: bool = False,
+) -> Join:
+    if how not in allowed:
+        raise JobDefinitionError(f"join: how={how!r}; choose from {', '.join(allowed)}")
+    key = names_of("on", on)
+    right_key = key if right_on is None else names_of("right_on", right_on)
+    if not key or len(key) != len(right_key):
+        raise JobDefinitionError("join: on and right_on must name the same number of columns, at least one")
+    return Join(
+        key=key,
+        left=left,
+        right=right,
+        how="left" if how == "anti" else how,
+        select=(),
+        of_steps=True,
+        right_key=() if right_key == key else right_key,
+        anti=how == "anti",
+        use_arrow=use_arrow,
+    )
+
+
+def write_side_file(blocks: Iterable[tuple[int, bytes]], path: str) -> None:
+    """Store a job's result, given (codec, payload) of its blocks, as the right table of a `BroadcastJoin`."""
+    with open(path, "wb") as file:
+        writer = RunWriter(file, "broadcast")
+        for codec, payload in blocks:
+            writer.write_payload(codec, payload, 0)
+        writer.finish()
+
+
+class BroadcastJoin:
+    """Joins rows or tables with a right table in side files, which each process loads once.
+
+    Args:
+        side_files: the names of the right table's files.
+        on, right_on: the key columns.
+        how: "inner", "left" or "anti".
+        reader: of these files; None if `write_side_file` wrote them.
+        upstream: the readers behind both tables. An empty, undeclared CSV field matches nothing.
+
+    Raises:
+        JobDefinitionError: the arguments make no join.
+    """
+
+    def __init__(
+        self,
+        side_files: Sequence[str],
+        on: Columns,
+        *,
+        right_on: Columns | None = None,
+        how: str = "inner",
+        reader: Any = None,
+        upstream: Sequence[Any] = (),
+    ) -> None:
+        self._join = join = _join("the left table", "the right table", on, right_on, how, BROADCAST_JOINS)
+        self._side_files = tuple(side_files)
+        self._reader = reader
+        self._blank_keys = tuple(
+            name
+            for name, right_name in zip(join.key, join.right_key or join.key, strict=True)
+            if all(is_undeclared((*upstream, reader), one, True) for one in (name, right_name))
+        )
+        self._loaded: dict[str, tuple[object, Any]] = {}
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "_loaded": {}}
+
+    def table(self, table: Any) -> pa.Table:
+        """Return all of `tables` as one."""
+        from mapreduce.columns.schemas import concatenated
+
+        return concatenated(list(self.tables(table)))
+
+    def tables(self, table: Any) -> Iterator[pa.Table]:
+        """Yield the joined rows of any table with the Arrow PyCapsule interface, a few MiB at a time."""
+        from mapreduce.columns.conversion import tables_among
+        from mapreduce.steps.lookups import TableLookup
+
+        lookup = self._once("table", lambda: TableLookup(self._join, list(self._tables()), self._blank_keys))
+        return lookup.joined(next(tables_among([table], given=getattr(table, "column_names", ()))))
+
+    def row(self, row: Any) -> list[Row]:
+        """Return the joined rows of one row."""
+        lookup = self._once("row", lambda: _RowLookup(self._join, self._rows(), self._blank_keys))
+        return lookup.joined(row_of(row))
+
+    def _once(self, form: str, load: Callable[[], T]) -> T:
+        """Keep the right table for as long as the tasks have the same side files."""
+        files = [task.side_file(name) for name in self._side_files]
+        known = self._loaded.get(form)
+        if known is None or known[0] != (task._directory, files):
+            self._loaded.pop(form, None)
+            try:
+                known = self._loaded[form] = (task._directory, files), load()
+            except MemoryError:
+                raise EnvironmentFailed(
+                    "join: the right table does not fit in memory; leave out broadcast=, or raise --memory"
+                ) from None
+        found: T = known[1]
+        return found
+
+    def _splits(self) -> Iterator[Split]:
+        return (Split(path=task.side_file(name), name=name) for name in self._side_files)
+
+    def _blocks(self) -> Iterator[tuple[int, bytes]]:
+        for split in self._splits():
+            with open(split.path, "rb") as file:
+                yield from read_payloads(file, 0, os.path.getsize(split.path))
+
+    def _tables(self) -> Iterator[pa.Table]:
+        from mapreduce.columns.blocks import table_of_block
+        from mapreduce.columns.conversion import columns_of, table_of_values
+        from mapreduce.columns.reading import TableBatch, TableReader
+
+        if self._reader is not None:
+            reader = TableReader(self._reader)
+            for split in self._splits():
+                for some in reader.batches(split, BATCH_BYTES):
+                    yield some.table if isinstance(some, TableBatch) else reader.convert(some.records)
+            return
+        for codec, payload in self._blocks():
+            if codec in (ARROW_CODEC, ROWS_CODEC):
+                yield table_of_block(codec, payload, exact=True)
+            else:
+                key = self._join.right_key or self._join.key
+                yield table_of_values(columns_of(_rows_of_pairs(codec, payload)), key)
+
+    def _rows(self) -> Iterator[tuple[Names, list[Row]]]:
+        """Yield the columns that the input declares, if any, and some rows."""
+        if self._reader is not None:
+            for split in self._splits():
+                for some in self._reader.batches(split, BATCH_BYTES):
+                    yield tuple(getattr(some, "columns", None) or ()), list(map(row_of, some.records))
+            return
+        for codec, payload in self._blocks():
+            if codec in (ARROW_CODEC, ROWS_CODEC):
+                rows = rows_of_block(codec, payload)
+                yield tuple(rows.columns), rows.dicts()
+            else:
+                yield (), _rows_of_pairs(codec, payload)
+
+
+def _rows_of_pairs(codec: int, payload: bytes) -> list[Row]:
+    keys, _, values = decode_block(codec, payload)
+    return [row_of(bare_row(pair)) for pair in zip(keys, values, strict=True)]
+
+
+class _RowLookup:
+    """The right table as a dict. A row that lacks a key column has a null key."""
+
+    def __init__(self, join: Join, chunks: Iterable[tuple[Names, list[Row]]], blank_keys: Names) -> None:
+        self._join = join
+        self._rights: dict[tuple[Any, ...], list[Row]] = {}
+        self._types: set[Names] = set()
+        self._checked: set[tuple[type, ...]] = set()
+        blanks = [join.key.index(name) for name in blank_keys]
+        seen: dict[str, None] = {}
+        for declared, rows in chunks:
+            seen.update(dict.fromkeys(declared))
+            for row in rows:
+                seen.update(dict.fromkeys(row))
+                key = _key_of(row, join.right_key or join.key)
+                if None not in key and not any(key[at] == "" for at in blanks):
+                    self._types.add(type_names(key))
+                    self._rights.setdefault(key, []).append({} if join.anti else row)
+        if seen:
+            check_columns(join.right_key or join.key, seen)
+        self._sources = dict(zip(join.right_names(seen) if seen else (), seen, strict=True))
+
+    def joined(self, row: Row) -> list[Row]:
+        join = self._join
+        key = _key_of(row, join.key)
+        if None not in key and tuple(map(type, key)) not in self._checked:
+            self._check_types(key)
+        matches = self._rights.get(key)
+        if join.anti:
+            return [] if matches else [row]
+        if not matches and join.how == "inner":
+            return []
+        found = []
+        for right in matches or [{}]:
+            result = {**{name: row.get(name) for name in join.key}, **row}
+            for name, source in self._sources.items():
+                if name not in join.key:
+                    free = name
+                    while free in result:
+                        free += "_right"
+                    result[free] = right.get(source)
+            found.append(result)
+        return found
+
+    def _check_types(self, key: tuple[Any, ...]) -> None:
+        for at, (name, kind) in enumerate(zip(self._join.key, type_names(key), strict=True)):
+            kinds = {of_right[at] for of_right in self._types}
+            if kinds - {kind}:
+                raise self._join.key_types_differ(name, kind, " or ".join(sorted(kinds)), REMEDY)
+        if not any(isinstance(value, (datetime, time)) for value in key):  # each may have a zone or none
+            self._checked.add(tuple(map(type, key)))
+
+
+def _key_of(row: Row, names: Names) -> tuple[Any, ...]:
+    key: tuple[Any, ...] = normal_key(tuple(map(row.get, names)))
+    if datetime in map(type, key):
+        return tuple(unambiguous(value) if type(value) is datetime else value for value in key)
+    return key
