@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from mapreduce.inputs.planning import Reader
     from mapreduce.report.result import Result
     from mapreduce.specs.options import RunOptions
+    from mapreduce.specs.step_inputs import OwnInputs
     from mapreduce.steps.operations import Operation
 
     FilePath = str | os.PathLike[str]
@@ -45,7 +46,7 @@ UNNAMED = "job"
 BATCH_KINDS = ("records", "split", "text", "bytes")
 PARTITION = "partition"
 ARROW = "arrow"
-_STEP_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
+STEP_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
 
 @overload
@@ -122,7 +123,7 @@ class TotalOrder:
     sample: int = 20_000
 
     def __post_init__(self) -> None:
-        if not _is_number(self.sample) or self.sample < 1:
+        if not isinstance(self.sample, int) or isinstance(self.sample, bool) or self.sample < 1:
             raise JobDefinitionError(
                 f"TotalOrder(sample={self.sample!r}): expected a whole number, at least 1"
             )
@@ -164,6 +165,7 @@ class Step:
         operation: what a ready-made step computes; set by `ringreduce.steps`.
         limit: how many records each map task reads, 0 for all; set for the option `limit` on a swarm.
         max_attempts, task_timeout_s: as in `Job`, for this step alone; None: the job's.
+        inputs: files, directories, globs or URLs that this first step reads instead of the job's inputs.
     """
 
     mapper: Mapper | None = None
@@ -182,12 +184,14 @@ class Step:
     limit: int = 0
     max_attempts: int | None = None
     task_timeout_s: float | None = None
+    inputs: FilePath | Sequence[FilePath] | OwnInputs = field(default=(), compare=False)
 
     @property
     def uses_tables(self) -> bool:
         """True when the step works on rows with named columns instead of pairs."""
         functions = filter(None, (self.mapper, self.combiner, self.reducer))
-        return self.key != () or self.operation is not None or ARROW in map(batch_kind, functions)
+        is_marked = ARROW in map(batch_kind, functions) or getattr(self.mapper, "gives_tables", False) is True
+        return self.key != () or self.operation is not None or is_marked
 
     @property
     def skip_limit(self) -> int:
@@ -278,7 +282,7 @@ class Job:
         if name is not None and not isinstance(name, str):
             raise JobDefinitionError(f"name={name!r}: expected text")
         if steps is None:
-            steps = {name if name and _STEP_NAME.fullmatch(name) else "main": only}
+            steps = {name if name and STEP_NAME.fullmatch(name) else "main": only}
         elif only != Step():
             raise JobDefinitionError("a job has either functions of its own or steps=, not both")
         if not isinstance(side_files, Mapping):
@@ -288,7 +292,9 @@ class Job:
                 raise JobDefinitionError(
                     f"side_files={paths!r}: two have one name; give names, as in {{'old': …, 'new': …}}"
                 )
-        _check_limits(max_attempts, task_timeout_s=task_timeout_s, max_runtime_s=max_runtime_s)
+        from mapreduce.job_checks import check_limits, check_step
+
+        check_limits(max_attempts, task_timeout_s=task_timeout_s, max_runtime_s=max_runtime_s)
         put = object.__setattr__
         put(self, "steps", dict(steps))
         put(self, "name", name or UNNAMED)
@@ -299,7 +305,7 @@ class Job:
         put(self, "fresh", bool(fresh))
         put(self, "max_runtime_s", None if max_runtime_s == inf else max_runtime_s)
         for step_name, step in self.steps.items():
-            _check_step(step_name, step)
+            check_step(step_name, step)
         from mapreduce.plan import check_graph
 
         check_graph(self.steps)
@@ -310,6 +316,17 @@ class Job:
         read = {name for step in self.steps.values() for name in step.after}
         return next(name for name in self.steps if name not in read)
 
+    @property
+    def needs_inputs(self) -> bool:
+        """False when every first step names its own inputs."""
+        return any(not (step.after or step.inputs) for step in self.steps.values())
+
+    def without_inputs(self) -> Job:
+        """Return the job as tasks get it: only planning needs the steps' own inputs, which may be large."""
+        if not any(step.inputs for step in self.steps.values()):
+            return self
+        return replace(self, steps={name: replace(step, inputs=()) for name, step in self.steps.items()})
+
     def check_inputs(self) -> None:
         """Check that the steps which read the job's inputs take what their readers give.
 
@@ -319,8 +336,10 @@ class Job:
         Raises:
             JobDefinitionError: a mapper is missing, or takes another number of arguments.
         """
+        from mapreduce.job_checks import check_mapper, reads_pairs
+
         for name, step in self.steps.items():
-            _check_mapper(f"step {name!r}", step, pairs=bool(_reads_pairs(step)))
+            check_mapper(f"step {name!r}", step, pairs=bool(reads_pairs(step)))
 
     def then(self, other: Job) -> Job:
         """Return a job in which `other` reads this job's output.
@@ -337,6 +356,8 @@ class Job:
         """
         if not isinstance(other, Job):
             raise JobDefinitionError(f"then({other!r}): expected a Job")
+        from mapreduce.job_checks import reads_pairs
+
         renamed: dict[str, str] = {}
         taken = set(self.steps)
         for name in other.steps:
@@ -352,14 +373,14 @@ class Job:
         steps = dict(self.steps)
         for name, step in other.steps.items():
             after = tuple(renamed[before] for before in step.after)
-            if not after and step.operation is not None:
+            if not (after or step.inputs) and step.operation is not None:
                 from mapreduce.steps.file_joins import joined_with_file
 
                 if joined := joined_with_file(steps, self.last_step, step):
                     steps |= joined[0]
                     step, after = joined[1], joined[1].after
-            if not after:
-                if _reads_pairs(step) is False:
+            if not (after or step.inputs):
+                if reads_pairs(step) is False:
                     raise JobDefinitionError(
                         f"step {name!r} reads single records, so it cannot follow another job; leave its "
                         "reader out, or give it reader=Pairs(), and a mapper of (key, value)"
@@ -434,18 +455,6 @@ def _found(side_files: dict[str, str]) -> dict[str, str]:
     return beside_caller(side_files)
 
 
-def _is_number(value: Any) -> bool:
-    return isinstance(value, int) and not isinstance(value, bool)
-
-
-def _check_limits(max_attempts: int, **times_s: float | None) -> None:
-    if not _is_number(max_attempts) or max_attempts < 1:
-        raise JobDefinitionError(f"max_attempts={max_attempts!r}: expected a whole number, at least 1")
-    for what, limit in times_s.items():
-        if limit is not None and not (isinstance(limit, int | float) and limit > 0):
-            raise JobDefinitionError(f"{what}={limit!r}: expected seconds, above 0, or None")
-
-
 def _settings(job: Job) -> dict[str, Any]:
     """Return the fields that hold for a whole job, such as its limits, where they differ from the default."""
     return {
@@ -463,168 +472,3 @@ def _united(what: str, ours: Mapping[str, Any], theirs: Mapping[str, Any]) -> di
                 "for all its steps"
             )
     return {**ours, **theirs}
-
-
-def _check_step(name: str, step: Step) -> None:
-    if not isinstance(name, str) or not _STEP_NAME.fullmatch(name):
-        raise JobDefinitionError(
-            f"step name {name!r}: letters, digits, '_', '-' and '.', at most 64, a letter or digit first"
-        )
-    where = f"step {name!r}"
-    if not isinstance(step, Step):
-        raise JobDefinitionError(f"{where}: expected a Step, got {type(step).__name__}")
-    if step.mapper is None and step.reducer is None:
-        raise JobDefinitionError(f"{where} has neither a mapper nor a reducer")
-    for role in ("mapper", "reducer", "combiner", "partitioner", "sort_values", "setup", "teardown"):
-        function = getattr(step, role)
-        if not (function is None or isinstance(function, (bool, TotalOrder)) or callable(function)):
-            raise JobDefinitionError(f"{where}: the {role} is {function!r}, not a function")
-    if not isinstance(step.after, tuple | list) or not all(isinstance(before, str) for before in step.after):
-        raise JobDefinitionError(f"{where}: after={step.after!r}; write the names of steps as a tuple")
-    if step.reader is not None and (isinstance(step.reader, type) or not hasattr(step.reader, "batches")):
-        raise JobDefinitionError(
-            f"{where}: the reader is {step.reader!r}; it must be a reader such as Text(), or a function "
-            "marked with @reader"
-        )
-    if step.map_only and (step.combiner or step.partitioner or step.sort_values or step.partitions):
-        raise JobDefinitionError(
-            f"{where} has no reducer, so nothing is shuffled: combiner, partitioner, partitions and "
-            "sort_values have no effect; add reducer=identity to shuffle without reducing"
-        )
-    if step.partitions is not None and not (_is_number(step.partitions) and 1 <= step.partitions <= 100_000):
-        raise JobDefinitionError(
-            f"{where}: partitions={step.partitions!r} is not a whole number between 1 and 100,000"
-        )
-    if step.on_bad_record != "fail" and not re.fullmatch(r"skip:\d{1,12}", str(step.on_bad_record)):
-        raise JobDefinitionError(
-            f"{where}: on_bad_record={step.on_bad_record!r} is neither 'fail' nor 'skip:N'"
-        )
-    _check_limits(1 if step.max_attempts is None else step.max_attempts, task_timeout_s=step.task_timeout_s)
-    if step.task_timeout_s == inf:
-        raise JobDefinitionError(f"{where}: task_timeout_s=inf: leave it out, and the job's limit too")
-    if step.after and step.reader is not None:
-        raise JobDefinitionError(f"{where} reads step {step.after[0]!r}, so it takes no reader")
-    if step.uses_tables:
-        from mapreduce.columns.checks import check_table_step
-
-        check_table_step(where, step)
-    takes_partition = _check_batch_kinds(where, step)
-    _check_mapper(where, step, pairs=_reads_pairs(step))
-    for role, count, shape in (
-        ("reducer", 1, "(groups)") if takes_partition else ("reducer", 2, "(key, values)"),
-        ("combiner", 2, "(key, values)"),
-        ("partitioner", 2, "(key, partitions)"),
-        ("sort_values", 1, "(value)"),
-        ("setup", 0, "()"),
-        ("teardown", 0, "()"),
-    ):
-        function = getattr(step, role)
-        if not (function is None or isinstance(function, (bool, TotalOrder))):
-            if batch_kind(function) == ARROW:
-                count, shape = 1, "(table)"
-            _check_arity(where, role, function, count, shape)
-
-
-def _check_batch_kinds(where: str, step: Step) -> bool:
-    """Check marks of `batch` besides the mapper's own, and hooks that yield; True: it reduces partitions."""
-    if step.mapper is not None and batch_kind(step.mapper) == PARTITION:
-        raise JobDefinitionError(
-            f'{where}: @batch("partition") marks a reducer; a mapper that gets a whole split is marked '
-            '@batch("split")'
-        )
-    if step.combiner is not None and batch_kind(step.combiner) == PARTITION:
-        raise JobDefinitionError(
-            f'{where}: a combiner gets one key at a time, so it cannot be marked @batch("partition")'
-        )
-    for role, hook in (("setup", step.setup), ("teardown", step.teardown)):
-        code = getattr(getattr(hook, "func", hook), "__code__", None)  # func: of a functools.partial
-        if code is not None and code.co_flags & 0x20:  # CO_GENERATOR
-            raise JobDefinitionError(
-                f"{where}: the {role} yields pairs, which nothing would take: to yield pairs once a split "
-                'mark a mapper @batch("split"), once a partition mark a reducer @batch("partition")'
-            )
-    return step.reducer is not None and batch_kind(step.reducer) == PARTITION
-
-
-def _reads_pairs(step: Step) -> bool | None:
-    """True if the step reads (key, value) pairs, False if not, None if that depends on where it stands."""
-    if step.after or getattr(step.reader, "gives_pairs", False):
-        return True
-    return None if step.reader is None else False
-
-
-def takes_pairs(step: Step) -> bool:
-    """Whether a step's mapper takes (key, value), where the step is given its records themselves."""
-    if (pairs := _reads_pairs(step)) is not None:
-        return pairs
-    try:
-        _check_mapper("", step, pairs=False)
-    except JobDefinitionError:
-        return True
-    return False
-
-
-def _check_mapper(where: str, step: Step, *, pairs: bool | None) -> None:
-    if pairs is None:
-        # By itself the job reads lines; behind another (`then`) it reads that one's pairs.
-        try:
-            _check_mapper(where, step, pairs=False)
-        except JobDefinitionError as error:
-            try:
-                _check_mapper(where, step, pairs=True)
-            except JobDefinitionError:
-                raise error from None
-        return
-    if step.mapper is None or step.mapper is identity:
-        if not (pairs or step.uses_tables):
-            mapper = "without a mapper it" if step.mapper is None else "identity"
-            raise JobDefinitionError(
-                f"{where}: {mapper} passes pairs on, but its reader gives single records; write a mapper "
-                "that makes (key, value) of a record, or read pairs with reader=Pairs()"
-            )
-        return
-    if batch_kind(step.mapper) == ARROW:  # the records of every reader can be had as tables
-        _check_arity(where, "batch mapper", step.mapper, 1, "(table)")
-    elif kind := batch_kind(step.mapper):
-        fed = ("records",) if pairs else getattr(step.reader, "batch_kinds", BATCH_KINDS)
-        if kind not in fed and kind != "split":  # whatever has records has an iterator over them
-            raise JobDefinitionError(
-                f"{where}: what it reads cannot be had as {kind}; use @batch for a list of records"
-            )
-        if step.skip_limit and not step.after:
-            raise JobDefinitionError(
-                f"{where}: a @batch mapper gets many records at a time, so bad ones cannot be left out one "
-                "by one; write a mapper of single records, or a reader with errors="
-            )
-        _check_arity(where, "batch mapper", step.mapper, 1, "(records)")
-    elif pairs:
-        _check_arity(where, "mapper", step.mapper, 2, "(key, value)")
-    else:
-        _check_arity(where, "mapper", step.mapper, 1, "(record)")
-
-
-def _check_arity(where: str, role: str, function: Callable[..., Any], count: int, shape: str) -> None:
-    code = getattr(function, "__code__", None)
-    name = getattr(function, "__name__", repr(function))
-    # Plain functions answer without inspect, whose import would cost a small job a tenth of its time.
-    if code is not None and not hasattr(function, "__wrapped__") and not hasattr(function, "__self__"):
-        accepts = code.co_argcount
-        required = accepts - len(function.__defaults__ or ())
-        keyword_only = code.co_kwonlyargcount - len(function.__kwdefaults__ or ())
-        fits = required <= count and (accepts >= count or bool(code.co_flags & 0x04)) and keyword_only == 0
-    else:
-        import inspect
-
-        try:
-            inspect.signature(function).bind(*[None] * count)
-            fits = True
-        except TypeError:
-            fits = False
-        except ValueError:  # a builtin without a signature: its call will tell
-            fits = True
-    if not fits:
-        place = f" ({code.co_filename}, line {code.co_firstlineno})" if code is not None else ""
-        raise JobDefinitionError(
-            f"{where}: the {role} {name}{place} cannot be called as {name}{shape}: "
-            f"it must take {count} argument{'s' if count != 1 else ''}"
-        )

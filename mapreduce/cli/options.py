@@ -6,17 +6,18 @@ Shell: the command line of jobs.
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
 
 from mapreduce.cli.console import Seconds, Size
 from mapreduce.errors import UsageError
+from mapreduce.job import Job
 from mapreduce.loading import finding
 from mapreduce.specs.options import OPTIONS, Option, RunOptions, with_defaults
 
-__all__ = ["InputsArgument", "JobArgument", "check_output_options", "job_flags", "options_from"]
+__all__ = ["JobArgument", "check_output_options", "job_flags", "options_from", "require_inputs"]
 
 
 def parse_pairs(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
@@ -45,17 +46,13 @@ class JobArgument(click.Argument):
             ) from None
 
 
-class InputsArgument(click.Argument):
-    """INPUT…; where it is missing, the message says how to read standard input."""
-
-    def process_value(self, ctx: click.Context, value: Any) -> Any:
-        """Take the value, or say what an input is."""
-        try:
-            return super().process_value(ctx, value)
-        except click.MissingParameter:
-            raise click.UsageError(
-                "INPUT is missing: name files, directories, globs or URLs; - reads standard input", ctx
-            ) from None
+def require_inputs(job: Job, inputs: Sequence[str]) -> None:
+    """Refuse a command without INPUT, unless the job's steps name their own."""
+    if job.needs_inputs and not inputs:
+        raise click.UsageError(
+            "INPUT is missing: name files, directories, globs or URLs; - reads standard input",
+            click.get_current_context(silent=True),
+        )
 
 
 def job_flags(*, without: tuple[str, ...]) -> list[click.Parameter]:

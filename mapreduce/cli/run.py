@@ -19,6 +19,8 @@ from collections.abc import Callable, Iterator, Mapping
 from types import FrameType
 from typing import Any, BinaryIO
 
+import click
+
 from mapreduce.cli.console import (
     Command,
     interruptible,
@@ -27,7 +29,7 @@ from mapreduce.cli.console import (
     told_if_full,
     undisturbed,
 )
-from mapreduce.cli.options import InputsArgument, JobArgument, check_output_options, job_flags, options_from
+from mapreduce.cli.options import JobArgument, check_output_options, job_flags, options_from, require_inputs
 from mapreduce.errors import InputError, OutputError
 from mapreduce.inputs.names import is_url
 from mapreduce.job import Job
@@ -63,7 +65,7 @@ run = Command(
     callback=_run_named,
     params=[
         JobArgument(["job_argument"], metavar="JOB"),
-        InputsArgument(["inputs"], metavar="INPUT…", nargs=-1, required=True),
+        click.Argument(["inputs"], metavar="INPUT…", nargs=-1),
         *job_flags(without=SWARM_ONLY),
     ],
     short_help="Run a job on this machine's cores.",
@@ -150,6 +152,7 @@ def execute(
     options = options.copy()
     with loading_a_job():
         job, options["code"], options["params"] = source(options["params"] or {})
+    require_inputs(job, inputs)
     with interruptible(), contextlib.ExitStack() as stack:
         if output is None:
             parent = None if options["on"] and is_url(str(options["temp_dir"] or "")) else options["temp_dir"]

@@ -401,7 +401,7 @@ def repack(job: Job, code: Code) -> Code:
 
 def _pickled(job: Job) -> bytes:
     try:
-        return packed_value(job)
+        return packed_value(job.without_inputs())
     except Exception as error:  # whatever a user's own __reduce__ raises is the user's
         raise JobDefinitionError(
             f"job {job.name!r} cannot be sent to another process: {error}; create open files, locks "

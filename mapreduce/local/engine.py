@@ -20,7 +20,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.errors import RanTooLong, TooManyBadRecords
-from mapreduce.inputs.planning import Source, plan_splits
+from mapreduce.inputs.planning import Source
 from mapreduce.job import UNNAMED, Job, Step, TotalOrder
 from mapreduce.loading.code import name_of
 from mapreduce.local.recorder import Recorder
@@ -37,7 +37,7 @@ from mapreduce.report.progress import Progress
 from mapreduce.shuffle.partitioner import borders_of
 from mapreduce.shuffle.run_ranges import RunRange
 from mapreduce.specs.options import RunOptions, output_style
-from mapreduce.specs.step_inputs import sources_of
+from mapreduce.specs.step_inputs import splits_of
 from mapreduce.tasks.child_output import Printed
 from mapreduce.tasks.orders import (
     CheckOrder,
@@ -253,11 +253,7 @@ class Engine:
     def _splits(self, step: Step) -> list[Split]:
         if step.after:
             return [split for before in step.after for split in self._splits_of[before]]
-        from mapreduce.readers import Text
-
-        return plan_splits(
-            sources_of(self._job, step, self._sources), step.reader or Text(), self._options["split_bytes"]
-        )
+        return splits_of(self._job, step, self._sources, self._options["split_bytes"])
 
     def _partitions_of(self, step: Step, splits: list[Split]) -> int:
         if step.map_only:
@@ -272,11 +268,7 @@ class Engine:
         if setup.partitions == 1:
             return setup
         if not step.after:
-            from mapreduce.readers import Text
-
-            splits = plan_splits(
-                sources_of(self._job, step, self._sources), step.reader or Text(), SAMPLE_SPLIT_BYTES
-            )
+            splits = splits_of(self._job, step, self._sources, SAMPLE_SPLIT_BYTES)
         limit = 0 if step.after else self._limit
         chosen = splits[:1] if limit else sampled(splits)
         self._executor.begin_step(setup)

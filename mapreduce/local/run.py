@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
-from mapreduce.columns.checks import reads_named_columns
 from mapreduce.errors import EnvironmentFailed, InputError, UsageError, describe_os_error
 from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
@@ -37,6 +36,7 @@ from mapreduce.specs.options import (
     output_style,
     without_effect,
 )
+from mapreduce.specs.step_inputs import all_sources
 from mapreduce.system.machine import MIN_MEMORY_BYTES, room_for_tasks, usable_cores
 from mapreduce.system.work_directory import WorkDirectory
 
@@ -75,7 +75,7 @@ def _check_request(job: Job, inputs: Sequence[str], options: RunOptions) -> None
     if options["records"] is None:
         job.check_inputs()
     check_combination(options, has_inputs=bool(inputs))
-    if not inputs and options["lines"] is None and options["records"] is None:
+    if job.needs_inputs and not inputs and options["lines"] is None and options["records"] is None:
         raise InputError("a job needs at least one input; - reads standard input")
     check_reports(options["report"], options["bad_records"], inputs)
 
@@ -148,7 +148,7 @@ def _run_in(
     for warning in without_effect(options, SWARM_ONLY, "without a swarm"):
         tell(warning)
     sources: list[Source] = []
-    if not inputs:
+    if options["lines"] is not None or options["records"] is not None:
         from mapreduce.readers.given import from_memory
 
         job, sources = from_memory(
@@ -175,10 +175,15 @@ def _run_in(
         )
         if inputs:
             sources = _expanded(inputs, options, work.path, remarks)
-        if reads_named_columns(job):
-            from mapreduce.steps.input_checks import checked_sources
-
-            sources = checked_sources(job, sources, inputs, remarks, lambda line: tell(f"warning: {line}"))
+        sources = all_sources(
+            job,
+            sources,
+            inputs,
+            expand=lambda paths: _expanded(paths, options, work.path, remarks),
+            directory=lambda: work.path,
+            remarks=remarks,
+            warn=lambda line: tell(f"warning: {line}"),
+        )
         for line in remarks.lines():
             tell(f"warning: {line}")
         if options["bad_records"] is not None:

@@ -11,20 +11,21 @@ from __future__ import annotations
 import os
 import pickle
 import struct
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
 from mapreduce.errors import InputError
 from mapreduce.inputs.planning import Source, open_source
-from mapreduce.job import Job, takes_pairs
+from mapreduce.job import Job
+from mapreduce.job_checks import takes_pairs
 from mapreduce.loading.code import packed_value, unpacked_value
 from mapreduce.plan import Split
 from mapreduce.readers.batches import ListBatch
 from mapreduce.stored_by_name import stored_by_name
 from mapreduce.values.sizes import next_chunk
 
-__all__ = ["Records", "from_memory"]
+__all__ = ["Records", "from_memory", "written_items"]
 
 # Before each group: its length in bytes, and the number of its first record.
 _HEAD = struct.Struct("<QQ")
@@ -62,7 +63,9 @@ def from_memory(
     if not isinstance(records, Iterable) or isinstance(records, str | bytes | Mapping):
         raise TypeError(f"records={records!r}: expected a list of records")
     steps = {
-        name: step if step.after else replace(step, reader=Records(gives_pairs=takes_pairs(step)))
+        name: step
+        if step.after or (step.inputs and job.needs_inputs)
+        else replace(step, reader=Records(gives_pairs=takes_pairs(step)))
         for name, step in job.steps.items()
     }
     pack = pickle.dumps if here else packed_value
@@ -94,16 +97,37 @@ def _written_records(
         path = os.path.join(directory, f"records-{number:05d}")
         with open(path, "wb") as file:
             while group and file.tell() < split_bytes:
-                try:
-                    data = pack(group)
-                except Exception as error:  # whatever a user's own __reduce__ raises
-                    raise InputError(f"the records cannot be sent to another process: {error}") from None
-                file.write(_HEAD.pack(len(data), count) + data)
+                file.write(_framed(group, count, pack))
                 count += len(group)
                 group = list(next_chunk(left, GROUP_RECORDS))
         yield Source(path=path, name="records", size_bytes=os.path.getsize(path), splittable=False)
         if not group:
             return
+
+
+def _framed(group: list[Any], first: int, pack: Callable[[Any], bytes]) -> bytes:
+    try:
+        data = pack(group)
+    except Exception as error:  # whatever a user's own __reduce__ raises
+        raise InputError(f"the records cannot be sent to another process: {error}") from None
+    return _HEAD.pack(len(data), first) + data
+
+
+def written_items(values: Sequence[Any], start: int, stop: int, path: str) -> Source:
+    """Write a range of values as one task's file for `Records`. Its version is a digest of its content."""
+    from xxhash import xxh3_128
+
+    left, first, digest = iter(values[start:stop]), start, xxh3_128()
+    with open(path, "wb") as file:
+        while group := list(next_chunk(left, GROUP_RECORDS)):
+            data = _framed(group, first, packed_value)
+            file.write(data)
+            digest.update(data)
+            first += len(group)
+        size_bytes = file.tell()
+    return Source(
+        path=path, name="items", size_bytes=size_bytes, splittable=False, version=digest.hexdigest()
+    )
 
 
 @stored_by_name()

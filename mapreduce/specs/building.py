@@ -33,7 +33,7 @@ from mapreduce.specs.spec import (
     StepPlan,
     too_many_runs,
 )
-from mapreduce.specs.step_inputs import sources_of
+from mapreduce.specs.step_inputs import sources_of, splits_of
 from mapreduce.values.columns import pack_column
 
 __all__ = ["DEFAULTS", "SubmitOptions", "spec_of"]
@@ -116,18 +116,18 @@ def _step(
     samples: list[Split] = []
     sample_keys = step.partitioner.sample if isinstance(step.partitioner, TotalOrder) else 0
     if not step.after:
-        reader, sources = step.reader or Text(), sources_of(job, step, sources)
         if step.limit:
-            splits = [_one_split(plan_splits(sources, reader, sys.maxsize))]
+            whole_files = plan_splits(sources_of(job, step, sources), step.reader or Text(), sys.maxsize)
+            splits = [_one_split(whole_files)]
         else:
-            splits = plan_splits(sources, reader, split_bytes)
+            splits = splits_of(job, step, sources, split_bytes)
         if len(splits) > MAX_TASKS:
             raise UsageError(
                 f"step {name!r} would have {len(splits):,} map tasks, on a swarm {MAX_TASKS:,} at the most: "
                 "choose larger splits (--split-size)"
             )
         if sample_keys:
-            samples = sampled(plan_splits(sources, reader, SAMPLE_SPLIT_BYTES))[: 1 if step.limit else None]
+            samples = sampled(splits_of(job, step, sources, SAMPLE_SPLIT_BYTES))[: 1 if step.limit else None]
     wanted = 0 if step.map_only else step.partitions or partitions or 0
     if too_large := too_many_runs(name, len(splits), wanted):
         raise UsageError(too_large)

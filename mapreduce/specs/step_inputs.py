@@ -1,20 +1,200 @@
-"""Which of a job's input files each first step reads.
+"""Which files each first step reads, and how they are cut into tasks.
 
-Shell: builds on the planning of inputs.
+A job has one list of sources. Those that a step names itself (`Step(inputs=…)`) are marked with their owner;
+the others are the job's, and are read by the first steps that name none. If all first steps name the same
+inputs, those are a default, which the job's inputs replace.
+
+Like all planning, this depends on the job and its input alone, never on the number of workers.
+
+Shell: builds on the planning of inputs, and writes values from memory to files.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, fields, replace
+from typing import Any
 
-from mapreduce.inputs.planning import Source
+from mapreduce.columns.checks import reads_named_columns
+from mapreduce.errors import UsageError
+from mapreduce.inputs.planning import Source, paths_of, plan_splits
+from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job, Step
+from mapreduce.plan import Split
+
+__all__ = ["Items", "OwnInputs", "Window", "all_sources", "is_from_memory", "sources_of", "splits_of"]
+
+# An input that has fewer splits than this is cut into about `SPREAD_TASKS`, where its step asks for it.
+FEW_SPLITS = 8
+SPREAD_TASKS = 16
+# More tasks make a combiner less effective, so with one only a smaller input is cut.
+MAX_SPREAD_COMBINED_BYTES = 1 << 20
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Items:
+    """Values from memory, of which each task reads `per_task`."""
+
+    values: Sequence[Any]
+    per_task: int
+
+
+@dataclass(slots=True, eq=False)
+class Window:
+    """The splits from `start` to before `stop`. Planning sets `total` to the number of all splits."""
+
+    start: int
+    stop: int
+    total: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OwnInputs:
+    """What a step reads instead of the job's inputs.
+
+    Attributes:
+        paths: files, directories, globs or URLs.
+        items: instead of paths.
+        split_bytes: replaces the job's; 0: it does not.
+        spreads: cut a small input into more tasks, as its function may be slow.
+        is_stable: a file's splits must not depend on other files, so that kept tasks can be reused.
+        window: run only these splits.
+    """
+
+    paths: tuple[str, ...] = ()
+    items: Items | None = None
+    split_bytes: int = 0
+    spreads: bool = False
+    is_stable: bool = False
+    window: Window | None = None
+
+    @property
+    def owner(self) -> Items | tuple[str, ...]:
+        """What marks its sources. Steps that name the same paths share them."""
+        return self.items or self.paths
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _OwnSource(Source):
+    owner: Items | tuple[str, ...] = ()
+
+
+def _own(step: Step) -> OwnInputs:
+    return (
+        step.inputs if isinstance(step.inputs, OwnInputs) else OwnInputs(paths=tuple(paths_of(step.inputs)))
+    )
+
+
+def is_from_memory(source: Source) -> bool:
+    """Whether a source is a temporary file with items."""
+    return isinstance(source, _OwnSource) and isinstance(source.owner, Items)
+
+
+def all_sources(
+    job: Job,
+    given: list[Source],
+    named: Sequence[str],
+    *,
+    expand: Callable[[Sequence[str]], list[Source]],
+    directory: Callable[[], str],
+    remarks: Remarks,
+    warn: Callable[[str], Any],
+) -> list[Source]:
+    """Return the job's sources and those of its steps, checked against their readers.
+
+    Args:
+        job: the job.
+        given, named: the job's sources, and the inputs that stand for them.
+        expand: returns the files that paths stand for.
+        directory: makes a place for temporary files.
+        remarks, warn: take what the user should know.
+
+    Raises:
+        UsageError: an input is missing, does not fit its reader, or would not be read.
+    """
+    owners = list(dict.fromkeys(_own(step).owner for step in job.steps.values() if step.inputs))
+    if given and not job.needs_inputs:
+        if len(owners) == 1:
+            owners = []
+        elif named and set(named) <= {path for one in owners if isinstance(one, tuple) for path in one}:
+            given = []
+        else:
+            raise UsageError("every first step of this job names its own inputs, so give the job none")
+    sources: list[Source] = []
+    for number, owner in enumerate(owners):
+        if isinstance(owner, Items):
+            found = _written(owner, os.path.join(directory(), f"items-{number}"))
+        else:
+            found = expand(owner)
+            for name, step in job.steps.items():
+                if step.inputs and _own(step).owner == owner:
+                    found = _checked(Job(steps={name: step}), found, owner, remarks, warn)
+        names = [one.name for one in fields(Source)]
+        sources += [_OwnSource(owner=owner, **{name: getattr(one, name) for name in names}) for one in found]
+    if given and owners:
+        for name, step in job.steps.items():
+            if not (step.after or step.inputs):
+                given = _checked(Job(steps={name: step}), given, named, remarks, warn)
+    elif given:
+        given = _checked(job, given, named, remarks, warn)
+    return given + sources
+
+
+def _checked(
+    job: Job, sources: list[Source], named: Sequence[str], remarks: Remarks, warn: Callable[[str], Any]
+) -> list[Source]:
+    if not reads_named_columns(job):
+        return sources
+    from mapreduce.steps.input_checks import checked_sources
+
+    return checked_sources(job, sources, named, remarks, warn)
+
+
+def _written(items: Items, prefix: str) -> list[Source]:
+    from mapreduce.readers.given import written_items
+
+    return [
+        replace(
+            written_items(items.values, start, start + items.per_task, f"{prefix}-{task:05d}"),
+            name=f"items/{task:05d}",
+        )
+        for task, start in enumerate(range(0, len(items.values) or 1, items.per_task))
+    ]
 
 
 def sources_of(job: Job, step: Step, sources: Sequence[Source]) -> Sequence[Source]:
-    """Return the files that a first step reads: all, unless a later join names some."""
+    """Return the files that a first step reads: its own, else the job's, unless a later join names some."""
+    if any(one.inputs for one in job.steps.values()):
+        marked = [one for one in sources if isinstance(one, _OwnSource)]
+        if step.inputs and marked:
+            owner = _own(step).owner
+            return [one for one in marked if one.owner == owner]
+        sources = [one for one in sources if not isinstance(one, _OwnSource)]
     if not any(one.operation for one in job.steps.values()):
         return sources
     from mapreduce.steps.file_joins import divided_sources
 
     return divided_sources(job, step, sources)
+
+
+def splits_of(job: Job, step: Step, sources: Sequence[Source], split_bytes: int) -> list[Split]:
+    """Return the splits of a first step, given all sources of its job."""
+    from mapreduce.readers import Text
+
+    own, reader, files = _own(step), step.reader or Text(), sources_of(job, step, sources)
+    if own.items is not None:  # each file is a task, however many there are
+        splits = [split for file in files for split in plan_splits([file], reader, split_bytes)]
+    else:
+        splits = plan_splits(files, reader, own.split_bytes or split_bytes)
+    if own.spreads and not own.split_bytes and len(splits) < FEW_SPLITS:
+        size_bytes = sum(file.size_bytes for file in files)
+        is_one_file = [file.name for file in files] == list(own.paths[:2]) and len(files) == 1
+        if (is_one_file or not own.is_stable) and not (
+            step.combiner and size_bytes > MAX_SPREAD_COMBINED_BYTES
+        ):
+            splits = plan_splits(files, reader, min(split_bytes, size_bytes // SPREAD_TASKS + 1))
+    if own.window is None:
+        return splits
+    own.window.total = len(splits)
+    return splits[own.window.start : own.window.stop]

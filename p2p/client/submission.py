@@ -58,7 +58,6 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from mapreduce.columns.checks import reads_named_columns
 from mapreduce.errors import JobDefinitionError, UsageError
 from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
@@ -66,6 +65,7 @@ from mapreduce.job import Job
 from mapreduce.specs.building import DEFAULTS, SubmitOptions, spec_of
 from mapreduce.specs.size_limits import check_job, check_whole
 from mapreduce.specs.spec import JobCode, JobSpec, job_id_of
+from mapreduce.specs.step_inputs import all_sources, is_from_memory
 from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
 from p2p.client.in_place import InPlace
 from p2p.client.jobs import JobClient, JobHandle
@@ -243,18 +243,36 @@ class _Inputs:
     ) -> None:
         """Find the files that the inputs name, and print the warnings about them."""
         hidden, remarks = self._options["hidden"], self.remarks
-        for given in inputs:
-            if given.startswith(RING):
-                self.sources += self._opened_ring().expand(given, hidden, remarks)
-            else:
-                self.sources += expand([given], stdin_path=stdin_path, hidden=hidden, remarks=remarks)
-        if self.sources and checks_columns and reads_named_columns(job):
-            from mapreduce.steps.input_checks import checked_sources
 
-            self.sources = checked_sources(job, self.sources, inputs, remarks, self._warn)
+        def expanded(paths: Sequence[str]) -> list[Source]:
+            found: list[Source] = []
+            for given in paths:
+                if given.startswith(RING):
+                    found += self._opened_ring().expand(given, hidden, remarks)
+                else:
+                    found += expand([given], stdin_path=stdin_path, hidden=hidden, remarks=remarks)
+            return found
+
+        if checks_columns or job.needs_inputs:  # else input from memory replaces the steps' own
+            self.sources = all_sources(
+                job,
+                expanded(inputs),
+                inputs,
+                expand=expanded,
+                directory=self._directory,
+                remarks=remarks,
+                warn=self._warn,
+            )
+        if items := [source for source in self.sources if is_from_memory(source)]:
+            self.bring(items)
         for line in remarks.lines():
             self._warn(line)
         self.on_ring = sum(source.name.startswith(RING) for source in self.sources)
+
+    def _directory(self) -> str:
+        from mapreduce.system.work_directory import WorkDirectory
+
+        return self._stack.enter_context(WorkDirectory())
 
     def bring(self, sources: Sequence[Source]) -> None:
         """Put files on the ring without asking whether the peers have them."""

@@ -57,6 +57,10 @@ class AttemptInput:
         self, job: Job, setup: StepSetup, order: Order, tell: Callable[[TaskProgress], None]
     ) -> None:
         self._step: Step = job.steps[setup.step]
+        # The mapper of a dataset needs the names of columns, which pairs do not have.
+        self._read_part: Callable[[Split], Iterator[Batch]] = getattr(
+            type(self._step.mapper), "part_batches", _run_batches
+        )
         self._setup = setup
         self._order = order
         self._tell = tell
@@ -188,7 +192,7 @@ class AttemptInput:
         self._meter.input_read()
 
     def _part_batches(self, split: Split) -> Iterator[Batch]:
-        return _run_batches(split)
+        return self._read_part(split)
 
     def _begin_file(self, file: Split) -> None:
         is_first, self._file = self._file is None, file

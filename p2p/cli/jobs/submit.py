@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.cli.console import Command, loading_a_job
-from mapreduce.cli.options import job_flags, options_from
+from mapreduce.cli.options import job_flags, options_from, require_inputs
 from mapreduce.specs.options import LOCAL_ONLY, SubmitOptions
 from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, FollowOptions, follow_job
 from p2p.cli.options import DEFAULT_ADDRESS, PEER_DEFAULT_HELP, Seconds, Where, some_peer, via_parameter
@@ -35,7 +35,7 @@ SMALL_STDIN_BYTES = 8 << 20
 def _submit_parameters() -> list[click.Parameter]:
     return [
         click.Argument(["job_argument"], metavar="JOB"),
-        click.Argument(["inputs"], metavar="INPUT…", nargs=-1, required=True),
+        click.Argument(["inputs"], metavar="INPUT…", nargs=-1),
         click.Option(
             ["--peer"],
             default=DEFAULT_ADDRESS,
@@ -74,6 +74,7 @@ def _submit(job_argument: str, inputs: tuple[str, ...], **given: Any) -> int:
     options["name"] = name_of(job_argument)
     with loading_a_job():
         job, options["code"], options["params"] = finding.load(job_argument, given["param"])
+    require_inputs(job, inputs)
     return run_on_swarm(job, inputs, options, following, label=job_argument, detach=given["detach"])
 
 
