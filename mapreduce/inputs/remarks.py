@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from enum import Enum
 
-__all__ = ["Remark", "Remarks", "is_bookkeeping", "is_hidden"]
+__all__ = ["Remark", "Remarks", "is_bookkeeping", "is_hidden", "is_table_log"]
 
 # Files that Hadoop, Spark and this program write beside data, and macOS beside everything.  They hold no
 # records, so skipping them is not reported.
@@ -63,7 +63,7 @@ class Remarks:
             kind: why it is reported.
             name: as messages may hold it.
         """
-        if kind is Remark.HIDDEN and _TABLE_LOG.search(name):
+        if kind is Remark.HIDDEN and is_table_log(name):
             kind = Remark.TABLE_LOG
         self.counts[kind] = self.counts.get(kind, 0) + 1
         self._examples[kind] = min(name, self._examples.get(kind, name))
@@ -90,6 +90,11 @@ class Remarks:
 def is_hidden(name: str) -> bool:
     """Tell whether a name in a directory is left out, unless hidden ones are asked for."""
     return name.startswith((".", "_"))
+
+
+def is_table_log(path: str) -> bool:
+    """Tell whether a path is the log of a Delta or Hudi table, or lies in one."""
+    return _TABLE_LOG.search(path) is not None
 
 
 def is_bookkeeping(name: str) -> bool:

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 from mapreduce.errors import InputError, UsageError
-from mapreduce.inputs.planning import expand
-from mapreduce.inputs.remarks import Remarks
+from mapreduce.inputs.planning import Source, expand
+from mapreduce.inputs.remarks import Remark, Remarks, is_table_log
 from p2p.files.catalogue import why_no_name
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ def named_sources(
             continue
         if path.startswith(RING):
             raise InputError(f"{path}: it is on the ring already")
-        sources = expand([path], hidden=hidden, remarks=remarks)
+        sources = _with_table_logs(path, hidden, remarks or Remarks())
         root = path if os.path.isdir(path) else None
         for source in sources:
             if root is not None:
@@ -87,6 +87,18 @@ def named_sources(
             raise UsageError(f"{seen[target]} and {path} would both be {target}: put them one by one")
         seen[target] = path
     return found
+
+
+def _with_table_logs(path: str, hidden: bool, remarks: Remarks) -> list[Source]:
+    """List the files of a path, and the logs of tables in a directory.
+
+    Without its log a Delta table would pass for plain Parquet files, and jobs would read its deleted rows.
+    """
+    sources = expand([path], hidden=hidden, remarks=remarks)
+    if os.path.isdir(path) and remarks.counts.pop(Remark.TABLE_LOG, 0):
+        everything = expand([path], hidden=True)
+        sources += [one for one in everything if is_table_log(os.path.relpath(one.name, path))]
+    return sources
 
 
 def directory_for(path: str) -> None:

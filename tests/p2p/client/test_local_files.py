@@ -153,3 +153,13 @@ def test_files_that_exist_are_replaced_unless_that_is_refused() -> None:
     with pytest.raises(UsageError, match=r"books/b\.txt: it exists"):
         place_in("books", "b.txt", overwrites=False)
     assert place_in("books", "new.txt", overwrites=False) == "books/new.txt"
+
+
+def test_a_table_is_put_with_its_log_so_that_it_cannot_pass_for_plain_files(tmp_path):
+    for name in ("a.parquet", "_delta_log/0.json", "_notes.txt"):
+        (tmp_path / "sales" / name).parent.mkdir(exist_ok=True)
+        (tmp_path / "sales" / name).write_text("x")
+
+    sources = named_sources([str(tmp_path / "sales")], "sales")
+
+    assert [target for _, target, _ in sources] == ["sales/a.parquet", "sales/_delta_log/0.json"]
