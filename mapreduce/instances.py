@@ -1,0 +1,70 @@
+"""Classes as mappers: one instance for each process and step.
+
+A class whose instances are callable stands for an instance that is expensive to build, such as a model. It
+is built without arguments in the first task of its step that a process runs, so `__init__` can use
+`task.params` and `task.side_file`. It is dropped when the process begins another step or job.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+__all__ = ["InstanceCall", "enter_step", "instance_of", "is_mapper_class", "leave_step"]
+
+_instances: dict[type, Any] = {}
+_step: list[object] = []  # the job and the step's name
+
+
+def is_mapper_class(mapper: object) -> bool:
+    """Whether this is a class with `__call__`. Any other class is a plain function of a record."""
+    return isinstance(mapper, type) and any("__call__" in vars(base) for base in mapper.__mro__)
+
+
+def instance_of(mapper: Any) -> Any:
+    """Return this process's instance of a mapper class for the running step; any other mapper as it is."""
+    if not is_mapper_class(mapper):
+        return mapper
+    if mapper not in _instances:
+        _instances[mapper] = mapper()
+    return _instances[mapper]
+
+
+def enter_step(job: object, step: str) -> None:
+    """A task of this step begins: drop the instances of any other."""
+    if not _step or _step[0] is not job or _step[1] != step:
+        leave_step()
+        _step.extend((job, step))
+
+
+def leave_step() -> None:
+    """Drop all instances."""
+    _instances.clear()
+    _step.clear()
+
+
+class InstanceCall:
+    """Stands for a mapper class in one task.
+
+    Args:
+        mapper: the class.
+        kind: of the batches that it takes, or None.
+        setup: the step's own hook.
+    """
+
+    def __init__(self, mapper: type, kind: str | None, setup: Callable[[], Any] | None) -> None:
+        self.__batch__ = kind
+        self.__name__ = mapper.__name__
+        self._mapper = mapper
+        self._setup = setup
+        self._instance: Any = None
+
+    def setup(self) -> Any:
+        """Run the step's hook, then build the instance: its failure must not count as a bad record."""
+        result = self._setup() if self._setup is not None else None
+        self._instance = instance_of(self._mapper)
+        return result
+
+    def __call__(self, *record: Any) -> Any:
+        """Map a record or a batch."""
+        return self._instance(*record)
