@@ -12,6 +12,8 @@ if TYPE_CHECKING:
     from mapreduce.backends.backend import ClusterUnavailable
     from mapreduce.columns.table import Table
     from mapreduce.context import task
+    from mapreduce.datasets.dataset import Dataset, items, read, write
+    from mapreduce.datasets.sessions import Session, session
     from mapreduce.errors import (
         BadKey,
         BadValue,
@@ -51,6 +53,7 @@ __all__ = [
     "BadValue",
     "ClusterUnavailable",
     "Csv",
+    "Dataset",
     "EnvironmentFailed",
     "FixedLength",
     "InputError",
@@ -69,6 +72,7 @@ __all__ = [
     "Result",
     "RingreduceError",
     "RunOptions",
+    "Session",
     "Step",
     "SubmitOptions",
     "Table",
@@ -81,16 +85,22 @@ __all__ = [
     "WholeFile",
     "batch",
     "identity",
+    "items",
     "provide_mrjob",
+    "read",
     "reader",
+    "session",
     "steps",
     "task",
+    "write",
 ]
 
 # The module of each name; all other names are in `errors`.
 _HOMES = {
     "columns.table": "Table",
     "context": "task",
+    "datasets.dataset": "Dataset items read write",
+    "datasets.sessions": "Session session",
     "backends.backend": "ClusterUnavailable",
     "job": "Job Step TotalOrder batch identity",
     "mrjobs": "provide_mrjob",

@@ -166,6 +166,7 @@ class Step:
         limit: how many records each map task reads, 0 for all; set for the option `limit` on a swarm.
         max_attempts, task_timeout_s: as in `Job`, for this step alone; None: the job's.
         inputs: files, directories, globs or URLs that this first step reads instead of the job's inputs.
+        gives_tables: the dicts that its mapper yields are the rows of tables; set by `Dataset`.
     """
 
     mapper: Mapper | None = None
@@ -185,12 +186,13 @@ class Step:
     max_attempts: int | None = None
     task_timeout_s: float | None = None
     inputs: FilePath | Sequence[FilePath] | OwnInputs = field(default=(), compare=False)
+    gives_tables: bool = False
 
     @property
     def uses_tables(self) -> bool:
         """True when the step works on rows with named columns instead of pairs."""
         functions = filter(None, (self.mapper, self.combiner, self.reducer))
-        is_marked = ARROW in map(batch_kind, functions) or getattr(self.mapper, "gives_tables", False) is True
+        is_marked = ARROW in map(batch_kind, functions) or self.gives_tables
         return self.key != () or self.operation is not None or is_marked
 
     @property

@@ -25,6 +25,7 @@ from mapreduce.job import UNNAMED, Job, Step, TotalOrder
 from mapreduce.loading.code import name_of
 from mapreduce.local.recorder import Recorder
 from mapreduce.local.stage import LocalStage, final_error, out_of_time
+from mapreduce.local.warm import warm_executor
 from mapreduce.plan import (
     SAMPLE_SPLIT_BYTES,
     Split,
@@ -158,6 +159,8 @@ class Engine:
             from mapreduce.tasks.inline import InlineExecutor
 
             self._executor = InlineExecutor(job)
+        elif code is not None and (warm := warm_executor(job, code, workers, memory_bytes)):
+            self._executor, self._memory_bytes = warm, warm.memory_bytes
         else:
             assert code is not None, "children need the job's code"
             self._executor = Executor(

@@ -1,0 +1,410 @@
+"""`Dataset`, and the functions that make and write one.
+
+Shell: its actions run jobs.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Generic,
+    Literal,
+    NoReturn,
+    Protocol,
+    TypedDict,
+    TypeVar,
+    Unpack,
+    overload,
+)
+
+from mapreduce.columns import require_arrow
+from mapreduce.columns.rows import names_of
+from mapreduce.datasets import actions
+from mapreduce.datasets.chains import Chain, Stage
+from mapreduce.datasets.compiling import Compiler
+from mapreduce.datasets.functions import Call, Definition, caller
+from mapreduce.datasets.nodes import Grouped, Joined, Kept, Mapped, Node, Read, Summary, United
+from mapreduce.datasets.sessions import current_session
+from mapreduce.errors import InputError, JobDefinitionError
+from mapreduce.inputs.planning import paths_of
+from mapreduce.job import ARROW, Job, Step, batch_kind
+from mapreduce.job_checks import check_step
+from mapreduce.readers import Text
+from mapreduce.specs.step_inputs import Items, OwnInputs
+from mapreduce.system.spelling import closest
+from mapreduce.values.columns import short_repr
+
+if TYPE_CHECKING:
+    from mapreduce.columns.table import Table
+    from mapreduce.inputs.planning import Reader
+
+    FilePath = str | os.PathLike[str]
+
+__all__ = ["Dataset", "items", "read", "write"]
+
+MAX_ITEM_TASKS = 256
+
+T_co = TypeVar("T_co", covariant=True)
+T_contra = TypeVar("T_contra", contravariant=True)
+T = TypeVar("T")
+U = TypeVar("U")
+K = TypeVar("K")
+V = TypeVar("V")
+K2 = TypeVar("K2")
+V2 = TypeVar("V2")
+Columns = str | Sequence[str]
+Row = dict[str, Any]
+
+
+class _Model(Protocol[T_contra, T_co]):
+    def __call__(self, argument: T_contra, /) -> T_co: ...
+
+
+class StepOptions(TypedDict, total=False):
+    """What `map` and `map_batches` pass to `Step`. With any of them, the function is a step of its own."""
+
+    needs: Mapping[str, int | str] | None
+    max_attempts: int | None
+    task_timeout_s: float | None
+    backups: bool
+
+
+class Dataset(Generic[T_co]):
+    """Rows that are computed when an action asks for them. Make one with `read` or `items`.
+
+    Methods that return a dataset run nothing and leave this one as it is. The actions are `take`, `collect`,
+    `counters` and `write`. A function of two or more arguments gets each row, a tuple, unpacked.
+    """
+
+    __slots__ = ("_node",)
+
+    def __init__(self, node: Node) -> None:
+        if not isinstance(node, Node):
+            raise TypeError("make a Dataset with ringreduce.read(paths) or ringreduce.items(values)")
+        self._node = node
+
+    @overload
+    def map(self, f: type[_Model[T_co, U]], **options: Unpack[StepOptions]) -> Dataset[U]: ...
+    @overload
+    def map(self, f: Callable[[T_co], U], **options: Unpack[StepOptions]) -> Dataset[U]: ...
+    @overload
+    def map(
+        self: Dataset[tuple[K, V]], f: Callable[[K, V], U], **options: Unpack[StepOptions]
+    ) -> Dataset[U]: ...
+    @overload
+    def map(self, f: Callable[[Any, Any, Any], U], **options: Unpack[StepOptions]) -> Dataset[U]: ...
+    def map(self, f: Callable[..., Any], **options: Unpack[StepOptions]) -> Dataset[Any]:
+        """Replace each row by `f(row)`. A class with `__call__` is built once in each process.
+
+        Args:
+            f: the function.
+            options: `needs`, `max_attempts`, `task_timeout_s` and `backups`, as in `Step`.
+        """
+        return self._then(Stage(Call.of("map", f)), options)
+
+    @overload
+    def flat_map(self, f: Callable[[T_co], Iterable[U] | None]) -> Dataset[U]: ...
+    @overload
+    def flat_map(self: Dataset[tuple[K, V]], f: Callable[[K, V], Iterable[U] | None]) -> Dataset[U]: ...
+    @overload
+    def flat_map(self, f: Callable[[Any, Any, Any], Iterable[U] | None]) -> Dataset[U]: ...
+    def flat_map(self, f: Callable[..., Any]) -> Dataset[Any]:
+        """Replace each row by the rows that `f(row)` returns or yields."""
+        return self._then(Stage(Call.of("flat_map", f)), {})
+
+    @overload
+    def filter(self, f: Callable[[T_co], object]) -> Dataset[T_co]: ...
+    @overload
+    def filter(self: Dataset[tuple[K, V]], f: Callable[[K, V], object]) -> Dataset[tuple[K, V]]: ...
+    @overload
+    def filter(self, f: Callable[[Any, Any, Any], object]) -> Dataset[T_co]: ...
+    def filter(self, f: Callable[..., Any]) -> Dataset[Any]:
+        """Keep the rows for which `f(row)` is true."""
+        return self._then(Stage(Call.of("filter", f)), {})
+
+    @overload
+    def map_batches(
+        self,
+        f: type[_Model[list[T_co], Iterable[U]]],
+        *,
+        size: int | None = None,
+        **options: Unpack[StepOptions],
+    ) -> Dataset[U]: ...
+    @overload
+    def map_batches(
+        self,
+        f: Callable[[list[T_co]], Iterable[U]],
+        *,
+        size: int | None = None,
+        **options: Unpack[StepOptions],
+    ) -> Dataset[U]: ...
+    def map_batches(
+        self, f: Callable[..., Any], *, size: int | None = None, **options: Unpack[StepOptions]
+    ) -> Dataset[Any]:
+        """Replace each list of rows by the rows that `f(rows)` returns or yields.
+
+        Args:
+            f: the function, or a class as in `map`.
+            size: rows in a list; the last one of each task and file may be shorter. Default: at most 4,096,
+                and fewer large ones.
+            options: as in `map`.
+        """
+        _check_count("map_batches: size", size)
+        return self._then(Stage(Call.of("map_batches", f, unpacks=False), size), options)
+
+    def map_tables(self, f: Callable[[Table], Any]) -> Dataset[Row]:
+        """Pass the rows to `f`, one `Table` at a time. It returns or yields any Arrow tables."""
+        require_arrow("map_tables")
+        return self._then(Stage(Call.of("map_tables", f, unpacks=False)), {})
+
+    def _then(self, stage: Stage, options: Mapping[str, Any]) -> Dataset[Any]:
+        call = stage.call
+        for name in options:
+            if name not in (known := StepOptions.__annotations__):
+                raise TypeError(
+                    f"{call.method}() got an unexpected keyword argument {name!r}{closest(name, known)}"
+                )
+        settings = {name: value for name, value in options.items() if value is not None}
+        if settings:
+            check_step(call.method, Step(mapper=Chain(), **settings))
+        definitions = (Definition(call.function, call.place),)
+        return Dataset(Mapped(parents=(self._node,), definitions=definitions, stage=stage, settings=settings))
+
+    def group(
+        self: Dataset[tuple[K, V]],
+        reducer: Callable[[K, Iterator[V]], Iterable[tuple[K2, V2]] | None],
+        *,
+        combiner: Callable[[K, Iterator[V]], Iterable[tuple[K, V]] | None] | None = None,
+        sort_values: bool | Callable[[V], Any] = False,
+        partitions: int | None = None,
+    ) -> Dataset[tuple[K2, V2]]:
+        """Group pairs by key, and replace each group by the pairs that `reducer(key, values)` yields.
+
+        The arguments are those of `Step`. Rows come in the order of partition and key.
+        """
+        if not callable(reducer) or ARROW in (batch_kind(reducer), combiner and batch_kind(combiner)):
+            raise JobDefinitionError(f"group({short_repr(reducer)}): expected a function of (key, values)")
+        step = Step(reducer=reducer, combiner=combiner, sort_values=sort_values, partitions=partitions)
+        check_step("group", step)
+        place = f"group() at {caller()}"
+        definitions = tuple(Definition(function, place) for function in (reducer, combiner, sort_values))
+        return Dataset(Grouped(parents=(self._node,), definitions=definitions, step=step))
+
+    def join(
+        self,
+        other: Dataset[Any],
+        on: Columns,
+        *,
+        right_on: Columns | None = None,
+        how: Literal["inner", "left", "right", "outer", "anti"] = "inner",
+        broadcast: bool = False,
+    ) -> Dataset[Row]:
+        """Join two datasets of dicts on equal keys. A null key matches nothing.
+
+        Args:
+            other: the right table.
+            on: the key columns.
+            right_on: their names in the right table, if they differ.
+            how: "anti" gives the left rows that have no match.
+            broadcast: send the right table to every task, in whose memory it must fit. The left rows are not
+                shuffled and keep their order. Not for "right" and "outer".
+
+        Returns:
+            Rows with the key, the other left columns, then the other right ones, with `_right` appended to
+            names that are taken.
+        """
+        from mapreduce.steps.step_joins import BroadcastJoin, join_of_steps
+
+        parents = (self._node, _node_of("join", other))
+        if broadcast:  # these check the arguments
+            BroadcastJoin((), on, right_on=right_on, how=how)
+        else:
+            join_of_steps("left", "right", on, right_on=right_on, how=how)
+        right_key = None if right_on is None else names_of("right_on", right_on)
+        return Dataset(
+            Joined(
+                parents=parents,
+                on=names_of("on", on),
+                right_on=right_key,
+                how=how,
+                broadcast=broadcast,
+                where=caller(),
+            )
+        )
+
+    def aggregate(self, results: Mapping[str, str | tuple[str, str]], by: Columns = ()) -> Dataset[Row]:
+        """Compute counts, sums, minima, maxima and means for each group of dicts; see `steps.aggregate`."""
+        from mapreduce import steps
+
+        steps.aggregate(results, by)  # checks the arguments
+        return Dataset(
+            Summary(parents=(self._node,), make=partial(steps.aggregate, dict(results), names_of("by", by)))
+        )
+
+    def top(self, n: int, column: str, by: Columns = (), *, smallest: bool = False) -> Dataset[Row]:
+        """Keep the `n` dicts of each group with the greatest values in a column; see `steps.top`."""
+        from mapreduce import steps
+
+        make = partial(steps.top, n, column, names_of("by", by), smallest=smallest)
+        make()  # checks the arguments
+        return Dataset(Summary(parents=(self._node,), make=make))
+
+    def union(self, *others: Dataset[U]) -> Dataset[T_co | U]:
+        """Return these rows, and then those of the others. Equal rows all stay."""
+        parents = (self._node, *(_node_of("union", other) for other in others))
+        return Dataset(United(parents=parents)) if others else self
+
+    def keep(self, name: str | None = None, *, version: str | int | None = None) -> Dataset[T_co]:
+        """Store the rows when they are first computed. Later actions of the session read them in place.
+
+        Args:
+            name: also reuse tasks across programs, as long as their code and their input are unchanged.
+                Without a name, the rows are removed when the session ends.
+            version: stands for what reuse cannot see, such as a file that a function opens. Change it to
+                compute the rows again.
+        """
+        from mapreduce.job import Keep
+
+        keep = Keep(name=name, version=version, id=os.urandom(16).hex())
+        return Dataset(Kept(parents=(self._node,), keep=keep))
+
+    def job(self) -> Job:
+        """Return a job whose output is these rows, for a job file: `job = dataset.job()`.
+
+        A row that is a pair is a pair of the job; any other row is `(None, row)`. A broadcast join is
+        shuffled unless its right table is one local file.
+        """
+        compiler = Compiler()
+        compiler.written(compiler.flows([self._node])[0], "text")
+        return compiler.job()
+
+    def explain(self) -> str:
+        """Describe the steps, their tasks, and what will be reused. This only lists the inputs."""
+        from mapreduce.datasets.explaining import explain
+
+        return "\n".join(explain(current_session(), self._node))
+
+    def take(self, n: int) -> list[T_co]:
+        """Return the first `n` rows. Reading stops early, unless a shuffle or a `keep` comes before."""
+        if type(n) is not int or n < 0:
+            raise JobDefinitionError(f"take({n!r}): expected the number of rows")
+        return actions.take(current_session(), self._node, n)
+
+    def collect(self, *, pickled: bool = False) -> list[T_co]:
+        """Return all rows.
+
+        Args:
+            pickled: allow objects of any class. This process then opens pickles that the workers have made.
+        """
+        return actions.collect(current_session(), self._node, pickled=pickled)
+
+    def counters(self) -> Counter[str]:
+        """Compute the rows, and return the `task.counters` of the steps since the `keep` before them."""
+        return actions.counters(current_session(), self._node)
+
+    def write(
+        self,
+        path: FilePath,
+        *,
+        out_format: str = "lines",
+        compress: str | None = None,
+        overwrite: bool = False,
+    ) -> None:
+        """Write the rows into a directory of parts.
+
+        Args:
+            path: a directory or an fsspec URL.
+            out_format: "lines" writes a string as it is, a pair as KEY<tab>VALUE, and anything else as JSON.
+                "jsonl", "csv", "csv-header" and "parquet" are among the others.
+            compress: "gzip" or "zstd".
+            overwrite: replace the directory if a job wrote it.
+        """
+        write({path: self}, out_format=out_format, compress=compress, overwrite=overwrite)
+
+    def __repr__(self) -> str:
+        return "<Dataset: explain() shows its steps, take(5) its first rows>"
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            "a function of a dataset cannot use another dataset; collect() that first, or join it"
+        )
+
+
+def _node_of(method: str, dataset: Dataset[Any]) -> Node:
+    if not isinstance(dataset, Dataset):
+        raise TypeError(f"{method}: expected a Dataset, got {short_repr(dataset)}")
+    return dataset._node
+
+
+def _check_count(what: str, count: int | None) -> None:
+    if count is not None and (type(count) is not int or count < 1):
+        raise JobDefinitionError(f"{what}={count!r}: expected a whole number, at least 1")
+
+
+@overload
+def read(
+    inputs: FilePath | Iterable[FilePath], reader: Text | None = None, *, split_bytes: int | None = None
+) -> Dataset[str]: ...
+@overload
+def read(
+    inputs: FilePath | Iterable[FilePath], reader: Reader, *, split_bytes: int | None = None
+) -> Dataset[Any]: ...
+def read(
+    inputs: FilePath | Iterable[FilePath], reader: Reader | None = None, *, split_bytes: int | None = None
+) -> Dataset[Any]:
+    """Return the records of files as a dataset. The files are listed each time an action runs.
+
+    Args:
+        inputs: files, directories, globs or URLs, as for `Job.run`.
+        reader: such as `JsonLines()`. Default: lines of text.
+        split_bytes: how much a task reads. Default: 32 MiB, and less of a small input.
+    """
+    _check_count("read: split_bytes", split_bytes)
+    paths = tuple(paths_of(inputs))
+    if not paths:
+        raise InputError("read: name at least one input")
+    check_step("read", Step(mapper=Chain(), reader=reader))
+    return Dataset(Read(inputs=OwnInputs(paths=paths, split_bytes=split_bytes or 0), reader=reader or Text()))
+
+
+def items(values: Iterable[T], *, per_task: int | None = None) -> Dataset[T]:
+    """Return values from memory as a dataset. They are pickled for the workers.
+
+    Args:
+        values: a list, or anything else to iterate over.
+        per_task: how many a task gets. Default: as few as give at most 256 tasks.
+    """
+    from mapreduce.readers.given import Records
+
+    _check_count("items: per_task", per_task)
+    if isinstance(values, str | bytes | Mapping | Dataset) or hasattr(values, "columns"):
+        raise TypeError(
+            f"items({short_repr(values)}): expected a list of values; rows of files come from read()"
+        )
+    held: Sequence[Any] = values if isinstance(values, range) else list(values)
+    given = Items(held, per_task or -(-len(held) // MAX_ITEM_TASKS) or 1)
+    return Dataset(Read(inputs=OwnInputs(items=given), reader=Records()))
+
+
+def write(
+    outputs: Mapping[Any, Dataset[Any]],
+    *,
+    out_format: str = "lines",
+    compress: str | None = None,
+    overwrite: bool = False,
+) -> None:
+    """Write several datasets with one job, which computes what they share once.
+
+    Args:
+        outputs: {directory: dataset}.
+        out_format, compress, overwrite: as in `Dataset.write`.
+    """
+    if not isinstance(outputs, Mapping) or not outputs:
+        raise TypeError(f"write: expected {{directory: dataset}}, got {short_repr(outputs)}")
+    ends = [(os.fspath(path), _node_of("write", dataset)) for path, dataset in outputs.items()]
+    actions.write(current_session(), ends, out_format, compress, overwrite)

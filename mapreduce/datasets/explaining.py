@@ -1,0 +1,82 @@
+"""Describes the jobs of a dataset without running them.
+
+Shell: lists inputs.
+"""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+
+from mapreduce.datasets.actions import broadcast_joins, compiler_in
+from mapreduce.datasets.nodes import Node
+from mapreduce.datasets.sessions import Session
+from mapreduce.inputs.names import without_secrets
+from mapreduce.inputs.planning import expand
+from mapreduce.inputs.remarks import Remarks
+from mapreduce.job import Job, Step
+from mapreduce.plan import DEFAULT_SPLIT_BYTES, default_partitions
+from mapreduce.specs.step_inputs import OwnInputs, all_sources, splits_of
+from mapreduce.system.plain_text import size_text
+
+__all__ = ["explain"]
+
+SHOWN_PATHS = 3
+
+
+def explain(session: Session, node: Node, title: str = "job") -> list[str]:
+    """Return a line for each job and each of its steps."""
+    joins = broadcast_joins(session, [node])
+    lines = []
+    for right in dict.fromkeys(join.parents[1] for join in joins):
+        lines += explain(session, right, "job for the right table of a broadcast join")
+    compiler = compiler_in(session, dict.fromkeys(joins, os.devnull))
+    compiler.closed(compiler.flows([node])[0])
+    job = compiler.job()
+    reuse: dict[str, str] = {}
+    if any(node.keep.name is not None for node in compiler.new_keeps) and not joins:
+        reuse = session.kept.explain(job, (), **session.options)
+    lines.append(f"{title}: {_counted(len(job.steps), 'step')}")
+    for name, step in job.steps.items():
+        parts = [_input_of(session, job, step), compiler.descriptions[name]]
+        if (keep := getattr(step, "keep", None)) is not None and (step.after or step.inputs):
+            parts.append("kept for this session" if keep.name is None else f"kept as {keep.name!r}")
+            if keep.name is not None and joins:
+                parts.append("reuse depends on the right table")
+        lines.append(f"  {name}: {'; '.join(filter(None, [*parts, reuse.get(name)]))}")
+    return lines
+
+
+def _input_of(session: Session, job: Job, step: Step) -> str:
+    if not isinstance(own := step.inputs, OwnInputs):
+        return f"reads {', '.join(step.after)}" if step.after else ""
+    if own.items is not None:
+        count = len(own.items.values)
+        return f"reads {_counted(count, 'item')} in {_counted(-(-count // own.items.per_task) or 1, 'task')}"
+    shown = ", ".join(map(without_secrets, own.paths[:SHOWN_PATHS])) + (
+        ", …" if own.paths[SHOWN_PATHS:] else ""
+    )
+    if any(path == "-" or path.startswith(("ring:", "peers:")) for path in own.paths):
+        return f"reads {shown}"  # only the job can list these
+    alone = replace(job, steps={"first": step}, side_files={})
+    sources = all_sources(
+        alone,
+        [],
+        (),
+        expand=lambda paths: expand(paths, hidden=bool(session.options.get("hidden"))),
+        directory=str,
+        remarks=Remarks(),
+        warn=lambda _: None,
+    )
+    splits = splits_of(alone, step, sources, session.options.get("split_bytes") or DEFAULT_SPLIT_BYTES)
+    size_bytes = sum(split.size_bytes for split in splits)
+    files = f"{_counted(len(sources), 'file')}, {size_text(size_bytes)}"
+    text = f"reads {shown} ({files}) in {_counted(len(splits), 'task')}"
+    if step.map_only:
+        return text
+    partitions = step.partitions or session.options.get("partitions") or default_partitions(size_bytes)
+    return f"{text}, then {_counted(partitions, 'reduce task')}"
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"

@@ -1,0 +1,146 @@
+"""Where datasets run, and what lasts from one job to the next: worker processes and kept steps.
+
+A thread uses the session that it has entered last, else the main thread's, else the default one of the
+process.
+
+Shell: runs jobs.
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import threading
+from collections import deque
+from functools import cache
+from typing import TYPE_CHECKING, Any, Self
+
+from mapreduce.errors import UsageError
+from mapreduce.job import Job
+from mapreduce.local.warm import WarmWorkers
+from mapreduce.specs.options import checked
+
+if TYPE_CHECKING:
+    from mapreduce.kept.steps import KeptSteps
+    from mapreduce.report.result import Result
+
+__all__ = ["Session", "current_session", "session"]
+
+KEEP_IN = ".ringreduce"
+KEEP_TTL_S = 7 * 86400
+MAX_REPORTS = 1_000
+# Without a session, nothing says when the last job has run.
+DEFAULT_IDLE_S = 10.0
+_OF_ONE_JOB = (
+    *("lines", "records", "limit", "code", "job_id", "kept", "keep"),
+    *("output", "out_format", "compress", "by_key", "overwrite"),
+)
+
+_entered: dict[threading.Thread, list[Session]] = {}
+
+
+class Session:
+    """What `session` returns. Use it in a `with` statement.
+
+    Attributes:
+        reports: of its last 1,000 jobs, oldest first; see `Result.report`.
+    """
+
+    def __init__(
+        self, options: dict[str, Any], keep_in: str, ttl_s: float, idle_s: float | None = None
+    ) -> None:
+        self.options = options
+        self.reports: deque[dict[str, Any]] = deque(maxlen=MAX_REPORTS)
+        self._keep_in = keep_in
+        self._ttl_s = ttl_s
+        self._kept: KeptSteps | None = None
+        self._workers = WarmWorkers(idle_s)
+        self._lock = threading.Lock()
+
+    @property
+    def kept(self) -> KeptSteps:
+        """The steps that its jobs have kept."""
+        from mapreduce.kept.steps import KeptSteps
+
+        with self._lock:
+            if self._kept is None:
+                self._kept = KeptSteps(keep_in=self._keep_in, ttl_s=self._ttl_s)
+            return self._kept
+
+    def run(self, job: Job, **options: Any) -> Result:
+        """Run a job whose steps name their own inputs."""
+        if any(getattr(step, "keep", None) is not None for step in job.steps.values()):
+            options["kept"] = self.kept
+        with self._workers.lent():
+            result = job.run(**self.options, **options)
+        self.reports.append(result.report())
+        return result
+
+    def close(self) -> None:
+        """End the workers, and remove what was kept without a name."""
+        kept, self._kept = self._kept, None
+        try:
+            self._workers.close()
+        finally:
+            if kept is not None:
+                kept.close()
+
+    def __enter__(self) -> Self:
+        _entered.setdefault(threading.current_thread(), []).append(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for thread, sessions in list(_entered.items()):
+            if self in sessions:
+                sessions.remove(self)
+                if not sessions:
+                    del _entered[thread]
+                break
+        self.close()
+
+
+def session(
+    on: object = None,
+    *,
+    workers: int | None = None,
+    keep_in: str | os.PathLike[str] = KEEP_IN,
+    ttl_s: float = KEEP_TTL_S,
+    **options: Any,
+) -> Session:
+    """Choose where the datasets inside a `with` block run.
+
+        with ringreduce.session(on=Swarm("10.0.0.7:7700")):
+            counts.write("counts/")
+
+    Args:
+        on: what `Job.run(on=…)` takes, such as a `Swarm` or a Dask client; None: this machine.
+        workers: how many tasks run at a time. Default: one per core.
+        keep_in: the directory for what `Dataset.keep` stores under a name on this machine.
+        ttl_s: for how long that is kept.
+        options: further options of `Job.run` for all its jobs, such as `memory_bytes`, `params` or `inline`.
+
+    Raises:
+        TypeError, UsageError: there is no such option, or its value is wrong.
+    """
+    for name in options:
+        if name in _OF_ONE_JOB:
+            raise TypeError(f"session() takes no {name}=: it is an option of one job")
+    if isinstance(ttl_s, bool) or not isinstance(ttl_s, int | float) or not ttl_s > 0:
+        raise UsageError(f"ttl_s={ttl_s!r}: expected seconds, above 0")
+    options |= {"on": on, "workers": workers}
+    checked(options)
+    return Session(options, os.path.abspath(keep_in), ttl_s)
+
+
+def current_session() -> Session:
+    """Return the session in which this thread's datasets run."""
+    sessions = _entered.get(threading.current_thread()) or _entered.get(threading.main_thread())
+    return sessions[-1] if sessions else _default(os.getpid())
+
+
+@cache
+def _default(pid: int) -> Session:
+    """A forked process gets a session of its own, and leaves that of its parent alone."""
+    default = Session({}, KEEP_IN, KEEP_TTL_S, DEFAULT_IDLE_S)
+    atexit.register(lambda: default.close() if os.getpid() == pid else None)
+    return default
