@@ -11,6 +11,7 @@ __all__ = [
     "PIECES",
     "codec_of",
     "is_remote",
+    "is_ring",
     "is_url",
     "is_web",
     "links_of",
@@ -40,6 +41,11 @@ _URL = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*(://|::)")
 def is_url(path: str) -> bool:
     """Tell whether a path is an fsspec URL (`s3://…`, `zip://…::…`); `file://` is one too."""
     return ":" in path and _URL.match(path) is not None
+
+
+def is_ring(path: object) -> bool:
+    """Tell whether an output names files on the ring."""
+    return isinstance(path, str) and path.startswith("ring:")
 
 
 def is_remote(path: str) -> bool:

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 from enum import Enum
+
+from mapreduce.errors import InputError
+from mapreduce.inputs.names import shown
 
 __all__ = ["Remark", "Remarks", "is_bookkeeping", "is_hidden", "is_table_log"]
 
 # Files that Hadoop, Spark and this program write beside data, and macOS beside everything.  They hold no
 # records, so skipping them is not reported.
+JOURNAL = "_temporary.publishing"  # see `mapreduce.outputs.remote_outputs`
 _BOOKKEEPING = re.compile(
-    r"_SUCCESS|_temporary|_started_.*|_committed_.*|_spark_metadata|\..*\.crc|\.DS_Store|\._.*"
+    r"_SUCCESS|_temporary(\..*)?|_started_.*|_committed_.*|_spark_metadata|\..*\.crc|\.DS_Store|\._.*"
 )
 _TABLE_LOG = re.compile(r"(^|/)(_delta_log|\.hoodie)(/|\W*$)")
 
@@ -85,6 +90,17 @@ class Remarks:
     def report(self) -> dict[str, int]:
         """Return how many names of each kind there were, for the job's report."""
         return {kind.name.lower().replace("_", " "): count for kind, count in self.counts.items()}
+
+
+def refuse_half_published(names: Collection[str]) -> None:
+    """Raise `InputError` if these files include an output of which only some parts are visible."""
+    for name in names:
+        directory, _, last = name.rpartition("/")
+        if last == JOURNAL and f"{directory}/_SUCCESS" not in names:
+            raise InputError(
+                f"{shown(directory)}: is incomplete: a job is publishing it, or was killed meanwhile; wait, "
+                "or repeat that job with --overwrite"
+            )
 
 
 def is_hidden(name: str) -> bool:

@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 from mapreduce.errors import EnvironmentFailed, InputError
 from mapreduce.inputs.failures import reading
 from mapreduce.inputs.names import BUCKETS, is_web, links_of, one_line, shown
-from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
+from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden, refuse_half_published
 from mapreduce.inputs.remote import file_system, version_of
 from mapreduce.inputs.retries import with_retries
 from mapreduce.inputs.web import probe
@@ -153,6 +153,7 @@ def _files_of_matches(
 ) -> dict[str, Info]:
     """Return the files that a glob matches, and those in the directories that it matches, by name."""
     last = _base_name(pattern)
+    refuse_half_published({info["name"] for info in matches})
     if not hidden and not is_hidden(last):  # archives from macOS are full of metadata files
         matches = [info for info in matches if not is_bookkeeping(_base_name(info["name"]))]
     files = {info["name"]: info for info in matches if not _is_directory(info)}
@@ -245,6 +246,7 @@ def _files_below(system: Any, directory: str) -> dict[str, Info]:
                 waiting.append(info["name"])
             else:
                 files[info["name"]] = info
+    refuse_half_published(files)
     return files
 
 

@@ -30,6 +30,7 @@ from mapreduce.errors import OutputError
 from mapreduce.outputs.formats import encode_jsonl, encode_text, encoder
 from mapreduce.outputs.part_writing import packer_of, writing
 from mapreduce.outputs.publishing import Place
+from mapreduce.outputs.staging import StagedPart
 from mapreduce.outputs.styles import Style
 from mapreduce.shuffle.run_format import read_blocks
 
@@ -79,6 +80,13 @@ class KeyedOutput:
     def attempt_path(self, part: int, attempt: int) -> str:
         """Return where an attempt writes its part, as a run."""
         return self._place.attempt_path(part, attempt)
+
+    def staging(self) -> None:
+        """Return no place for other machines: the parts are divided here."""
+
+    def adopt(self, part: int, attempt: int, staged: StagedPart) -> None:
+        """Never called, as there is no staging."""
+        raise AssertionError((part, attempt, staged))
 
     def commit(self, part: int, attempt: int) -> bool:
         """Add a part's pairs to the files of their keys; parts come in order.

@@ -12,20 +12,20 @@ import os
 from typing import TYPE_CHECKING
 
 from mapreduce.outputs.part_writing import writing
+from mapreduce.outputs.staging import StagedPart, Staging, parquet_schema
 
 if TYPE_CHECKING:
-    from mapreduce.outputs.publishing import Output
-
-_SCHEMA_KEY = b"ARROW:schema"
+    from mapreduce.outputs.publishing import Place
 
 
 class ParquetParts:
     """An `Output` for Parquet. An empty file comes from a task without rows to learn the columns from."""
 
-    def __init__(self, place: Output) -> None:
+    def __init__(self, place: Place) -> None:
         self._place = place
         self.path = place.path
         self._attempts: dict[int, int] = {}
+        self._adopted: dict[tuple[int, int], StagedPart] = {}
 
     def check(self) -> None:
         from mapreduce.columns import require_arrow
@@ -39,32 +39,40 @@ class ParquetParts:
     def attempt_path(self, part: int, attempt: int) -> str:
         return self._place.attempt_path(part, attempt)
 
+    def staging(self) -> Staging | None:
+        staging = self._place.staging()
+        return staging and staging._replace(is_parquet=True)
+
+    def adopt(self, part: int, attempt: int, staged: StagedPart) -> None:
+        self._adopted[part, attempt] = staged
+        self._place.adopt(part, attempt, staged)
+
     def commit(self, part: int, attempt: int) -> bool:
         return self._attempts.setdefault(part, attempt) == attempt
 
     def finish(self) -> None:
-        paths = {part: self.attempt_path(*part) for part in sorted(self._attempts.items())}
         with writing(self.path):
-            paths = {part: path for part, path in paths.items() if os.path.getsize(path)}
-            if len(set(map(_stored_schema, paths.values()))) > 1:
+            schemas = {part: self._schema(*part) for part in sorted(self._attempts.items())}
+            parts = [part for part, schema in schemas.items() if schema]
+            if len({schemas[part] for part in parts}) > 1:
                 from mapreduce.columns import require_arrow
 
                 require_arrow("a Parquet output whose parts differ in type")
                 from mapreduce.columns.parquet_io import unify_files
 
-                unify_files(list(paths.values()))
-        for part in paths:
+                for part in parts:
+                    self._place.fetch(*part)
+                unify_files([self.attempt_path(*part) for part in parts])
+        for part in parts:
             self._place.commit(*part)
         self._place.finish()
 
     def abort(self) -> None:
         self._place.abort()
 
-
-def _stored_schema(path: str) -> bytes:
-    """Return the end of a file's footer, where pyarrow puts the schema. This spares importing pyarrow."""
-    with open(path, "rb") as file:
-        file.seek(-8, os.SEEK_END)
-        length = int.from_bytes(file.read(4), "little")
-        file.seek(-8 - length, os.SEEK_END)
-        return file.read(length).rpartition(_SCHEMA_KEY)[2]
+    def _schema(self, part: int, attempt: int) -> bytes:
+        """Return what identifies a part's schema; nothing for an empty file."""
+        if staged := self._adopted.get((part, attempt)):
+            return staged.schema
+        path = self.attempt_path(part, attempt)
+        return parquet_schema(path) if os.path.getsize(path) else b""

@@ -12,11 +12,11 @@ from __future__ import annotations
 import os
 
 from mapreduce.errors import OutputError
-from mapreduce.inputs.names import is_url, shown
+from mapreduce.inputs.names import is_ring, is_url, shown
 from mapreduce.outputs.publishing import Output, OutputDirectory, Place
 from mapreduce.outputs.styles import PARQUET, Style
 
-__all__ = ["place_of"]
+__all__ = ["place_of", "styled"]
 
 _LOCAL = ("file://", "local://")
 
@@ -37,25 +37,33 @@ def place_of(
         temp_dir: where parts wait before they go to a URL.
 
     Raises:
-        OutputError: a URL cannot be replaced in one step.
+        OutputError: the path names ring files, which only a swarm has.
     """
     path = os.fspath(path)
+    if is_ring(path):
+        raise OutputError(
+            f"{shown(path)}: an output on the ring needs a swarm: use 'ringreduce submit', or write "
+            f"./{shown(path)} for a local directory"
+        )
     for protocol in _LOCAL:
         if path.startswith(protocol) and "::" not in path:
             path = path.removeprefix(protocol)
     place: Place
     if is_url(path):
-        if overwrite:
-            raise OutputError(f"{shown(path)}: --overwrite replaces only local directories; choose a new URL")
         from mapreduce.outputs.url_outputs import UrlDirectory
 
-        place = UrlDirectory(path, ending=style.ending, temp_dir=temp_dir)
+        place = UrlDirectory(path, ending=style.ending, overwrite=overwrite, temp_dir=temp_dir)
     elif overwrite:
         from mapreduce.outputs.replacing import ReplacedDirectory
 
         place = ReplacedDirectory(path, ending=style.ending)
     else:
         place = OutputDirectory(path, ending=style.ending)
+    return styled(place, style)
+
+
+def styled(place: Place, style: Style) -> Output:
+    """Return the output that writes files of this style to a place."""
     if style.format == PARQUET:
         from mapreduce.outputs.parquet_parts import ParquetParts
 

@@ -32,6 +32,7 @@ from typing import Protocol
 from mapreduce.errors import OutputError
 from mapreduce.inputs.names import is_url, shown
 from mapreduce.outputs.part_writing import write_part, writing
+from mapreduce.outputs.staging import PROBE, StagedPart, Staging
 from mapreduce.system.durable import sync_directory
 from mapreduce.system.failpoints import failpoint
 
@@ -60,6 +61,12 @@ class Output(Protocol):
     def attempt_path(self, part: int, attempt: int) -> str:
         """Return where an attempt writes its part."""
 
+    def staging(self) -> Staging | None:
+        """Return where other machines may put parts; None if they must come here."""
+
+    def adopt(self, part: int, attempt: int, staged: StagedPart) -> None:
+        """Take a staged file in place of the one at `attempt_path`."""
+
     def commit(self, part: int, attempt: int) -> bool:
         """Take an attempt's part."""
 
@@ -72,6 +79,9 @@ class Output(Protocol):
 
 class Place(Output, Protocol):
     """Where files of any names can go."""
+
+    def fetch(self, part: int, attempt: int) -> None:
+        """Make sure that an adopted part is at its `attempt_path`."""
 
     def publish(self, source: str, name: str) -> None:
         """Take a file that lies beside those of the attempts."""
@@ -177,6 +187,29 @@ class OutputDirectory:
         """Return where an attempt writes its part."""
         return os.path.join(self.path, TEMPORARY, f"{part_name(part)}.{attempt}")
 
+    def staging(self) -> Staging:
+        """Return where machines that share this directory may put parts."""
+        token, probe = os.urandom(8).hex(), os.path.join(self.path, TEMPORARY, PROBE)
+        with writing(probe), open(probe, "w") as file:
+            file.write(token)
+        return Staging(os.path.abspath(self.path), TEMPORARY, token)
+
+    def adopt(self, part: int, attempt: int, staged: StagedPart) -> None:
+        """Make a staged file an attempt's part.
+
+        Raises:
+            EnvironmentFailed: it is missing or cut short.
+        """
+        path = self.attempt_path(part, attempt)
+        with writing(path):
+            os.rename(os.path.join(self.path, TEMPORARY, staged.name), path)
+            with open(path, "rb") as file:  # a network file system revalidates a file when it is opened
+                if file.seek(0, os.SEEK_END) != staged.size_bytes:
+                    raise OSError("the file is cut short")
+
+    def fetch(self, part: int, attempt: int) -> None:
+        """Do nothing: an adopted part is at its `attempt_path`."""
+
     def part_path(self, part: int) -> str:
         """Return where a committed part lies."""
         return os.path.join(self.path, part_name(part) + self._ending)
@@ -222,7 +255,10 @@ class OutputDirectory:
         """
         marker = os.path.join(self.path, SUCCESS)
         with writing(marker):
-            shutil.rmtree(os.path.join(self.path, TEMPORARY))
+            # An attempt that its engine has given up may still add a file.
+            shutil.rmtree(os.path.join(self.path, TEMPORARY), ignore_errors=True)
+            with suppress(FileNotFoundError):
+                shutil.rmtree(os.path.join(self.path, TEMPORARY))
             if self._durable:
                 sync_directory(self.path)
             failpoint("publish.mark")

@@ -27,8 +27,9 @@ from xxhash import xxh3_128_hexdigest
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.inputs.names import shown
 from mapreduce.outputs.publishing import SUCCESS, TEMPORARY, OutputDirectory
+from mapreduce.outputs.staging import StagedPart, Staging
 
-__all__ = ["ReplacedDirectory"]
+__all__ = ["ReplacedDirectory", "is_part", "names_listed"]
 
 _PART = re.compile(r"part-\d{5,}(\.gz|\.zst|\.parquet)?")
 _OLD = "old"
@@ -91,6 +92,17 @@ class ReplacedDirectory:
     def attempt_path(self, part: int, attempt: int) -> str:
         """Return where an attempt writes its part."""
         return self._prepared.attempt_path(part, attempt)
+
+    def staging(self) -> Staging:
+        """Return where other machines may put parts of the new output."""
+        return self._prepared.staging()
+
+    def adopt(self, part: int, attempt: int, staged: StagedPart) -> None:
+        """Make a staged file an attempt's part."""
+        self._prepared.adopt(part, attempt, staged)
+
+    def fetch(self, part: int, attempt: int) -> None:
+        """Do nothing: an adopted part is at its `attempt_path`."""
 
     def commit(self, part: int, attempt: int) -> bool:
         """Take an attempt's part for the new output."""
@@ -166,10 +178,19 @@ def files_of(path: str) -> list[str]:
     return list(found)
 
 
+def is_part(name: str) -> bool:
+    """Tell whether a job gives this name to a part."""
+    return _PART.fullmatch(name) is not None
+
+
 def _listed(marker: str) -> set[str]:
-    """Return the names that `_SUCCESS` lists."""
     with open(marker, "rb") as file:
-        lines = file.read().splitlines()
+        return names_listed(file.read())
+
+
+def names_listed(success: bytes) -> set[str]:
+    """Return the names that the content of `_SUCCESS` lists."""
+    lines = success.splitlines()
     if not lines:
         return set()
     import json

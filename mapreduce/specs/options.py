@@ -111,7 +111,7 @@ class JobOptions(TypedDict, total=False):
         section="Input", least=1, refusal="a limit of {} records")]
 
     output: Annotated[FilePath, Option(
-        "path", "-o --output", "Write parts into this directory, or below an fsspec URL.",
+        "path", "-o --output", "Write parts to this directory, fsspec URL or ring:NAME.",
         metavar="DIR", section="Output")]
     out_format: Annotated[str, Option(
         "text", "--out-format", "The format of the parts: text is KEY<tab>VALUE; lines leaves out what is "

@@ -14,7 +14,7 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from mapreduce.inputs.names import is_url
+from mapreduce.inputs.names import is_ring, is_url
 from mapreduce.report.job_report import check_reports, is_page, write_bad_records, write_report
 from mapreduce.specs.options import JobOptions, output_style
 from p2p.client.jobs import ID_CHARS, JobClient, JobEvent, JobHandle
@@ -29,10 +29,14 @@ if TYPE_CHECKING:
 __all__ = ["DeliveringHandle", "check_destinations", "print_message", "run_to_end"]
 
 
-def check_destinations(options: JobOptions, inputs: Sequence[str]) -> None:
+def check_destinations(options: JobOptions, inputs: Sequence[str], client: JobClient) -> None:
     """Raise `UsageError` now for a file or directory that could not be written after the job."""
     check_reports(options["report"], options["bad_records"], inputs)
-    if options["output"] is not None:
+    if is_ring(options["output"]):
+        from p2p.client.direct_outputs import check_ring_output
+
+        check_ring_output(client, str(options["output"]), overwrite=options["overwrite"])
+    elif options["output"] is not None:
         from mapreduce.outputs.places import place_of
 
         place = place_of(options["output"], output_style(options), overwrite=options["overwrite"])
@@ -91,7 +95,7 @@ class DeliveringHandle(JobHandle):
     def _as_submitted(self, path: str | os.PathLike[str]) -> str:
         """Keep the meaning of a relative path if the program has changed its directory since."""
         path = os.fspath(path)
-        if is_url(path) or _current_directory() == self._directory:
+        if is_url(path) or is_ring(path) or _current_directory() == self._directory:
             return path
         return os.path.join(self._directory, path)
 
@@ -125,7 +129,8 @@ class DeliveringHandle(JobHandle):
             if incomplete := write_bad_records(path, view.left_out, count, has_failed=has_failed):
                 (tell or print_message)(f"warning: {incomplete}")
         if options["output"] is not None and not has_failed:
-            self.result().save(self._as_submitted(options["output"]), overwrite=options["overwrite"])
+            output = self._as_submitted(options["output"])
+            self.result().save(output, overwrite=options["overwrite"], tell=tell or print_message)
 
 
 def _current_directory() -> str:

@@ -246,6 +246,12 @@ class FileClient(JobClient):
                 raise FileRefused(f"{name}: {parent} is a file on the ring: choose another name")
             self._directories.add(parent)
 
+    def link(self, entry: Entry, name: str) -> None:
+        """Give a file a second name, replacing what has it. The blocks stay while either name does."""
+        fresh = replace(entry, name=name, version=0, earlier=b"", has_whole_history=False, was_alone=False)
+        if self._give_name(fresh, replaces=True):
+            raise FileLost(f"{entry.name}: some of its blocks are on no running peer")
+
     def remove(self, name: str) -> None:
         """Take a file off the ring.
 

@@ -29,7 +29,7 @@ from mapreduce.inputs.names import codec_of, is_url, shown
 from mapreduce.inputs.pieces import Piece, pieces_path
 from mapreduce.inputs.planned import reading_split
 from mapreduce.inputs.planning import Source
-from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
+from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden, refuse_half_published
 from mapreduce.inputs.streams import open_stored
 from mapreduce.plan import SAMPLE_SPLIT_BYTES, Split
 from mapreduce.specs.building import SubmitOptions
@@ -37,11 +37,12 @@ from mapreduce.specs.spec import InputFile, InputSplit, JobSpec
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.work_directory import WorkDirectory
 from p2p.blocks import RING, RingPath, block_key
+from p2p.bounds import MAX_NAME_CHARS
 from p2p.client import many_files
 from p2p.client.files import FileClient, FileUnknown
 from p2p.client.jobs import JobClient
 from p2p.client.many_files import ToPut, put_all
-from p2p.files.catalogue import INPUTS
+from p2p.files.catalogue import INPUTS, why_no_name
 from p2p.messages.entries import Entry
 
 __all__ = ["INPUTS", "INPUTS_TTL_S", "RingSources", "expand_ring", "remove_all"]
@@ -281,6 +282,19 @@ def expand_ring(
     Raises:
         InputError: it matches no file.
     """
+    name = given.removeprefix(RING)
+    directory = _MAGIC.split(name)[0].rpartition("/")[0] if _MAGIC.search(name) else name.rstrip("/")
+    prefix = f"{directory}/"[:MAX_NAME_CHARS] if directory else ""
+    before = {row.name: row.file for row in client.files(prefix)} if not why_no_name(directory) else {}
+    refuse_half_published(before)
+    entries = _expand_ring(client, given, hidden, remarks)
+    # An output that is replaced between the questions would be read half old and half new.
+    if f"{prefix}_SUCCESS" in before and {row.name: row.file for row in client.files(prefix)} != before:
+        raise InputError(f"{shown(given)}: it was replaced while it was listed; submit the job again")
+    return entries
+
+
+def _expand_ring(client: FileClient, given: str, hidden: bool, remarks: Remarks | None) -> list[Entry]:
     name = given.removeprefix(RING)
     try:
         magic = _MAGIC.search(name)

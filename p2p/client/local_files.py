@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 from mapreduce.errors import InputError, UsageError
 from mapreduce.inputs.planning import Source, expand
-from mapreduce.inputs.remarks import Remark, Remarks, is_table_log
+from mapreduce.inputs.remarks import Remark, Remarks, is_table_log, refuse_half_published
 from p2p.files.catalogue import why_no_name
 
 if TYPE_CHECKING:
@@ -131,11 +131,15 @@ def fetch_below(
         FileUnknown, FileLost: one is not there any more, or none of its holders is.
         UsageError: one cannot be written, see `place_in`; then none was.
     """
+    refuse_half_published({row.name for row in rows})
     paths = [place_in(directory, row.name.removeprefix(prefix), overwrites=overwrites) for row in rows]
     for row, path in zip(rows, paths, strict=True):
         directory_for(path)
         with whole_file(path) as file:
             client.get(client.file(row.name), file.write, on_progress)
+    listed = {row.name: row.file for row in rows}
+    if f"{prefix}_SUCCESS" in listed and {row.name: row.file for row in client.files(prefix)} != listed:
+        raise InputError(f"{prefix}: this output was replaced while it was fetched; fetch it again")
 
 
 def place_in(directory: str, name: str, *, overwrites: bool = True) -> str:

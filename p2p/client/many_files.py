@@ -28,7 +28,7 @@ from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileExists, FileUnkno
 from p2p.errors import PeerError
 from p2p.messages.entries import Entry
 
-__all__ = ["ToPut", "put_all", "remove_all"]
+__all__ = ["ToPut", "put_all", "remove_all", "side_by_side"]
 
 AT_A_TIME = 16
 SMALL_BYTES = 1 << 20
@@ -89,7 +89,7 @@ def put_all(
         return done
 
     with contextlib.closing(
-        _side_by_side(client, put, [file for file in files if file.size_bytes <= SMALL_BYTES])
+        side_by_side(client, put, [file for file in files if file.size_bytes <= SMALL_BYTES])
     ) as small:
         for file in files:
             if file.size_bytes > SMALL_BYTES:
@@ -125,11 +125,11 @@ def remove_all(client: FileClient, names: Sequence[str]) -> None:
         with contextlib.suppress(PeerError):
             by.remove(name)
 
-    for _ in _side_by_side(client, remove, names):
+    for _ in side_by_side(client, remove, names):
         pass
 
 
-def _side_by_side(
+def side_by_side(
     client: FileClient, act: Callable[[FileClient, ItemT], ResultT], items: Sequence[ItemT]
 ) -> Generator[ResultT, None, None]:
     """Yield the result of each call, in order; the first failure ends those that have not begun."""

@@ -91,9 +91,14 @@ class SwarmResult(Result):
         return self._handle.trace()
 
     def save(
-        self, path: str | os.PathLike[str], *, overwrite: bool = False, compress: str | None = None
+        self,
+        path: str | os.PathLike[str],
+        *,
+        overwrite: bool = False,
+        compress: str | None = None,
+        tell: Callable[[str], object] = lambda _line: None,
     ) -> None:
-        """Write the parts into a directory, or below an fsspec URL, as `submit -o` does.
+        """Write the parts into a directory, below an fsspec URL or to `ring:NAME`, as `submit -o` does.
 
         They are text, unless the job was submitted with another `out_format`.
 
@@ -101,13 +106,13 @@ class SwarmResult(Result):
             path: the directory or URL.
             overwrite: an earlier output may be there, and is replaced.
             compress: "gzip" or "zstd"; default: as the job was submitted.
+            tell: takes a line if the peers cannot write there, so that the parts pass through this machine.
 
         Raises:
             UsageError: something else is there, or the parts already have another compression.
             JobError, PeerError, OSError: a part cannot be fetched or written.
         """
-        from mapreduce.outputs.part_writing import writing
-        from mapreduce.outputs.places import place_of
+        from p2p.client.direct_outputs import write_result
 
         stored, style = self._style, style_of(str(self._style), compress)
         if style != stored and (stored.compress or stored.format == PARQUET):
@@ -115,18 +120,7 @@ class SwarmResult(Result):
                 f"{self._name} has parts of {stored}, which cannot be changed to {compress}: "
                 "give compress= when you submit the job"
             )
-        place = place_of(os.fspath(path), style, overwrite=overwrite)
-        place.prepare()
-        try:
-            for row in self._rows():
-                attempt_path = place.attempt_path(row.part, 1)
-                with writing(attempt_path):
-                    self._save_part(row, attempt_path, style)
-                place.commit(row.part, 1)
-            place.finish()
-        except BaseException:
-            place.abort()
-            raise
+        write_result(self, os.fspath(path), style, overwrite, tell=tell)
 
     def fetch_parts(self, directory: str) -> list[str]:
         """Copy the parts that are not empty, as they are stored, into a directory; return their paths."""

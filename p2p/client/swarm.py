@@ -161,9 +161,9 @@ class Swarm:
         job, code = configured(job, options)
         if options["records"] is None:
             job.check_inputs()
-        check_destinations(options, inputs)
         with contextlib.ExitStack() as undo, contextlib.ExitStack() as held:
             client = undo.enter_context(self.client())
+            check_destinations(options, inputs, client)
             files: Sequence[Source] = ()
             stdin_path = None
             in_memory = options["lines"] is not None or options["records"] is not None

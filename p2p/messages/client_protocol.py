@@ -14,7 +14,7 @@ from p2p.messages.wire import Kind, WireFormat
 
 __all__ = ["Topic", "client_wire_format"]
 
-Topic = Literal["ring", "jobs", "files", "restarts", "traces"]
+Topic = Literal["ring", "jobs", "files", "restarts", "traces", "deliveries"]
 
 
 @cache
@@ -42,4 +42,8 @@ def client_wire_format(topics: frozenset[Topic]) -> WireFormat:
         from p2p.messages.traces import TRACE_KINDS
 
         kinds += TRACE_KINDS
+    if "deliveries" in topics:
+        from p2p.messages.deliveries import DELIVERY_KINDS
+
+        kinds += DELIVERY_KINDS
     return WireFormat(kinds)

@@ -1,6 +1,7 @@
 """The table of everything peers and clients say to each other: tag, type, who may say it.
 
-Tags are for ever: a message that is no longer spoken leaves its number unused.  1–19 membership and what is
+Tags are for ever: a message that is no longer spoken leaves its number unused.  236 and 237 deliveries
+(`p2p.messages.deliveries`), 1–19 membership and what is
 passed on (`p2p.peer.forwarding`), 20–39 questions about the ring (`p2p.messages.questions`,
 `p2p.messages.ring`), 40–55 registers and transfers, 56, 57, 156 and 157
 restarts of jobs (`p2p.messages.restarts`, `p2p.jobs.restart_votes`), 60–89 leaders and workers
@@ -19,6 +20,7 @@ from membership.consensus.register import Group
 from membership.swim import messages as swim
 from p2p.jobs.pair_rules import PAIR_KINDS
 from p2p.jobs.restart_votes import VOTE_KINDS
+from p2p.messages.deliveries import DELIVERY_KINDS
 from p2p.messages.files import FILE_KINDS
 from p2p.messages.inquiries import INQUIRY_KINDS
 from p2p.messages.jobs import QUESTION_KINDS
@@ -74,6 +76,7 @@ KINDS: tuple[Kind, ...] = (
     *QUESTION_KINDS,
     *INQUIRY_KINDS,
     *FILE_KINDS,
+    *DELIVERY_KINDS,
     *RESULT_KINDS,
     *TRACE_KINDS,
 )

@@ -43,6 +43,7 @@ from p2p.peer.message_table import wire_format
 from p2p.peer.parts import EngineParts, OwnLimits
 from p2p.process.clock_file import ClockFile, clock_of
 from p2p.process.config import SAFE, PeerConfig
+from p2p.process.deliveries import Deliveries
 from p2p.process.key_file import KeyFile
 from p2p.process.known_peers import KnownPeers, known_peers
 from p2p.process.logs import peer_logger
@@ -140,6 +141,9 @@ def run_peer(
             KnownPeers(directory.path, swim, logger.warning),
             ClockFile(directory.path, clock, logger.warning),
         ]
+        deliveries = Deliveries(lambda: sockets.keys, transport.address, logger.warning)
+        stack.callback(deliveries.close)
+        services.append(deliveries)
         if config.keys.token is None:
             services.append(KeyFile(config.keys.path, token.keys, sockets.take_keys, logger.warning))
         services += _metrics(config, lambda: peer, stack, logger)

@@ -331,6 +331,11 @@ class ZmqTransport:
         self._knocks.close()
         self._hang_up()
 
+    @property
+    def keys(self) -> KeySet:
+        """The keys that are valid now."""
+        return self._keys
+
     def take_keys(self, keys: KeySet) -> None:
         """Accept and connect with these keys from now on. The ring key stays unchanged."""
         self._keys, self._pairs = keys, list(keys.to_connect)

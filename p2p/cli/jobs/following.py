@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from mapreduce.inputs.names import is_ring
 from p2p.cli.options import Where, split_addresses
 
 if TYPE_CHECKING:
@@ -71,7 +72,12 @@ class FollowOptions:
 
         check_reports(self.report, self.bad_records, reads)
         check_output_options(self.output, by_key=by_key, overwrite=self.overwrite)
-        if self.output is not None:
+        if self.output is not None and is_ring(self.output):
+            from p2p.client.direct_outputs import check_ring_output
+
+            with interruptible(), self.where.client() as client:
+                check_ring_output(client, self.output, overwrite=self.overwrite)
+        elif self.output is not None:
             from mapreduce.outputs.places import place_of
             from mapreduce.outputs.styles import Style
 
@@ -163,7 +169,7 @@ def follow_job(
     result = handle.result()
     try:
         if options.output is not None:
-            result.save(options.output, overwrite=options.overwrite)
+            result.save(options.output, overwrite=options.overwrite, tell=reporter.message)
         else:
             with told_if_full():
                 result.write_to(sys.stdout.buffer)

@@ -76,7 +76,10 @@ def status(job: str, watch: bool, format: str, **where_to: Any) -> int:
 
 
 output_option = click.option(
-    "-o", "--output", metavar="DIR", help="Write parts into this directory, or below an fsspec URL."
+    "-o",
+    "--output",
+    metavar="DIR",
+    help="Write parts to this directory, fsspec URL or ring:NAME.",
 )
 overwrite_option = click.option(
     "--overwrite", is_flag=True, help="Replace the directory if an earlier job wrote it."

@@ -19,6 +19,7 @@ import click
 
 from mapreduce.cli.console import Command, loading_a_job
 from mapreduce.cli.options import job_flags, options_from, require_inputs
+from mapreduce.inputs.names import is_ring
 from mapreduce.specs.options import LOCAL_ONLY, SubmitOptions
 from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, FollowOptions, follow_job
 from p2p.cli.options import DEFAULT_ADDRESS, PEER_DEFAULT_HELP, Seconds, Where, some_peer, via_parameter
@@ -90,8 +91,8 @@ def follow_options(given: Mapping[str, Any], reads: Sequence[str]) -> FollowOpti
         quiet=given["quiet"],
     )
     if given["detach"]:
-        _refuse_what_only_a_follower_does()
-    else:
+        _refuse_what_only_a_follower_does(writes_ring=is_ring(following.output))
+    if not given["detach"] or is_ring(following.output):
         following.check(reads, by_key=given["by_key"])
     return following
 
@@ -161,7 +162,12 @@ def run_on_swarm(
                 reporter.message(f"warning: {warning}")
             if detach:
                 click.echo(handle.id)
-                if following.shown_output is not None:  # a setting, or an option of Hadoop or mrjob
+                if following.output is not None and is_ring(following.output):
+                    from p2p.client.direct_outputs import detach_output
+
+                    peer = detach_output(client, handle.id, following.output, overwrite=following.overwrite)
+                    reporter.message(f"peer {peer} writes {following.output} when the job is done")
+                elif following.shown_output is not None:  # a setting, or an option of Hadoop or mrjob
                     reporter.message(f"--detach writes no output; {following.way_back(handle.id)}")
                 return 0
             reporter.message(f"job {handle.id[:ID_CHARS]} is submitted; {submitted.where}")
@@ -183,7 +189,7 @@ def run_on_swarm(
             return INTERRUPTED
 
 
-def _refuse_what_only_a_follower_does() -> None:
+def _refuse_what_only_a_follower_does(*, writes_ring: bool) -> None:
     """Refuse options that --detach leaves without effect; a setting that was made for all commands may be."""
     from mapreduce.errors import UsageError
 
@@ -195,7 +201,7 @@ def _refuse_what_only_a_follower_does() -> None:
         ("bad_records", "--bad-records"),
         ("timeout", "--timeout"),
     )
-    for name, shown in only_ours:
+    for name, shown in only_ours[2 if writes_ring else 0 :]:
         if context.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE:
             raise UsageError(
                 f"{shown} has no effect with --detach: leave one of them out; "

@@ -133,9 +133,9 @@ def test_a_url_of_this_machine_is_a_directory(tmp_path: Path) -> None:
     assert isinstance(place_of(f"file://{tmp_path}/out", Style()), OutputDirectory)
 
 
-def test_a_url_is_not_replaced() -> None:
-    with pytest.raises(OutputError, match="--overwrite replaces only local directories"):
-        place_of(URL, Style(), overwrite=True)
+def test_ring_files_need_a_swarm() -> None:
+    with pytest.raises(OutputError, match="ring:out: an output on the ring needs a swarm"):
+        place_of("ring:out", Style())
 
 
 def count(line: str) -> Iterator[tuple[str, int]]:

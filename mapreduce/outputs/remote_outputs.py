@@ -1,0 +1,368 @@
+"""An output in a storage that cannot rename a directory: below a URL, or on the ring.
+
+Theory of operation
+-------------------
+One process, the *publisher*, decides what becomes visible. Other machines only add files with unique names to
+its staging folder (`mapreduce.outputs.staging`), so a lost or repeated attempt never touches a visible name.
+
+=  ===================================================  ====================================================
+.  step                                                 if the publisher is killed after it
+=  ===================================================  ====================================================
+1  write the marker `_temporary` with a random token    the old output, if any, is unchanged
+2  stage all files in `_temporary.TOKEN/`               the same
+3  check the marker and the sizes; write the journal    the same
+4  remove the old `_SUCCESS`, then the old files        no `_SUCCESS`; the new output is whole in the folder
+5  copy or rename the staged files within the service   the same
+6  check the sizes; write `_SUCCESS`                    the new output is complete
+7  remove the journal, staging folders and the marker   the same
+=  ===================================================  ====================================================
+
+So `_SUCCESS` always stands beside exactly one job's files, and the old output is touched only when the new
+one is stored. A journal without `_SUCCESS` means step 4 or 5: jobs refuse to read the directory, and the next
+job with `overwrite` repeats steps 4 to 7 first. They are idempotent.
+
+A new output whose files are all on this machine skips steps 2 to 4 and is uploaded in step 5. That needs no
+right to copy or delete; the marker then stays, and readers skip it.
+
+The marker makes a second job fail at its start. A second job with `overwrite` cannot tell a running job from
+a killed one, so it takes the marker over, and the first job fails in step 3. Storages have no common
+compare-and-swap: two publishers that pass step 3 in the same moment are not excluded.
+
+Shell: sends files to remote services.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from mapreduce.errors import EnvironmentFailed, OutputError
+from mapreduce.inputs.names import one_line, shown
+from mapreduce.inputs.remarks import JOURNAL
+from mapreduce.outputs.publishing import SUCCESS, TEMPORARY, part_name
+from mapreduce.outputs.replacing import is_part, names_listed
+from mapreduce.outputs.staging import FOLDER, PROBE, StagedPart, Staging, Storage
+from mapreduce.system.failpoints import failpoint
+from mapreduce.system.work_directory import WorkDirectory
+
+__all__ = ["RemoteOutput"]
+
+JOURNAL_VERSION = 1
+
+
+class RemoteOutput:
+    """Where a job's parts go; methods as of `mapreduce.outputs.publishing.OutputDirectory`.
+
+    Args:
+        storage: the files below the output's name.
+        ending: of the parts' names.
+        overwrite: an earlier output may be there, and is replaced.
+        temp_dir: where local parts wait until they are sent; default: the system's temporary directory.
+        always_stages: never upload to the final names.
+    """
+
+    def __init__(
+        self,
+        storage: Storage,
+        *,
+        ending: str = "",
+        overwrite: bool = False,
+        temp_dir: str | os.PathLike[str] | None = None,
+        always_stages: bool = False,
+    ) -> None:
+        self.path = storage.address
+        self._storage = storage
+        self._name = storage.shown
+        self._ending = ending
+        self._overwrite = overwrite
+        self._temp_dir = temp_dir
+        self._stages = overwrite or always_stages
+        self._token = os.urandom(8).hex()
+        self._folder = f"{TEMPORARY}.{self._token}"
+        self._work: WorkDirectory | None = None
+        self._committed: dict[int, int] = {}
+        self._adopted: dict[str, StagedPart] = {}  # by the path that the attempt would have here
+        self._ready: dict[str, str] = {}  # {final name: attempt's path}
+        self._visible: list[str] = []  # what `abort` removes, in reverse order
+        self._has_folder = False
+        self._keeps_marker = False
+        self._is_replacing = False
+
+    def check(self) -> None:
+        """See whether the place is free, or can be replaced. With `overwrite`, end a killed publication.
+
+        Raises:
+            OutputError: it cannot be used, or the service cannot be reached; one line, with a remedy.
+        """
+        with self._asking():
+            found = self._storage.sizes()
+            if self._overwrite:
+                if JOURNAL in found and SUCCESS not in found:
+                    self._replace(self._read_journal())
+                    found = self._storage.sizes()
+                # Parts without `_SUCCESS` are known as a killed job's only by the marker.
+                self._keeps_marker = bool(self._old_files(found)) and SUCCESS not in found
+            elif SUCCESS not in found and any(map(_is_temporary, found)):
+                raise OutputError(
+                    f"{self._name}: another job writes here, or was killed while writing; use --overwrite, "
+                    "remove its files or choose another output"
+                )
+            elif found:
+                raise OutputError(
+                    f"{self._name}: is not empty; use --overwrite, remove its files or choose another output"
+                )
+
+    def prepare(self) -> None:
+        """Write the marker.
+
+        Raises:
+            OutputError: it cannot be written, or another job has been faster.
+        """
+        self.check()
+        self._work = WorkDirectory(self._temp_dir)
+        try:
+            with self._asking():
+                self._storage.make()
+                self._storage.write(TEMPORARY, self._token.encode())
+                if self._overwrite:
+                    self._make_folder()  # a missing right must not show after the job
+        except BaseException:
+            self.abort()
+            raise
+
+    def staging(self) -> Staging | None:
+        """Return where other machines may put parts; None if files cannot be moved and removed there."""
+        try:
+            self._make_folder()
+        except Exception:  # whatever the service refuses, plain uploads may still work
+            return None
+        return Staging(self.path, self._folder, self._token)
+
+    def attempt_path(self, part: int, attempt: int) -> str:
+        """Return where an attempt writes its part, on this machine."""
+        assert self._work is not None, "prepare() comes first"
+        return os.path.join(self._work.path, f"{part_name(part)}.{attempt}")
+
+    def adopt(self, part: int, attempt: int, staged: StagedPart) -> None:
+        """Take a staged file for an attempt's part."""
+        self._adopted[self.attempt_path(part, attempt)] = staged
+
+    def fetch(self, part: int, attempt: int) -> None:
+        """Bring an adopted part to its `attempt_path`, where it may be changed."""
+        path = self.attempt_path(part, attempt)
+        if staged := self._adopted.pop(path, None):
+            with self._sending():
+                self._storage.download(f"{self._folder}/{staged.name}", path)
+
+    def commit(self, part: int, attempt: int) -> bool:
+        """Take an attempt's part; the first attempt that is committed stays."""
+        if part not in self._committed:
+            self.publish(self.attempt_path(part, attempt), part_name(part) + self._ending)
+            self._committed[part] = attempt
+        return self._committed[part] == attempt
+
+    def publish(self, source: str, name: str) -> None:
+        """Take a file that is to be sent."""
+        self._ready[name] = source
+
+    def finish(self, listing: bytes = b"") -> None:
+        """Make all files visible, and at last write `_SUCCESS`.
+
+        Raises:
+            OutputError: another job has taken the place, or somebody has put another file there.
+            EnvironmentFailed: the service does not take them.
+        """
+        with self._sending():
+            if self._stages or self._adopted:
+                self._finish_staged(listing)
+            else:
+                self._finish_directly(listing)
+        self._let_go()
+
+    def abort(self) -> None:
+        """Remove what was sent, unless it has begun to replace an output; raises no error of the service."""
+        if self._work is not None and not self._is_replacing:
+            # The job has a better error to tell than these.
+            with suppress(Exception):
+                if not self._is_taken_over():
+                    # `_SUCCESS` goes first, and the journal last: nobody takes the rest for a whole output.
+                    for names in (self._visible[-1:], self._visible[1:-1], self._visible[:1]):
+                        self._storage.remove(names)
+                    if not self._keeps_marker:
+                        self._storage.remove([TEMPORARY])
+            if self._has_folder:
+                with suppress(Exception):
+                    self._storage.remove_folder(self._folder)
+        self._let_go()
+
+    # -- the steps -------------------------------------------------------------------------------------
+
+    def _finish_directly(self, listing: bytes) -> None:
+        self._check_marker()
+        self._visible = [*self._ready, SUCCESS]  # before: an interruption must find them
+        self._storage.upload(self._ready)
+        with suppress(Exception):  # the marker is not worth a finished job
+            if self._has_folder:
+                self._storage.remove_folder(self._folder)
+            self._storage.remove([TEMPORARY])
+        self._storage.write(SUCCESS, listing)
+
+    def _finish_staged(self, listing: bytes) -> None:
+        self._storage.make(self._folder)
+        self._has_folder = True
+        files, uploads = {}, {}
+        for number, (name, path) in enumerate(self._ready.items()):
+            if (staged := self._adopted.get(path)) is None:
+                staged = StagedPart(f"file-{number}", os.path.getsize(path))
+                uploads[f"{self._folder}/{staged.name}"] = path
+            files[name] = staged.name, staged.size_bytes
+        self._storage.upload(uploads)
+        self._check_marker()
+        self._check_sizes(self._folder, dict(files.values()))
+        old = self._old_files(self._storage.sizes())
+        if old and not self._overwrite:
+            raise OutputError(f"{self._name}: another job has written here meanwhile; choose another output")
+        journal = {
+            "version": JOURNAL_VERSION,
+            "folder": self._folder,
+            "files": files,
+            "old": [name for name in old if name != SUCCESS],
+            "listing": listing.decode(),
+        }
+        self._visible = [JOURNAL] if old else [JOURNAL, *files, SUCCESS]
+        self._storage.write(JOURNAL, json.dumps(journal).encode())
+        self._is_replacing = bool(old)
+        self._replace(journal)
+
+    def _replace(self, journal: dict[str, Any]) -> None:
+        """Do steps 4 to 7, or what is left of them."""
+        storage, folder, files = self._storage, journal["folder"], journal["files"]
+        staged = storage.sizes(folder)
+        waiting = {name: f"{folder}/{source}" for name, (source, _) in files.items() if source in staged}
+        if journal["old"] or self._is_replacing:
+            storage.remove([SUCCESS])
+        # A new file that has been renamed already stays.
+        storage.remove([name for name in journal["old"] if name in waiting or name not in files])
+        failpoint("publish.rename")
+        storage.move(waiting)
+        self._check_sizes("", {name: size_bytes for name, (_, size_bytes) in files.items()})
+        failpoint("publish.mark")
+        storage.write(SUCCESS, journal["listing"].encode())
+        with suppress(Exception):  # readers skip what stays, and the next `overwrite` removes it
+            storage.remove([JOURNAL])
+            for name, size_bytes in storage.sizes().items():
+                if size_bytes == FOLDER and _is_temporary(name):
+                    storage.remove_folder(name)
+            storage.remove([TEMPORARY])
+
+    def _make_folder(self) -> None:
+        """Create the staging folder and its probe, with each kind of request that publishing needs."""
+        if self._has_folder:
+            return
+        first = f"{self._folder}/{PROBE}.new"
+        self._storage.remove([first])  # before anything is written that could not be removed
+        self._has_folder = True
+        self._storage.make(self._folder)
+        self._storage.write(first, self._token.encode())
+        self._storage.move({f"{self._folder}/{PROBE}": first})
+
+    # -- checks ----------------------------------------------------------------------------------------
+
+    def _old_files(self, found: dict[str, int]) -> list[str]:
+        """Return the names of an earlier job's files, or raise `OutputError` if there are others."""
+        names = sorted(name for name in found if not _is_temporary(name))
+        if names and SUCCESS not in found and TEMPORARY not in found:
+            raise OutputError(
+                f"{self._name}: no job has written this directory, so --overwrite does not replace it"
+            )
+        listed = names_listed(self._storage.read(SUCCESS) or b"") if found.get(SUCCESS, 0) > 0 else set()
+        for name in names:
+            if found[name] == FOLDER or not (name == SUCCESS or name in listed or is_part(name)):
+                raise OutputError(
+                    f"{self._name}: contains {shown(name)}, which no job has written; move it elsewhere, "
+                    "or choose another output"
+                )
+        return names
+
+    def _read_journal(self) -> dict[str, Any]:
+        with suppress(ValueError, TypeError, KeyError):
+            journal: dict[str, Any] = json.loads(self._storage.read(JOURNAL) or b"")
+            names = [journal["folder"], *journal["old"], *journal["files"]]
+            names += [source for source, _ in journal["files"].values()]
+            # It must not lead out of the output.
+            if journal["version"] == JOURNAL_VERSION and not any("/" in n or n in ("", "..") for n in names):
+                return journal
+        raise OutputError(
+            f"{self._name}: {JOURNAL} is damaged or of a later release; remove the files there or choose "
+            "another output"
+        )
+
+    def _is_taken_over(self) -> bool:
+        """Whether another job's marker is there. Without the right to read, it is not known."""
+        with suppress(PermissionError):
+            return self._storage.read(TEMPORARY) not in (None, self._token.encode())
+        return False
+
+    def _check_marker(self) -> None:
+        with suppress(PermissionError):
+            if self._storage.read(TEMPORARY) != self._token.encode():
+                raise OutputError(f"{self._name}: another job has taken this output over; choose another one")
+
+    def _check_sizes(self, folder: str, expected: dict[str, int]) -> None:
+        found = self._storage.sizes(folder)
+        for name, size_bytes in expected.items():
+            if found.get(name) != size_bytes:
+                path = shown(f"{folder}/{name}".lstrip("/"))
+                raise EnvironmentFailed(f"{self._name}/{path}: is missing or cut short; run the job again")
+
+    def _let_go(self) -> None:
+        if self._work is not None:
+            self._work.remove()
+            self._work = None
+
+    @contextmanager
+    def _asking(self) -> Iterator[None]:
+        """Before any work, whatever a service says is about the output that was given."""
+        try:
+            yield
+        except ImportError as error:
+            protocol = self.path.split(":", 1)[0]
+            raise OutputError(
+                f"{self._name}: {protocol}:// needs another package: {one_line(error)}"
+            ) from None
+        except NotADirectoryError:
+            raise OutputError(f"{self._name}: is a file; choose a directory") from None
+        except NotImplementedError:
+            raise OutputError(f"{self._name}: the file system is read-only; choose another output") from None
+        except Exception as error:
+            if _is_ours(error):
+                raise
+            raise OutputError(f"{self._name}: cannot be written to: {_reason(error)}") from error
+
+    @contextmanager
+    def _sending(self) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            if _is_ours(error):
+                raise
+            hint = "; the next job with --overwrite completes it first" if self._is_replacing else ""
+            raise EnvironmentFailed(f"{self._name}: cannot be written: {_reason(error)}{hint}") from error
+
+
+def _is_temporary(name: str) -> bool:
+    return name.partition(".")[0] == TEMPORARY
+
+
+def _is_ours(error: Exception) -> bool:
+    """Whether an error has a message for users already: a job's or a peer's."""
+    return hasattr(error, "exit_code")
+
+
+def _reason(error: Exception) -> str:
+    """Say what a service's client library has raised, on one line."""
+    text = one_line(error)
+    return f"{type(error).__name__}: {text}" if text else type(error).__name__

@@ -1,0 +1,75 @@
+"""The process in which a peer does one delivery; see `p2p.process.deliveries`."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+from typing import BinaryIO, NoReturn
+
+from msgspec import msgpack
+
+from mapreduce.errors import EnvironmentFailed
+from mapreduce.inputs.names import one_line
+from mapreduce.outputs.staging import PROBE, Staging, stage
+from mapreduce.outputs.styles import PARQUET, style_of
+from mapreduce.system.work_directory import WorkDirectory
+from p2p.client.direct_outputs import staged_name, storage_of, write_result
+from p2p.client.jobs import JobClient, JobHandle
+from p2p.messages.deliveries import Deliver, DeliveredPart, DeliveryIs
+from p2p.transport.keys import Token
+
+# Client libraries retry an unreachable service for minutes, while the client could upload instead.
+PROBE_LIMIT_S = 20.0
+MAX_ERROR_CHARS = 1_000
+
+
+def main() -> None:
+    """Read the request from the descriptor that the last argument names, and append the answer to it."""
+    threading.Thread(target=_end_with_peer, daemon=True).start()
+    with open(int(sys.argv[-1]), "r+b") as file:
+        text, request = msgpack.decode(file.read(), type=tuple[str, Deliver])
+        token = Token.from_text(text)
+        limit = threading.Timer(PROBE_LIMIT_S, _answer, (file, f"no answer within {PROBE_LIMIT_S:g} s"))
+        try:
+            with JobClient(token.keys, token.addresses) as client:
+                handle = JobHandle(client, request.job)
+                if request.parts:
+                    parts = _stage(handle, request, limit)
+                else:
+                    style = style_of(request.style) if request.style else None
+                    write_result(handle.result(), request.output, style, request.overwrite, is_peer=True)
+                    parts = ()
+        except Exception as error:  # each service's client library raises its own
+            _answer(file, one_line(error) or type(error).__name__)
+        _answer(file, "", parts)
+
+
+def _stage(handle: JobHandle, request: Deliver, limit: threading.Timer) -> tuple[DeliveredPart, ...]:
+    style, result = style_of(request.style), handle.result()
+    staging = Staging(request.output, request.folder, request.token, style.format == PARQUET)
+    rows = {row.part: row for row in handle.client.parts(handle.id)}
+    with storage_of(handle.client, request.output) as storage, WorkDirectory() as directory:
+        limit.start()
+        found = storage.read(f"{staging.folder}/{PROBE}")
+        limit.cancel()
+        if found != staging.token.encode():
+            raise EnvironmentFailed("it does not find the test file there")
+        path, parts = os.path.join(directory, "part"), []
+        for part in request.parts:
+            result._save_part(rows[part], path, style)
+            staged = stage(storage, staging, path, staged_name(request, part))
+            parts.append(DeliveredPart(size_bytes=staged.size_bytes, schema=staged.schema))
+        return tuple(parts)
+
+
+def _answer(file: BinaryIO, error: str, parts: tuple[DeliveredPart, ...] = ()) -> NoReturn:
+    text = error.encode(errors="replace").decode()[:MAX_ERROR_CHARS]
+    file.write(msgpack.encode(DeliveryIs(number=0, is_over=True, error=text, parts=parts)))
+    file.flush()
+    os._exit(0)  # threads of client libraries may still wait
+
+
+def _end_with_peer() -> None:
+    os.read(0, 1)
+    os._exit(1)

@@ -1,0 +1,113 @@
+"""The ring files below one name, as the storage of an output (`mapreduce.outputs.remote_outputs`).
+
+A file is moved by giving it a second name, so no block is copied.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+from collections import deque
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+
+from mapreduce.errors import OutputError
+from mapreduce.inputs.names import shown
+from mapreduce.outputs.staging import FOLDER
+from p2p.blocks import RING
+from p2p.bounds import MAX_NAME_CHARS
+from p2p.client.files import FileClient, FileUnknown
+from p2p.client.many_files import ToPut, put_all, side_by_side
+from p2p.files.catalogue import INPUTS, why_no_name
+from p2p.files.history import CONFLICTS
+
+__all__ = ["RingStorage"]
+
+# For the staging folder and a part in it.
+_ROOM_CHARS = 80
+
+
+class RingStorage:
+    """A `mapreduce.outputs.staging.Storage` on the ring.
+
+    Args:
+        client: stays open.
+        address: "ring:NAME".
+
+    Raises:
+        OutputError: that cannot be the name of a directory on the ring.
+    """
+
+    def __init__(self, client: FileClient, address: str) -> None:
+        self._client = client
+        name = address.removeprefix(RING).removesuffix("/")
+        self._prefix = f"{name}/"
+        self.address = RING + name
+        self.shown = shown(self.address)
+        problem = why_no_name(name)
+        if len(name) > MAX_NAME_CHARS - _ROOM_CHARS:
+            problem = f"it is longer than {MAX_NAME_CHARS - _ROOM_CHARS} characters"
+        elif self._prefix.startswith((INPUTS, CONFLICTS)):
+            problem = "the ring uses this directory itself"
+        if problem:
+            raise OutputError(f"{shown(address)}: cannot name an output on the ring: {problem}")
+
+    def sizes(self, folder: str = "") -> dict[str, int]:
+        """See `Storage.sizes`."""
+        prefix = f"{self._prefix}{folder}/" if folder else self._prefix
+        sizes = {}
+        for row in self._client.files(prefix):
+            name, is_folder, _ = row.name.removeprefix(prefix).partition("/")
+            sizes[name] = FOLDER if is_folder else row.size_bytes
+        if not sizes:
+            with suppress(FileUnknown):
+                raise NotADirectoryError(self._client.file(prefix.removesuffix("/")).name)
+        return sizes
+
+    def make(self, folder: str = "") -> None:
+        """Do nothing: the ring has only names."""
+
+    def read(self, name: str) -> bytes | None:
+        """See `Storage.read`."""
+        try:
+            entry = self._client.file(self._prefix + name)
+        except FileUnknown:
+            return None
+        chunks: list[bytes] = []
+        self._client.get(entry, chunks.append)
+        return b"".join(chunks)
+
+    def write(self, name: str, data: bytes) -> None:
+        """See `Storage.write`."""
+        self._client.put(io.BytesIO(data), self._prefix + name, replaces=True)
+
+    def upload(self, sources: Mapping[str, str]) -> None:
+        """See `Storage.upload`."""
+        files = [ToPut.at(path, self._prefix + name, os.path.getsize(path)) for name, path in sources.items()]
+        deque(put_all(self._client, files, replaces=True), maxlen=0)
+
+    def download(self, name: str, path: str) -> None:
+        """See `Storage.download`."""
+        with open(path, "wb") as file:
+            self._client.get(self._client.file(self._prefix + name), file.write)
+
+    def move(self, sources: Mapping[str, str]) -> None:
+        """See `Storage.move`."""
+
+        def link(client: FileClient, name: str) -> None:
+            client.link(client.file(self._prefix + sources[name]), self._prefix + name)
+
+        deque(side_by_side(self._client, link, list(sources)), maxlen=0)
+
+    def remove(self, names: Iterable[str]) -> None:
+        """See `Storage.remove`."""
+
+        def remove(client: FileClient, name: str) -> None:
+            with suppress(FileUnknown):
+                client.remove(self._prefix + name)
+
+        deque(side_by_side(self._client, remove, list(names)), maxlen=0)
+
+    def remove_folder(self, folder: str) -> None:
+        """See `Storage.remove_folder`."""
+        self.remove(f"{folder}/{name}" for name in self.sizes(folder))

@@ -1,0 +1,62 @@
+"""A client asks a peer to copy a job's result to a URL or to ring files (`p2p.process.deliveries`).
+
+The client repeats `Deliver` until the answer is final. Peers know it from the feature "direct_outputs" on.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from mapreduce.specs.bounds import Hex, LongText, Path
+from membership.bounds import Most, Text, UInt
+from p2p.messages.roles import Role
+from p2p.messages.wire import Kind
+
+__all__ = ["DELIVERY_KINDS", "Deliver", "DeliveredPart", "DeliveryIs"]
+
+
+class Deliver(Struct, frozen=True, kw_only=True, array_like=True):
+    """Stage some parts of a result, or, without `parts`, wait for the job and publish all of it.
+
+    Attributes:
+        delivery: a random id; the same one is begun once.
+        output: a URL or "ring:NAME".
+        style: of the files, see `mapreduce.outputs.styles`; "": the job's own.
+        folder, token: see `mapreduce.outputs.staging.Staging`.
+        is_detached: go on although nobody asks any more.
+    """
+
+    number: UInt
+    delivery: Hex
+    job: Hex
+    output: Path
+    style: Text = ""
+    parts: Most[UInt] = ()
+    folder: Text = ""
+    token: Text = ""
+    overwrite: bool = False
+    is_detached: bool = False
+
+
+class DeliveredPart(Struct, frozen=True, kw_only=True, array_like=True):
+    """A staged part, see `mapreduce.outputs.staging.StagedPart`."""
+
+    size_bytes: UInt
+    schema: Annotated[bytes, Meta(max_length=16)] = b""
+
+
+class DeliveryIs(Struct, frozen=True, kw_only=True, array_like=True):
+    """The state of a delivery. Once it `is_over`, it has an `error`, or `parts` in the order asked for."""
+
+    number: UInt
+    is_over: bool = False
+    error: LongText = ""
+    parts: Most[DeliveredPart] = ()
+
+
+DELIVERY_KINDS: tuple[Kind, ...] = (
+    Kind(tag=236, message=Deliver, role=Role.SUBMIT),
+    Kind(tag=237, message=DeliveryIs, role=Role.PEER),
+)

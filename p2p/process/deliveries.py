@@ -1,0 +1,180 @@
+"""A peer copies results to URLs and ring files when a client asks (`p2p.client.direct_outputs`).
+
+Each delivery is a child process, `p2p.client.delivery_process`, so a slow service never blocks the loop. It
+is an ordinary client of this peer with a key of role `submit`, and ends when its standard input closes. A
+delivery whose client has stopped asking is ended, unless it is detached. Deliveries are not stored.
+
+Shell: starts and ends processes.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from math import inf
+from pathlib import Path
+
+from msgspec import MsgspecError, msgpack
+from msgspec.structs import replace
+
+from mapreduce.inputs.names import shown
+from membership.swim.effects import Event
+from p2p.core.service import Effect, Origin, Reply
+from p2p.messages.deliveries import Deliver, DeliveryIs
+from p2p.messages.roles import Role
+from p2p.transport.keys import KeySet, Token
+
+__all__ = ["Deliveries"]
+
+MAX_RUNNING = 16
+MAX_REMEMBERED = 1_000
+LEASE_S = 60.0
+LOOK_EVERY_S = 1.0
+_BOOT = "import sys; sys.path.append(sys.argv[1]); from p2p.client.delivery_process import main; main()"
+
+
+class DeliveryProcess:
+    """A running delivery. Its request and its answer pass through a nameless file, so nothing blocks."""
+
+    def __init__(self, request: bytes) -> None:
+        import tempfile
+
+        self._file = tempfile.TemporaryFile()  # noqa: SIM115 - `close` does
+        self._answer_at = len(request)
+        try:
+            self._file.write(request)
+            self._file.seek(0)
+            descriptor = self._file.fileno()
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", "-c", _BOOT, str(Path(__file__).parents[2]), str(descriptor)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                pass_fds=(descriptor,),
+                start_new_session=True,
+            )
+        except BaseException:
+            self._file.close()
+            raise
+
+    def answer(self) -> DeliveryIs | None:
+        """Return how it has ended, or None while it runs."""
+        if (code := self._process.poll()) is None:
+            return None
+        descriptor = self._file.fileno()
+        with suppress(MsgspecError, OSError):
+            data = os.pread(descriptor, os.fstat(descriptor).st_size, self._answer_at)
+            return msgpack.decode(data, type=DeliveryIs)
+        return _failed(f"its process ended with code {code}")
+
+    def close(self) -> None:
+        """Kill it if it still runs."""
+        with self._file, self._process:
+            self._process.kill()
+
+
+@dataclass(slots=True)
+class _Running:
+    request: Deliver
+    process: DeliveryProcess
+    asked_at: float
+
+
+class Deliveries:
+    """The service that runs deliveries.
+
+    Args:
+        keys: returns the peer's current keys.
+        address: the peer's.
+        warn: takes one line.
+        start: begins a delivery from its packed token and request.
+    """
+
+    handles: frozenset[type] = frozenset({Deliver})
+
+    def __init__(
+        self,
+        keys: Callable[[], KeySet],
+        address: str,
+        warn: Callable[[str], None],
+        start: Callable[[bytes], DeliveryProcess] = DeliveryProcess,
+    ) -> None:
+        self._keys = keys
+        self._address = address
+        self._warn = warn
+        self._start = start
+        self._running: dict[str, _Running] = {}
+        self._ended: dict[str, DeliveryIs] = {}
+        self._look_at = inf
+
+    def start(self, _now: float) -> Sequence[Effect]:
+        """See `Service.start`."""
+        return ()
+
+    def receive(self, request: Deliver, origin: Origin, now: float) -> Sequence[Effect]:
+        """Begin a delivery unless it is known, and say how it is."""
+        if origin.connection is None:
+            return ()
+        if running := self._running.get(request.delivery):
+            running.asked_at = now
+        elif request.delivery not in self._ended:
+            self._begin(request, now)
+        self.tick(now)
+        state = self._ended.get(request.delivery, DeliveryIs(number=0))
+        return [Reply(origin.connection, replace(state, number=request.number))]
+
+    def hear(self, _event: Event, _now: float) -> Sequence[Effect]:
+        """See `Service.hear`."""
+        return ()
+
+    def tick(self, now: float) -> Sequence[Effect]:
+        """Collect the deliveries that have ended, and end the abandoned ones."""
+        for delivery, running in list(self._running.items()):
+            state = running.process.answer()
+            if state is None and not running.request.is_detached and now >= running.asked_at + LEASE_S:
+                state = _failed("its client has stopped asking")
+            if state is not None:
+                self._running.pop(delivery).process.close()
+                self._end(running.request, state)
+        self._look_at = now + LOOK_EVERY_S if self._running else inf
+        return ()
+
+    def next_deadline(self) -> float:
+        """See `Service.next_deadline`."""
+        return self._look_at
+
+    def close(self) -> None:
+        """End all deliveries."""
+        while self._running:
+            _, running = self._running.popitem()
+            running.process.close()
+            self._end(running.request, _failed("the peer is stopping"))
+
+    def _begin(self, request: Deliver, now: float) -> None:
+        # Whole deliveries wait for staging ones, so each kind has its own limit.
+        alike = sum(bool(one.request.parts) == bool(request.parts) for one in self._running.values())
+        if alike >= MAX_RUNNING:
+            self._end(request, _failed(f"it writes {MAX_RUNNING} outputs already"))
+            return
+        token = Token(self._keys().restricted_to(Role.SUBMIT), (self._address,))
+        try:
+            process = self._start(msgpack.encode((token.to_text(), request)))
+        except OSError as error:
+            self._end(request, _failed(f"it cannot start a process: {error.strerror}"))
+            return
+        self._running[request.delivery] = _Running(request, process, now)
+
+    def _end(self, request: Deliver, state: DeliveryIs) -> None:
+        if state.error and request.is_detached:
+            self._warn(f"job {request.job[:12]}: {shown(request.output)} is not written: {state.error}")
+        self._ended[request.delivery] = state
+        if len(self._ended) > MAX_REMEMBERED:
+            del self._ended[next(iter(self._ended))]
+
+
+def _failed(error: str) -> DeliveryIs:
+    return DeliveryIs(number=0, is_over=True, error=error)

@@ -1,0 +1,191 @@
+"""A remote output is whole or marked as incomplete, wherever its publisher is killed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import fsspec
+import pytest
+
+from mapreduce.errors import EnvironmentFailed, InputError, OutputError
+from mapreduce.inputs.planning import expand
+from mapreduce.inputs.remarks import JOURNAL
+from mapreduce.outputs.remote_outputs import RemoteOutput
+from mapreduce.outputs.staging import stage
+from mapreduce.outputs.url_outputs import UrlStorage
+from tests.mapreduce.inputs.test_remote_kinds import bucket as bucket  # noqa: PLC0414 - a fixture
+
+URL = "memory://store/out"
+OLD = {"_SUCCESS": b"", "part-00000": b"old 0", "part-00001": b"old 1", "part-00002": b"old 2"}
+NEW = {"_SUCCESS": b"", "part-00000": b"new 0", "part-00001": b"new 1"}
+
+
+class Killed(BaseException):
+    pass
+
+
+class Dying(UrlStorage):
+    """Changes one file at a time, and dies after so many. With `copies` it moves as an object store does."""
+
+    def __init__(self, changes: int, *, copies: bool) -> None:
+        super().__init__(URL)
+        self.left, self.copies = changes, copies
+
+    def live(self) -> None:
+        self.left -= 1
+        if self.left < 0:
+            raise Killed
+
+    def write(self, name: str, data: bytes) -> None:
+        self.live()
+        super().write(name, data)
+
+    def move(self, sources: Any) -> None:
+        for name, source in sources.items():
+            self.write(name, self.read(source) or b"")
+            if not self.copies:
+                super().remove([source])
+
+    def remove(self, names: Any) -> None:
+        for name in names:
+            self.live()
+            super().remove([name])
+
+
+@pytest.fixture(autouse=True)
+def store() -> Iterator[Any]:
+    system = fsspec.filesystem("memory")
+    system.store.clear()
+    yield system
+    system.store.clear()
+    system.pseudo_dirs[:] = [""]
+
+
+def visible(url: str = URL) -> dict[str, bytes | None]:
+    storage = UrlStorage(url)
+    return {name: storage.read(name) for name in storage.sizes() if not name.startswith("_temporary")}
+
+
+def fill(files: dict[str, bytes], url: str = URL) -> None:
+    for name, data in files.items():
+        UrlStorage(url).write(name, data)
+
+
+def staged(output: RemoteOutput, directory: Path) -> RemoteOutput:
+    """Stage a losing and a winning attempt of part 0 as a worker would, and write part 1 locally."""
+    output.prepare()
+    staging = output.staging()
+    assert staging is not None
+    for attempt, data in enumerate((b"loser", b"new 0")):
+        (directory / "part").write_bytes(data)
+        part = stage(UrlStorage(staging.output), staging, str(directory / "part"), f"by-{attempt}")
+        output.adopt(0, attempt, part)
+    Path(output.attempt_path(1, 1)).write_bytes(b"new 1")
+    assert [output.commit(0, 1), output.commit(0, 0), output.commit(1, 1)] == [True, False, True]
+    return output
+
+
+@pytest.mark.parametrize("copies", [False, True])
+@pytest.mark.parametrize("old", [{}, OLD], ids=["new", "replaced"])
+def test_a_kill_at_any_request_leaves_one_whole_output(
+    store: Any, tmp_path: Path, old: dict[str, bytes], copies: bool
+) -> None:
+    seen = []
+    for changes in count():
+        store.store.clear()
+        store.pseudo_dirs[:] = [""]
+        fill(old)
+        storage = Dying(changes, copies=copies)
+        output = RemoteOutput(storage, overwrite=bool(old))
+        with suppress(Killed):
+            staged(output, tmp_path).finish()
+        output._let_go()
+        found = visible()
+        if found not in (old, NEW):
+            assert "_SUCCESS" not in found
+            assert len({data[:3] for data in found.values() if data}) <= 1, "parts of two jobs"
+            with pytest.raises(InputError, match="is incomplete"):
+                expand([URL])
+        RemoteOutput(UrlStorage(URL), overwrite=True).check()
+        seen.append([old, NEW].index(visible()))
+        if storage.left >= 0:
+            break
+    assert seen == sorted(seen)
+    assert set(seen) == {0, 1}
+    assert len(store.store) == len(NEW)
+
+
+def test_a_failed_job_leaves_the_old_output_and_nothing_else(store: Any, tmp_path: Path) -> None:
+    fill(OLD)
+    staged(RemoteOutput(UrlStorage(URL), overwrite=True), tmp_path).abort()
+    assert (visible(), len(store.store)) == (OLD, len(OLD))
+
+
+def test_the_parts_of_a_killed_upload_stay_replaceable() -> None:
+    fill({"_temporary": b"", "part-00000": b"half"})
+    for _ in range(2):
+        output = RemoteOutput(UrlStorage(URL), overwrite=True)
+        output.prepare()
+        output.abort()
+
+
+def test_a_staged_part_that_is_cut_short_replaces_nothing(store: Any, tmp_path: Path) -> None:
+    fill(OLD)
+    output = staged(RemoteOutput(UrlStorage(URL), overwrite=True), tmp_path)
+    store.pipe(next(path for path in store.store if path.endswith("by-1")), b"new")
+    with pytest.raises(EnvironmentFailed, match="cut short"):
+        output.finish()
+    output.abort()
+    assert visible() == OLD
+
+
+def test_of_two_jobs_that_overwrite_the_earlier_fails(store: Any, tmp_path: Path) -> None:
+    fill(OLD)
+    first, second = (staged(RemoteOutput(UrlStorage(URL), overwrite=True), tmp_path) for _ in range(2))
+    with pytest.raises(OutputError, match="another job has taken"):
+        first.finish()
+    first.abort()
+    second.finish()
+    assert (visible(), len(store.store)) == (NEW, len(NEW))
+
+
+@pytest.mark.parametrize(
+    ("files", "reason"),
+    [
+        ({"part-00000": b""}, "no job has written this directory"),
+        ({**OLD, "notes": b""}, "contains notes"),
+        ({**OLD, "part-00009/x": b""}, "contains part-00009"),
+        ({JOURNAL: b'{"version": 1, "folder": "f", "old": ["../x"], "files": {}}'}, "is damaged"),
+    ],
+)
+def test_only_a_jobs_files_are_replaced(files: dict[str, bytes], reason: str) -> None:
+    fill(files)
+    with pytest.raises(OutputError, match=reason):
+        RemoteOutput(UrlStorage(URL), overwrite=True).check()
+
+
+@pytest.mark.slow
+def test_s3_copies_staged_parts_itself_and_success_is_written_last(bucket: Any, tmp_path: Path) -> None:
+    url = "s3://bkt/out"
+    fill(OLD, url)
+    output = staged(RemoteOutput(UrlStorage(url), overwrite=True), tmp_path)
+    assert visible(url) == OLD
+    bucket.asked.clear()
+    output.finish()
+    assert not any(request.startswith("GET") and "/by-" in request for request in bucket.asked)
+    assert [request for request in bucket.asked if request.startswith("PUT")][-1].endswith("/_SUCCESS")
+    assert (visible(url), len(bucket.objects)) == (NEW, len(NEW) + 1)
+
+
+@pytest.mark.slow
+def test_without_the_right_to_delete_nothing_is_staged(bucket: Any) -> None:
+    bucket.failures["DELETE"] = (99, 403, "AccessDenied")
+    output = RemoteOutput(UrlStorage("s3://bkt/out"))
+    output.prepare()
+    assert output.staging() is None
+    output.finish()
+    assert sorted(bucket.objects) == ["bkt", "bkt/out/_SUCCESS", "bkt/out/_temporary"]
