@@ -26,6 +26,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from mapreduce.copies.closed_ports import closed_port_rule
 from mapreduce.copies.placement import can_work, workers_ring
 from mapreduce.plan import IDENTIFIED
 from mapreduce.protocol.claims import homes
@@ -51,7 +52,7 @@ def _cannot_read_in_place(step: StepPlan, member: Member) -> str:
     return "runs an earlier release, which cannot read inputs in place" if is_in_place else ""
 
 
-JOB_RULES: tuple[JobRule, ...] = ()
+JOB_RULES: tuple[JobRule, ...] = (closed_port_rule,)
 STAGE_RULES: tuple[StageRule, ...] = (_cannot_read_in_place,)
 
 

@@ -21,6 +21,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import lru_cache
 
+from mapreduce.copies.closed_ports import CLOSED
 from membership.ring import Ring
 from membership.ring_types import RingPeer
 from membership.view import Member, NodeId, View
@@ -55,7 +56,7 @@ Row = tuple[NodeId, ...]
 def can_hold(member: Member) -> bool:
     """Whether a member takes copies: it is here, stays, can write, and has a share of the ring."""
     flags = {name for name, _ in member.meta}
-    return member.status.in_ring and member.weight > 0 and flags.isdisjoint((DRAINING, FULL, FAILING))
+    return member.status.in_ring and member.weight > 0 and flags.isdisjoint((DRAINING, FULL, FAILING, CLOSED))
 
 
 def can_work(member: Member) -> bool:

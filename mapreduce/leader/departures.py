@@ -42,6 +42,14 @@ class Departures:
             self.log_death(peer.node, now)
         self._take_back(peer)
 
+    def left_out(self, peer: PeerState, reason: str, now: float) -> None:
+        """Follow whether a worker is left out ("": it is not). It may be unable to finish what it holds."""
+        if reason and not peer.is_left_out:
+            self.out.event("warning", peer.node, f"is left out: it {reason}", now)
+            if self.stage.run is not None:
+                self.stage.run.leave(peer)
+        peer.is_left_out = bool(reason)
+
     def log_death(self, node: NodeId, now: float) -> None:
         """Log and count a peer's death."""
         self.out.event("lost", node, "is dead", now)

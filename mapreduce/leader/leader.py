@@ -195,9 +195,7 @@ class Leader:
             self._departures.log_death(node, now)
         for text in warnings_of(self._plan, len(self._view.ring_members)):
             self._out.event("warning", self._me, text, now)
-        for node, reason in left_out(self._plan, self._view).items():
-            self._out.event("warning", node, f"is left out: it {reason}", now)
-        self._note_disks(now)
+        self._note_marks(now)
         if cancelled_by is not None:
             self._proposals.cancel(cancelled_by, now)
         self._propose(now)
@@ -235,7 +233,7 @@ class Leader:
         restarted = [peer for peer in self._peers if 0 < session_of(peer, before) < session_of(peer, view)]
         for peer in restarted:  # at once: until it reports, other workers could vouch for copies that it lost
             self._departures.restarted(peer, session_of(peer, view), now)
-        self._note_disks(now)
+        self._note_marks(now)
         self._places_view = view_for_places(self._plan, view)
         moved = self._keeper.on_view(self._places_view)
         if self.phase is LeaderPhase.TAKING_OVER:
@@ -447,8 +445,11 @@ class Leader:
         peer.session = session
         return True
 
-    def _note_disks(self, now: float) -> None:
-        """Log disks that fail or recover. Their places move with the view."""
+    def _note_marks(self, now: float) -> None:
+        """Log peers that are left out, and disks that fail or recover. Their places move with the view."""
+        reasons = left_out(self._plan, self._view)
+        for peer in self._peers:
+            self._departures.left_out(peer, reasons.get(peer.node, ""), now)
         for node, text in self._disks.check(self._view):
             self._out.event("refuses", node, text, now)
 

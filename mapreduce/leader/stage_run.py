@@ -276,6 +276,8 @@ class StageRun:
 
     def _adopt(self, peer: PeerState, one: HeldAttempt, now: float) -> GrantedAttempt | None:
         """Take over an attempt that we did not grant, or had given up."""
+        if peer.is_left_out:
+            return None
         attempt = self.pool.adopt(one.task, one.attempt, peer.node, now)
         if attempt is not None:
             peer.attempts[one.attempt] = None

@@ -34,6 +34,7 @@ class PeerState:
         asked_at: when its inventory was last asked for.
         revoked_at: when tasks were last revoked from it.
         is_stuck: it held tasks of the stage but ran none, because another job has its slots.
+        is_left_out: a rule of `mapreduce.copies.eligibility` keeps it out of the job.
     """
 
     node: NodeId
@@ -48,6 +49,7 @@ class PeerState:
     asked_at: float = -1e18
     revoked_at: float = -1e18
     is_stuck: bool = False
+    is_left_out: bool = False
     _unseen: deque[tuple[int, int]] = field(default_factory=deque)
 
     def claimed(self, claim: Claim) -> None:

@@ -28,6 +28,7 @@ from p2p.jobs.views import age_s, parts_of
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.storage.store import Store
+from p2p.transfers.packing import pack
 from p2p.transfers.short_circuit import is_tellable
 from p2p.transport.interface import Connection
 
@@ -209,7 +210,7 @@ class ResultQueries:
                 return q.PartChunk(number=read.number, offset=read.offset, data=b"", is_here=False)
             descriptor = os.open(located.path, os.O_RDONLY)
             try:
-                size = min(q.CHUNK_BYTES, located.length - read.offset)
+                size = min(q.CHUNK_BYTES, read.most_bytes, located.length - read.offset)
                 data = os.pread(descriptor, size, located.offset + read.offset)
             finally:
                 os.close(descriptor)
@@ -218,7 +219,10 @@ class ResultQueries:
         if len(data) < size:
             store.remove_segment(located.path)
             return q.PartChunk(number=read.number, offset=read.offset, data=b"", is_here=False)
-        return q.PartChunk(number=read.number, offset=read.offset, data=data)
+        packed = pack(data) if read.may_pack else b""
+        return q.PartChunk(
+            number=read.number, offset=read.offset, data=b"" if packed else data, packed=packed
+        )
 
     def locate(self, ask: q.FindPart) -> q.PartFound:
         """Return where a client on this machine can read a part itself."""

@@ -14,7 +14,7 @@ from p2p.cli.options import key_source, peer_options, split_addresses
 if TYPE_CHECKING:
     from p2p.messages.questions import MembersAre
 
-__all__ = ["health"]
+__all__ = ["closed_ports", "health"]
 
 
 @click.command(cls=Command, short_help="Check that a peer is ready for work.")
@@ -30,8 +30,8 @@ __all__ = ["health"]
 def health(live: bool, min_peers: int, format: str, **where_to: Any) -> int:
     """Exit with 0 if the peer is ready for work, and with 3 if it is not or does not answer.
 
-    A peer is not ready while it drains, while its disk fails, and while it is cut off from its ring.
-    A key of any role is enough.
+    A peer is not ready while it drains, while its disk fails, while it is cut off from its ring, and
+    while it is left out because of a closed data port. A key of any role is enough.
     """
     from p2p.client.connection import Client
     from p2p.errors import NoPeerReached
@@ -42,17 +42,29 @@ def health(live: bool, min_peers: int, format: str, **where_to: Any) -> int:
         answer = client.ask(AskMembers(number=0), MembersAre)
     peers = sum(member.status.in_ring for member in answer.members)
     problems = [] if live else own_problems(answer)
-    if peers < min_peers:
-        problems.append(f"its ring has {peers} of {min_peers} required peers")
+    closed = {} if live else closed_ports(answer)
+    if peers - len(closed) < min_peers and (answer.me not in closed or min_peers > 1):
+        problems.append(f"its ring has {peers - len(closed)} of {min_peers} required peers")
+    warnings = [f"peer {node} {text}" for node, text in closed.items() if node != answer.me]
     if format == "json":
-        click.echo(
-            json.dumps({"healthy": not problems, "id": answer.me, "peers": peers, "problems": problems})
-        )
+        told = {"healthy": not problems, "id": answer.me, "peers": peers, "problems": problems}
+        click.echo(json.dumps(told | {"warnings": warnings} if warnings else told))
     elif problems:
         click.echo(plain(f"not ready: peer {answer.me}: {'; '.join(problems)}"))
     else:
         click.echo(plain(f"ok: peer {answer.me}, {peers} in the ring"))
+    for line in warnings if format != "json" else ():
+        click.echo(plain(f"warning: {line}"), err=True)
     return NoPeerReached.exit_code if problems else 0
+
+
+def closed_ports(answer: MembersAre) -> dict[str, str]:
+    """Return {peer: the closed data ports that leave it out}."""
+    from mapreduce.copies.closed_ports import describe
+    from membership.view import View
+
+    view = View.of(answer.members)
+    return {member.id: text for member in view.ring_members if (text := describe(member, view))}
 
 
 def own_problems(answer: MembersAre) -> list[str]:
@@ -64,4 +76,6 @@ def own_problems(answer: MembersAre) -> list[str]:
         return ["it has left the ring"]
     texts = {DRAINING: "it is draining", FAILING: "its disk is failing"}
     problems = [texts[mark] for mark, _ in me.meta if mark in texts]
+    if closed := closed_ports(answer).get(me.id):
+        problems.append(f"it {closed}")
     return [*problems, answer.cut_off] if answer.cut_off else problems

@@ -257,6 +257,8 @@ def members(format: str, **where_to: Any) -> int:
 
     In JSON the row of the peer that answered also holds what it has refused, by kind, and its other counters.
     """
+    from mapreduce.system.plain_text import plain
+    from p2p.cli.health import closed_ports
     from p2p.messages.questions import AskMembers, MembersAre
 
     with _client(**where_to) as client:
@@ -274,8 +276,10 @@ def members(format: str, **where_to: Any) -> int:
         print_json(rows)
         return _told_cut_off(answer.cut_off)
     for row in rows:
-        row["marks"] = ",".join(name for name in ("full", "failing", "draining") if row[name])
+        row["marks"] = ",".join(name for name in ("full", "failing", "draining", "closed") if row[name])
     print_table(rows, ("id", "address", "status", "incarnation", "pid", "slots", "zone", "version", "marks"))
+    for node, text in closed_ports(answer).items():
+        click.echo(plain(f"warning: peer {node} {text}"), err=True)
     if answer.refused:
         told = ", ".join(f"{kind} {count}" for kind, count in sorted(answer.refused.items()))
         click.echo(f"refused by {answer.me}: {told}", err=True)
@@ -410,6 +414,7 @@ def _client(
 
 
 def _row(member: Member) -> dict[str, Any]:
+    from mapreduce.copies.closed_ports import is_left_out
     from mapreduce.copies.placement import DRAINING, FAILING, FULL
     from membership.features import release_of
 
@@ -424,6 +429,7 @@ def _row(member: Member) -> dict[str, Any]:
         "full": any(name == FULL for name, _ in member.meta),
         "failing": any(name == FAILING for name, _ in member.meta),
         "draining": any(name == DRAINING for name, _ in member.meta),
+        "closed": is_left_out(member),
         "zone": member.zone,
         "weight": member.weight,
         "session": member.session,

@@ -23,16 +23,29 @@ from p2p.messages.client_protocol import Topic, client_wire_format
 from p2p.messages.questions import Refused
 from p2p.messages.roles import Role
 from p2p.messages.wire import Envelope
+from p2p.transfers.pace import Pace
+from p2p.transfers.short_circuit import is_this_machine
 from p2p.transport.addresses import parse_address, resolve
 from p2p.transport.gate import Gate
 from p2p.transport.interface import LinkEnded, LinkFailed
 from p2p.transport.keys import KeySet
+from p2p.transport.tunnel import is_tunnelled
 from p2p.transport.zmq_transport import ZmqTransport
 
 if TYPE_CHECKING:
     from p2p.messages.ring import Happened
 
-__all__ = ["MAX_PEERS", "PATIENCE_S", "RENEW_S", "RETRY_S", "SILENCE_S", "Client", "Moved", "Timeout"]
+__all__ = [
+    "MAX_PEERS",
+    "PATIENCE_S",
+    "RENEW_S",
+    "RETRY_S",
+    "SILENCE_S",
+    "VIA_HINT",
+    "Client",
+    "Moved",
+    "Timeout",
+]
 
 DEFAULT_TIMEOUT_S = 3.0  # for each address
 WATCH_LEASE_S = 10.0
@@ -44,6 +57,8 @@ PATIENCE_S = 20.0  # without a reply from any peer, before the client gives up
 MAX_PEERS = 64
 ANSWERS_PER_TURN = 256
 LONGEST_WAIT_S = 0.25
+NEAR_WINDOW_BYTES = 256 << 10  # to begin with, towards this machine
+VIA_HINT = "if a firewall hides peers from this machine, use --via HOST"
 MANY_CLIENTS = 32
 """This many clients in one process, at about ten descriptors each, approach the usual limit of 1,024."""
 
@@ -88,6 +103,10 @@ class Client:
         self._addresses, self._unresolved = _resolved(addresses)
         self._failed: dict[str, str] = {}  # in the present question, and why
         self._beside: dict[str, bool] = {}  # addresses of this machine, whose peers' files can be read
+        self._paces: dict[tuple[str, bool], Pace] = {}
+        self._silent: set[str] = set()  # peers that did not answer when data was last sent or asked for
+        self._unpacking: set[str] = set()  # peers that take compressed chunks
+        self._sizes: dict[str, bool] = {}  # whether a peer sends chunks of the size that is asked for
         self._timeout_s = timeout_s
         self._cluster = keys.cluster
         self._wire = client_wire_format(self.topics)
@@ -120,12 +139,13 @@ class Client:
         """Hang up."""
         self._transport.close()
 
-    def ask(self, question: Any, answer_type: type[AnswerT]) -> AnswerT:
+    def ask(self, question: Any, answer_type: type[AnswerT], *, more_s: float = 0.0) -> AnswerT:
         """The answer of the first peer that gives one.
 
         Args:
             question: a message of `p2p.messages.questions` with a field `number`, which is filled in here.
             answer_type: the type of its answer.
+            more_s: added to the timeout, for a large question.
 
         Raises:
             NoPeerReached: none answered; the text says why for each.
@@ -134,7 +154,7 @@ class Client:
         question = self._numbered(question)
         self._failed = dict(self._unresolved)
         for address in list(self._addresses):
-            deadline = time.monotonic() + self._timeout_s
+            deadline = time.monotonic() + self._timeout_s + more_s
             self._send(address, question)
             while (left_s := deadline - time.monotonic()) > 0 and address not in self._failed:
                 for message in self._arrived(left_s):
@@ -180,6 +200,19 @@ class Client:
                         if message.event != "watching":
                             yield message
             self._turn_away(address, "fell silent")
+
+    def _pace(self, address: str, *, is_inward: bool = False) -> Pace:
+        """Return the pace of data to a peer, or from it."""
+        key = address, is_inward
+        if key not in self._paces:
+            is_near = is_this_machine(address) and not is_tunnelled(self.keys.ring.public)
+            self._paces[key] = (
+                Pace(is_near=True, first_bytes=NEAR_WINDOW_BYTES) if is_near else Pace(is_near=False)
+            )
+        return self._paces[key]
+
+    def _silent_last(self, addresses: Iterable[str]) -> list[str]:
+        return sorted(addresses, key=lambda address: address in self._silent)
 
     def _numbered(self, question: Any) -> Any:
         self._number += 1

@@ -3,8 +3,8 @@
 Theory
 ------
 *Put.* The name is checked first, so that a doomed put costs nothing. Each block is then sent to its first
-intended holder, two blocks at a time with a window of chunks each. That peer makes the other copies and
-reports when they are stored. If it does not answer, the next intended holder is used. The name is assigned
+intended holder (`p2p.client.block_sending`). That peer makes the other copies and reports when they are
+stored. If it does not answer, the next intended holder is used. The name is assigned
 last. Until then the file is invisible, and its blocks are dropped after a while. A put may be repeated, and
 blocks that are missing at the naming are sent again.
 
@@ -22,9 +22,7 @@ from __future__ import annotations
 import os
 import secrets
 import time
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
 from typing import Any, BinaryIO, TypeVar
 
 import xxhash
@@ -40,14 +38,16 @@ from p2p.blocks import (
     block_count,
 )
 from p2p.bounds import MAX_NAME_CHARS
+from p2p.client.block_sending import Block, BlockSender, NoRoom
 from p2p.client.connection import DEFAULT_TIMEOUT_S
 from p2p.client.jobs import JobClient
+from p2p.client.paced import bytes_of
 from p2p.client.results import FETCH_ROUNDS, ResultGone
 from p2p.errors import NoPeerReached, PeerError
 from p2p.files.catalogue import REMOVAL_KEPT_S, why_no_name
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
-from p2p.messages.jobs import CHUNK_BYTES, PartChunk, PartRow, ReadPart
+from p2p.messages.jobs import PartChunk, PartRow, ReadPart
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.reasons import FileReason
 from p2p.storage.segments import FILE_STAGE, WHOLE, Covers, pack_header
@@ -55,10 +55,6 @@ from p2p.transport.keys import KeySet
 
 __all__ = ["FileClient", "FileExists", "FileLost", "FileRefused", "FileUnknown", "RingFull"]
 
-BLOCKS_AT_A_TIME = 2
-WINDOW_BYTES = 4 << 20
-NUDGE_S = 1.0
-SILENCE_S = 4.0
 NAMING_LIMIT_S = 15.0
 # A peer that missed a block's holders learns them at its next comparison, every 5 s.
 # Outlasts the claim that an interrupted put leaves on its name (`p2p.files.catalogue.CLAIM_S`).
@@ -97,27 +93,7 @@ class FileLost(PeerError):
     exit_code = 1
 
 
-@dataclass(slots=True)
-class _Block:
-    """A block on its way."""
-
-    number: int
-    header: bytes
-    body: bytes
-    digest: bytes
-    places: deque[str]
-    upload: str
-    address: str = ""
-    question: int = 0
-    sent: int = 0
-    received: int = 0
-    heard_at: float = 0.0
-    nudged_at: float = 0.0
-    reasons: list[str] = field(default_factory=list)
-    full: str = ""  # the error from a peer that has no room
-
-
-class FileClient(JobClient):
+class FileClient(JobClient, BlockSender):
     """A client that knows about files of the ring; see `Client` for its arguments."""
 
     topics = frozenset({"jobs", "files"})
@@ -201,7 +177,7 @@ class FileClient(JobClient):
         copies = replicas
         places = self._places(put, blocks, replicas)
         reading = _blocks(source, put, size, block_bytes, range(blocks), digests)
-        for sent, count in self._sent(reading, places, blocks, replicas):
+        for sent, count in self._stored(reading, places, blocks, replicas):
             copies = min(copies, count)
             on_progress(sent)
         if source.seek(0, os.SEEK_END) != size:
@@ -224,7 +200,7 @@ class FileClient(JobClient):
                 return entry, copies
             places = self._places(put, blocks, replicas)
             reading = _blocks(source, put, size, block_bytes, lacking, digests)
-            copies = min(copies, *[count for _, count in self._sent(reading, places, blocks, replicas)])
+            copies = min(copies, *[count for _, count in self._stored(reading, places, blocks, replicas)])
         raise FileRefused(f"{name}: its blocks disappeared before the file was named: try again")
 
     def _check_place(self, name: str) -> None:
@@ -304,86 +280,13 @@ class FileClient(JobClient):
             rows += [row.addresses for row in answer.rows]
         return rows
 
-    def _sent(
-        self, reading: Iterator[_Block], places: Sequence[tuple[str, ...]], blocks: int, copies: int
+    def _stored(
+        self, reading: Iterator[Block], places: Sequence[tuple[str, ...]], blocks: int, copies: int
     ) -> Iterator[tuple[int, int]]:
-        """Send all blocks; yields (bytes, copies) of each that has all the copies that it gets."""
-        under_way: dict[str, _Block] = {}
-        everybody = [address for row in places for address in row]
-        others = list(dict.fromkeys(everybody))
-        while True:
-            while len(under_way) < BLOCKS_AT_A_TIME and (block := next(reading, None)) is not None:
-                mine = places[block.number]
-                block.places.extend([*mine, *[address for address in others if address not in mine]])
-                self._to_next_place(block)
-                under_way[block.upload] = block
-            if not under_way:
-                return
-            for block in under_way.values():
-                self._feed(block, blocks, copies)
-            for message in self._arrived(NUDGE_S / 4):
-                if not isinstance(message, f.BlockPut) or message.upload not in under_way:
-                    continue
-                block = under_way[message.upload]
-                block.heard_at = time.monotonic()
-                if message.reason:
-                    block.reasons.append(message.reason)
-                    if message.code is FileReason.FULL:
-                        block.full = message.reason
-                    self._to_next_place(block)
-                elif message.copies:
-                    del under_way[block.upload]
-                    yield len(block.body), message.copies
-                else:
-                    if message.received < block.received:
-                        block.sent = message.received  # it was started again, and has lost what it had
-                    block.received = message.received
-            for block in under_way.values():
-                silent = time.monotonic() - block.heard_at > SILENCE_S
-                if silent or block.address in self._failed:
-                    block.reasons.append(f"{block.address} does not answer")
-                    self._to_next_place(block)
-
-    def _feed(self, block: _Block, blocks: int, copies: int) -> None:
-        """Send as much of a block as the window allows, and retransmit after a timeout."""
-        now = time.monotonic()
-        size = len(block.body)
-        while block.sent < size and block.sent - block.received < WINDOW_BYTES:
-            data = block.body[block.sent : block.sent + CHUNK_BYTES]
-            self._send_chunk(block, block.sent, data, blocks, copies)
-            block.sent += len(data)
-            block.nudged_at = now
-        if now - block.nudged_at > NUDGE_S:
-            block.nudged_at = now
-            if block.received < size:
-                block.sent = block.received  # what was on its way may be lost
-            else:
-                self._send_chunk(block, size, b"", blocks, copies)
-
-    def _send_chunk(self, block: _Block, offset: int, data: bytes, blocks: int, copies: int) -> None:
-        question = f.PutBlock(
-            number=0,
-            upload=block.upload,
-            header=block.header if offset == 0 else b"",
-            offset=offset,
-            data=data,
-            blocks=blocks,
-            copies=copies,
-        )
-        self._send(block.address, self._numbered(question))
-
-    def _to_next_place(self, block: _Block) -> None:
-        if not block.places:
-            if block.full:
-                raise RingFull(f"no peer has room for block {block.number}: {block.full}")
-            reasons = "; ".join(dict.fromkeys(block.reasons))
-            raise NoPeerReached(f"no peer takes block {block.number} ({reasons})")
-        block.address = block.places.popleft()
-        self._learn(block.address)
-        self._failed.pop(block.address, None)
-        block.upload = block.upload or secrets.token_hex(20)
-        block.sent = block.received = 0
-        block.heard_at = block.nudged_at = time.monotonic()
+        try:
+            yield from self._sent(reading, places, blocks, copies)
+        except NoRoom as error:
+            raise RingFull(str(error)) from None
 
     # ---- look ----------------------------------------------------------------------------------------------
 
@@ -482,12 +385,20 @@ class FileClient(JobClient):
             FileLost: nobody gives them.
         """
         for everybody in (False, True):
-            for address in self._holders(file, 0, everybody=everybody):
+            for address in self._silent_last(self._holders(file, 0, everybody=everybody)):
                 self._learn(address)
-                question = ReadPart(number=0, job=file, stage=FILE_STAGE, attempt=attempt_of(0), offset=0)
+                question = ReadPart(
+                    number=0,
+                    job=file,
+                    stage=FILE_STAGE,
+                    attempt=attempt_of(0),
+                    offset=0,
+                    most_bytes=size_bytes,
+                    may_pack=self._pace(address, is_inward=True).is_slow,
+                )
                 chunk = self._ask_one(address, question, PartChunk)
                 if chunk is not None and chunk.is_here:
-                    return chunk.data[:size_bytes]
+                    return bytes_of(chunk)[:size_bytes]
         raise FileLost("the file's first block is on no running peer")
 
     def _holders(self, file: str, number: int, *, everybody: bool) -> tuple[str, ...]:
@@ -530,7 +441,7 @@ def _blocks(
     block_bytes: int,
     numbers: Iterable[int],
     digests: dict[int, bytes],
-) -> Iterator[_Block]:
+) -> Iterator[Block]:
     """Read blocks of a file one after the other, as segments; takes note of their digests.
 
     Raises:
@@ -545,7 +456,7 @@ def _blocks(
         digest = xxhash.xxh3_128_digest(data)
         if digests.setdefault(number, digest) != digest:
             raise FileRefused("the file has changed while it was read")
-        yield _Block(number, header, body, digest, deque(), "")
+        yield Block(number, header, body)
 
 
 def block_segment(file: str, block: int, data: bytes, before: bytes, after: bytes) -> tuple[bytes, bytes]:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import io
 import os
-import time
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, BinaryIO
 
@@ -20,7 +19,8 @@ import xxhash
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError
 from mapreduce.outputs.styles import CSV_HEADER, PARQUET, Style, style_of
 from mapreduce.report.result import Result
-from p2p.client.connection import RENEW_S, SILENCE_S, Client
+from p2p.client.connection import SILENCE_S, VIA_HINT
+from p2p.client.paced import PacedClient
 from p2p.errors import NoPeerReached
 from p2p.messages import jobs as q
 from p2p.storage.file_ranges import FileRange, read_here
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
 
 __all__ = ["PartClient", "ResultGone", "SwarmResult"]
 
-ASKED_AHEAD = 8
 COPIED_BYTES = 1 << 20
 FETCH_ROUNDS = 3
 MAX_PAIR_BYTES = 2 << 30
@@ -241,7 +240,7 @@ def _temporary_file(size_bytes: int) -> BinaryIO:
     return tempfile.TemporaryFile()
 
 
-class PartClient(Client):
+class PartClient(PacedClient):
     """A client that reads parts; see `Client` for its arguments."""
 
     def read_part(self, job: str, row: q.PartRow, rounds: int = FETCH_ROUNDS) -> bytes:
@@ -275,7 +274,7 @@ class PartClient(Client):
             return
         # The one we talk to already needs no new connection.
         holders = sorted(row.holders, key=lambda address: address != self._addresses[0])
-        silent = list(holders)
+        silent = self._silent_last(holders)
         for number in range(rounds):
             if number and silent:
                 self._let_pass(SILENCE_S)  # one whose process is gone fails at once, and may be coming back
@@ -297,7 +296,7 @@ class PartClient(Client):
         if silent:
             raise NoPeerReached(
                 f"part {row.part} of job {job[:12]}: {', '.join(silent)} does not answer; "
-                f"'ringreduce result {job}' fetches it again"
+                f"'ringreduce result {job}' fetches it again; {VIA_HINT}"
             )
         raise ResultGone(
             f"part {row.part} of job {job[:12]}: none of its {len(holders)} holders delivers it; "
@@ -331,38 +330,3 @@ class PartClient(Client):
                 return digest.digest() == row.digest
             digest.update(data)
             write(data)
-
-    def _read_from(
-        self, address: str, job: str, row: q.PartRow, write: Callable[[bytes], Any]
-    ) -> bool | None:
-        """Fetch a part from one holder; False if it does not have it whole, None if it falls silent."""
-        digest = xxhash.xxh3_128()
-        self._failed.pop(address, None)
-        asked, done = 0, 0
-        waiting: dict[int, int] = {}
-        arrived: dict[int, bytes] = {}
-        heard_at = time.monotonic()
-        while done < row.size_bytes:
-            while asked < row.size_bytes and len(waiting) < ASKED_AHEAD:
-                question = self._numbered(
-                    q.ReadPart(number=0, job=job, stage=row.stage, attempt=row.attempt, offset=asked)
-                )
-                waiting[question.number] = asked
-                self._send(address, question)
-                asked += q.CHUNK_BYTES
-            for message in self._arrived(RENEW_S / 4):
-                if not isinstance(message, q.PartChunk) or message.number not in waiting:
-                    continue
-                heard_at = time.monotonic()
-                offset = waiting.pop(message.number)
-                if not message.is_here or len(message.data) != min(q.CHUNK_BYTES, row.size_bytes - offset):
-                    return False  # nothing more would come of what is lacking
-                arrived[offset] = message.data
-            while done in arrived:
-                data = arrived.pop(done)
-                digest.update(data)
-                write(data)
-                done += len(data)
-            if address in self._failed or time.monotonic() - heard_at > SILENCE_S:
-                return None
-        return digest.digest() == row.digest

@@ -93,7 +93,6 @@ SUBMIT_LIMIT_S = 3600.0
 AT_ONCE = 8
 # Digests, an upload, and two more for peers that answered late or joined meanwhile.
 MAX_INPUT_ROUNDS = 4
-MAX_UPLOAD_SETBACKS = 20
 EARLY_LINK_S = 0.1
 _OF_ONE_PEER = (SubmitReason.QUORUM, SubmitReason.DISK)
 
@@ -393,7 +392,7 @@ class SubmitClient(JobClient):
         while True:
             address = self._addresses[0]
             try:
-                if len(packed) > q.INLINE_SPEC_BYTES and uploaded_to != address:
+                if uploaded_to != address and (question.upload or self._needs_upload(packed)):
                     question = self._uploaded(packed, question)
                     uploaded_to = address = self._addresses[0]  # who took it, if the first did not
                 answer = self._until_submitted(question, deadline)
@@ -465,20 +464,12 @@ class SubmitClient(JobClient):
         return None
 
     def _uploaded(self, packed: bytes, question: q.Submit) -> q.Submit:
-        name = os.urandom(16).hex()
-        offset = setbacks = 0
-        while offset < len(packed):
-            chunk = packed[offset : offset + q.CHUNK_BYTES]
-            upload = q.Upload(number=0, upload=name, offset=offset, size_bytes=len(packed), data=chunk)
-            answer = self.ask(upload, q.Uploaded)
-            # Another peer than before has nothing of it: it is sent from the beginning.
-            setbacks += answer.received <= offset
-            if setbacks > MAX_UPLOAD_SETBACKS:
-                raise SubmissionRefused(
-                    f"not submitted: peer {self._addresses[0]} does not accept the upload of {len(packed):,} "
-                    "bytes: try again when fewer large jobs are being submitted"
-                )
-            offset = answer.received
+        name = self._upload(packed)
+        if not name:
+            raise SubmissionRefused(
+                f"not submitted: peer {self._addresses[0]} does not accept the upload of {len(packed):,} "
+                "bytes: try again when fewer large jobs are being submitted"
+            )
         return replace(question, spec=b"", upload=name)
 
     def _next(

@@ -26,12 +26,14 @@ from typing import TYPE_CHECKING
 
 from membership.view import NodeId
 from p2p.blocks import block_of, is_file_id
+from p2p.bounds import CHUNK_BYTES
 from p2p.core.context import Context
 from p2p.messages import files as f
 from p2p.reasons import FileReason
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import FILE_STAGE, DamagedSegment
 from p2p.storage.store import Store, StoreFull
+from p2p.transfers.packing import unpack
 from p2p.transport.interface import Connection
 
 if TYPE_CHECKING:
@@ -107,8 +109,11 @@ class BlockPuts:
         elif incoming is not None:
             try:
                 if put.offset == incoming.received:
-                    incoming.write(put.data)
-                    upload.has_moved |= bool(put.data)
+                    data = unpack(put.packed, CHUNK_BYTES) if put.packed else put.data
+                    if put.packed and not data:
+                        raise DamagedSegment("a compressed chunk is malformed or too large")
+                    incoming.write(data)
+                    upload.has_moved |= bool(data)
                 received = incoming.received
                 if received == incoming.size:
                     upload.is_syncing = not incoming.finish()
@@ -199,7 +204,7 @@ class BlockPuts:
             here = [member.id for member in self._context.view.ring_members]
             copies = max(1, len(self._keeper.holdings.of(upload.file, upload.block, here)))
         connection, number = upload.client
-        answer = f.BlockPut(number=number, upload=name, received=upload.size, copies=copies)
+        answer = f.BlockPut(number=number, upload=name, received=upload.size, copies=copies, unpacks=True)
         self._context.answer(connection, answer)
 
     def _answer(
@@ -211,7 +216,12 @@ class BlockPuts:
         code: FileReason = FileReason.NONE,
     ) -> None:
         answer = f.BlockPut(
-            number=put.number, upload=put.upload, received=received, reason=reason[:1_000], code=code
+            number=put.number,
+            upload=put.upload,
+            received=received,
+            reason=reason[:1_000],
+            code=code,
+            unpacks=True,
         )
         self._context.answer(connection, answer)
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from p2p.messages import jobs as q
 from p2p.messages.specs import MAX_SPEC_BYTES, spec_digest
+from p2p.transfers.packing import unpack
 
 __all__ = ["Uploads"]
 
@@ -44,11 +45,12 @@ class Uploads:
         if upload is not None:
             upload.heard_at = now
             self._uploads.move_to_end(chunk.upload)
-            fits = len(upload.data) + len(chunk.data) <= upload.size_bytes
+            data = unpack(chunk.packed, q.CHUNK_BYTES) if chunk.packed else chunk.data
+            fits = len(upload.data) + len(data) <= upload.size_bytes
             if chunk.offset == len(upload.data) and fits:
-                upload.data += chunk.data
+                upload.data += data
             received = len(upload.data)
-        return q.Uploaded(number=chunk.number, upload=chunk.upload, received=received)
+        return q.Uploaded(number=chunk.number, upload=chunk.upload, received=received, unpacks=True)
 
     def whole(self, name: str, now: float) -> bytes | None:
         """Return a complete upload, or None. A client that waits for its job asks again, which keeps it."""

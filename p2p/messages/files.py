@@ -173,7 +173,8 @@ class PlacesAre(Struct, frozen=True, kw_only=True, array_like=True):
 class PutBlock(Struct, frozen=True, kw_only=True, array_like=True):
     """Bytes of a block's segment, from `offset` of its body on; its header comes with the first of them.
 
-    `copies` is how many are to be made of it, and `blocks` how many the file has.
+    `copies` is how many are to be made of it, and `blocks` how many the file has. `packed` holds the bytes
+    compressed, instead of `data`.
     """
 
     number: UInt
@@ -183,12 +184,14 @@ class PutBlock(Struct, frozen=True, kw_only=True, array_like=True):
     data: Chunk
     blocks: BlockCount
     copies: Replicas
+    packed: Chunk = b""
 
 
 class BlockPut(Struct, frozen=True, kw_only=True, array_like=True):
     """Acknowledges the bytes received. `copies` is the number of copies once complete, otherwise 0.
 
-    `reason` is "" or why the block is not taken; `code` says the same.
+    `reason` is "" or why the block is not taken; `code` says the same. `unpacks`: this peer reads
+    `PutBlock.packed`.
     """
 
     number: UInt
@@ -197,6 +200,7 @@ class BlockPut(Struct, frozen=True, kw_only=True, array_like=True):
     copies: UInt = 0
     reason: LongText = ""
     code: FileReason = FileReason.NONE
+    unpacks: bool = False
 
 
 class NameFile(Struct, frozen=True, kw_only=True, array_like=True):

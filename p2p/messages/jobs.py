@@ -149,21 +149,26 @@ class PartRow(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class Upload(Struct, frozen=True, kw_only=True, array_like=True):
-    """Bytes of something large, from `offset` on; `size_bytes` of it are to come in all."""
+    """Bytes of something large, from `offset` on; `size_bytes` of it are to come in all.
+
+    `packed` holds the bytes compressed, instead of `data`.
+    """
 
     number: UInt
     upload: Hex
     offset: UInt
     size_bytes: UInt
     data: Chunk
+    packed: Chunk = b""
 
 
 class Uploaded(Struct, frozen=True, kw_only=True, array_like=True):
-    """Acknowledges the bytes received; the next chunk starts there."""
+    """Acknowledges the bytes received; the next chunk starts there. `unpacks`: it may be compressed."""
 
     number: UInt
     upload: Hex
     received: UInt
+    unpacks: bool = False
 
 
 class Submit(Struct, frozen=True, kw_only=True, array_like=True):
@@ -249,22 +254,28 @@ class PartsAre(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class ReadPart(Struct, frozen=True, kw_only=True, array_like=True):
-    """Ask a holder for bytes of a part."""
+    """Ask a holder for bytes of a part: `most_bytes` of them, compressed if `may_pack`.
+
+    Release 0.2 always sends `CHUNK_BYTES`, uncompressed.
+    """
 
     number: UInt
     job: Hex
     stage: AnyStage
     attempt: UInt
     offset: UInt
+    most_bytes: UInt = CHUNK_BYTES
+    may_pack: bool = False
 
 
 class PartChunk(Struct, frozen=True, kw_only=True, array_like=True):
-    """Some bytes of a part. `is_here` is False if the peer does not hold it."""
+    """Some bytes of a part, in `data` or else `packed`. `is_here` is False if the peer does not hold it."""
 
     number: UInt
     offset: UInt
     data: Chunk
     is_here: bool = True
+    packed: Chunk = b""
 
 
 class FindPart(Struct, frozen=True, kw_only=True, array_like=True):

@@ -33,6 +33,7 @@ from membership.consensus import effects as reg
 from membership.consensus.messages import AskHearing, Prepare, RegisterMessage
 from membership.swim.effects import Event, MemberDied, MemberLeft
 from membership.view import NodeId
+from p2p.core.data_ports import ProbeUnanswered
 from p2p.core.service import Effect, LeftHere, Origin
 from p2p.core.table import Heard
 from p2p.files.service import RingFiles
@@ -71,6 +72,7 @@ Request = (
 )
 OtherMessage = (
     Answer
+    | ProbeUnanswered
     | iq.FetchSegment
     | iq.NotHeld
     | iq.Vet
@@ -253,7 +255,10 @@ class PeerEngine:
         parts = self.parts
         match message:
             case Received() | NotReadable() | Stored():
+                parts.ports.answered(sender, now)
                 parts.transfers.ended(parts.bulk.receive(message, sender, now), now)
+            case ProbeUnanswered():
+                parts.ports.complained(sender, now)
             case iq.FetchSegment():
                 parts.arrivals.serve(message, sender, now)
             case iq.NotHeld():
@@ -429,6 +434,7 @@ class PeerEngine:
         for node, answer in said:
             answers[node, answer.session, answer.transfer] = answer
         for (node, _, _), answer in answers.items():
+            parts.ports.reached_by(node)
             parts.context.send(node, answer)
             if isinstance(answer, Stored) and not answer.reason:
                 parts.arrivals.something_arrived(now)

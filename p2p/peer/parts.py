@@ -22,6 +22,7 @@ from p2p.answers.queries import Gatherings, JobList, ResultQueries
 from p2p.answers.watches import JobWatches
 from p2p.core.arrivals import JobArrivals
 from p2p.core.context import Context
+from p2p.core.data_ports import DataPorts, knows_links
 from p2p.core.part import JobPart
 from p2p.core.queue import EffectQueue
 from p2p.core.registers import JobRegisters
@@ -144,8 +145,11 @@ class EngineParts:
             send_chunk=send_chunk,
             refuse=self._refuse,
             is_beside=self._is_beside if limits.short_circuits else None,
+            is_far=lambda node: not self._is_beside(node),
+            unpacks=lambda node: knows_links(swim.get(node)),
         )
         self.transfers = Transfers(self.bulk)
+        self.ports = DataPorts(self.context, self.bulk, self.transfers)
         self.registers = JobRegisters(
             self.context,
             self.table,
@@ -242,6 +246,7 @@ class EngineParts:
             *(self.watches, self.gatherings, self.pairs),
             *(self.results, self.ring_files, self.ring_inputs, self.locks, self.faults, self.restarts),
             self.traces,
+            self.ports,
         ]
         self.job_list = JobList(context, knowledge, self.gatherings)
         self.queries = ResultQueries(

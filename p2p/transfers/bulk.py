@@ -10,22 +10,32 @@ link.  This is the sending end; the other is `p2p.transfers.inbound`.
     chunk 0 (with the header)      ->        opens a file under a temporary name
     chunks, while the window is open ->      writes them, in order
                                    <-        Received: so many bytes of the body are here
-    waits when `WINDOW_BYTES` are out
+    waits when the window is full
                                    <-        Stored: checked, renamed, in the index (or why not)
 
 A message has three parts: a head, the segment's header (only at offset 0) and an optional chunk. The head is
-msgpack: sender, session, transfer number, offset in the body and optional file ranges. It has no version of
-its own, so changing it requires raising `p2p.messages.wire.PROTOCOL_VERSION`.
+msgpack: sender, session, transfer number, offset in the body and optional file ranges. A sixth item, true,
+marks a compressed chunk; earlier releases drop such a message, so they get none. The window, the size of
+chunks and their compression follow the link's speed (`p2p.transfers.pace`).
 
 *On one machine* the first message *offers* the body's file ranges instead of the first chunk, and the
 receiver reads them directly (`p2p.transfers.short_circuit`). If it cannot, it replies `NotReadable` and the
 transfer falls back to chunks.
 
 *Any message may be lost.* The receiver accepts only the next expected chunk and answers every chunk with its
-offset. After `RESEND_AFTER_S` without a reply, the sender resumes from the last acknowledged offset. A
-restarted receiver replies 0, and the sender starts over. A transfer fails if it makes no progress for
-`GIVE_UP_AFTER_S` or its peer dies; retrying is up to the caller. A late chunk of a finished transfer is
-answered with `Stored` again.
+offset. Silence does not tell a lost chunk from a slow one, so after `ASK_AFTER_S` the sender *asks*: it sends
+an empty chunk, which arrives behind all that was sent before.
+
+    the receiver's offset                              the sender
+    -------------------------------------------------------------------------------------
+    is higher than before                              goes on
+    is the same, and one at which it was asked         goes on: all had arrived
+    is the same, and lower than where it was asked     resumes from there: a chunk was lost
+    is 0 again: it has restarted                       starts over
+
+So a connection that loses nothing carries nothing twice. A transfer fails if its peer dies or it makes no
+progress for `GIVE_UP_AFTER_S`, not counting the wait for its turn on a link that works; retrying is up to the
+caller. A late chunk of a finished transfer is answered with `Stored` again.
 
 *Memory is bounded.*  The sender reads a chunk when it may send it; what is on its way to one peer is at most
 `WINDOW_BYTES`, and to all peers together at most `ALL_WINDOWS_BYTES`.  The receiver holds one chunk.
@@ -58,16 +68,17 @@ from p2p.storage.file_ranges import FileRange, read_ranges
 from p2p.storage.segments import ROW_COST_BYTES, Covers, DamagedSegment, Source, known_digest, ranges_of
 from p2p.storage.store import SYNCING, Store
 from p2p.transfers.inbound import Answer, Inbound, NotReadable, Received, Stored
+from p2p.transfers.pace import WINDOW_BYTES, Flight, Pace
 from p2p.transfers.repair_budget import RepairBudget
 from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES, MAX_OFFERED_RANGES, is_tellable
 from p2p.transport.interface import MAX_BULK_BYTES
 
-__all__ = ["Bulk", "BulkEvent", "SendFailed", "Sent"]
+__all__ = ["WINDOW_BYTES", "Bulk", "BulkEvent", "SendFailed", "Sent"]
 
 CHUNK_BYTES: Final = 1 << 20
-WINDOW_BYTES: Final = 4 << 20
 ALL_WINDOWS_BYTES: Final = 64 << 20
-RESEND_AFTER_S: Final = 2.0
+ASK_AFTER_S: Final = 1.0
+RESEND_AFTER_S: Final = 2.0  # of a transfer without chunks: an offer, or an empty body
 GIVE_UP_AFTER_S: Final = 20.0
 # Read and digested, or copied, in one turn of the loop: a few milliseconds.
 STEP_BYTES: Final = 4 << 20
@@ -116,8 +127,12 @@ class _Transfer:
     # The receiver is to read the ranges itself.
     is_offered: bool
     chunks: Iterator[bytes]
-    # A chunk that the link did not take, with its offset.
+    chunk_bytes: int = 0  # in which `chunks` reads; 0 if it has to be opened at `sent`
+    # A chunk that the link did not take: its plain size, and its bytes, which are fewer if compressed.
     held: tuple[int, bytes] | None = None
+    # The unacknowledged chunks, each with the offset of its end.
+    flights: deque[tuple[int, Flight]] = field(default_factory=deque)
+    asked: set[int] = field(default_factory=set)  # offsets of the unanswered empty chunks
     sent: int = 0
     acked: int = 0
     all_sent: bool = False
@@ -147,8 +162,9 @@ class _Preparing:
 class _Lane:
     """The transfers to one peer, in turn."""
 
+    pace: Pace
     turns: deque[int] = field(default_factory=deque)
-    out_bytes: int = 0
+    moved_at: float = -inf
 
 
 class Bulk:
@@ -161,6 +177,8 @@ class Bulk:
         send_chunk: sends parts to a peer's bulk inbox; False if the link takes no more now.
         refuse: says why an output of a stage of a job is not wanted from a peer, or "".
         is_beside: whether a peer is on this machine; None disables short-circuit reads.
+        is_far: whether a peer is on another machine, so that its link may be slow.
+        unpacks: whether a peer takes compressed chunks.
     """
 
     def __init__(
@@ -172,12 +190,17 @@ class Bulk:
         send_chunk: Callable[[NodeId, Sequence[bytes]], bool],
         refuse: Callable[[str, int, NodeId], str] = lambda _job, _stage, _sender: "",
         is_beside: Callable[[NodeId], bool] | None = None,
+        is_far: Callable[[NodeId], bool] = lambda _node: False,
+        unpacks: Callable[[NodeId], bool] = lambda _node: False,
     ) -> None:
         self._me = me
         self._session = session
         self._store = store
         self._send_chunk = send_chunk
         self._is_beside = is_beside
+        self._is_far = is_far
+        self._unpacks = unpacks
+        self._paces: dict[NodeId, Pace] = {}  # they outlast their lanes
         # Peers that share our host but cannot read our files, as in containers. They get no more offers.
         self._apart: set[NodeId] = set()
         self.inbound = Inbound(store, refuse, short_circuits=is_beside is not None)
@@ -296,8 +319,10 @@ class Bulk:
             heard_at=now,
             moved_at=now,
         )
-        self._rewind(self._transfers[self._number], 0)
-        self._lanes.setdefault(one.to, _Lane()).turns.append(self._number)
+        if one.to not in self._paces:
+            least = {} if self._is_far(one.to) else {"first_bytes": WINDOW_BYTES, "least_bytes": WINDOW_BYTES}
+            self._paces[one.to] = Pace(is_near=bool(least), **least)
+        self._lanes.setdefault(one.to, _Lane(self._paces[one.to])).turns.append(self._number)
 
     def _may_offer(self, to: NodeId, size: int, ranges: Sequence[FileRange]) -> bool:
         """Whether a peer is to read a transfer's bytes itself."""
@@ -328,16 +353,30 @@ class Bulk:
 
     def peer_is_gone(self, node: NodeId) -> list[BulkEvent]:
         """Give up all transfers to a peer that is dead or has left, and forget what came from it."""
-        events: list[BulkEvent] = [
-            SendFailed(tag=one.tag, reason="the peer is gone")
-            for one in self._unprepare(lambda one: one.to == node)
-        ]
-        for transfer in [one for one in self._transfers.values() if one.to == node]:
-            self._end(transfer)
-            events.append(SendFailed(tag=transfer.tag, reason="the peer is gone"))
         self.inbound.peer_is_gone(node)
         self._apart.discard(node)
-        return events
+        return self.give_up(node, "the peer is gone")
+
+    def give_up(self, node: NodeId, reason: str) -> list[BulkEvent]:
+        """Fail all transfers to a peer."""
+        tags = [one.tag for one in self._unprepare(lambda one: one.to == node)]
+        for transfer in [one for one in self._transfers.values() if one.to == node]:
+            self._end(transfer)
+            tags.append(transfer.tag)
+        self._paces.pop(node, None)
+        return [SendFailed(tag=tag, reason=reason) for tag in tags]
+
+    def probe(self, node: NodeId) -> None:
+        """Send a peer an empty chunk of no transfer, which any release answers with `Received`."""
+        self._ask(node, 0, 1)
+
+    def _ask(self, node: NodeId, number: int, offset: int) -> bool:
+        head: bytes = msgpack.packb([self._me, self._session, number, offset, ()])
+        return self._send_chunk(node, (head, b"", b""))
+
+    def graces_s(self) -> dict[NodeId, float]:
+        """Return the peers with transfers under way, and how long their chunks may delay a probe."""
+        return {node: lane.pace.grace_s for node, lane in self._lanes.items()}
 
     def pump(self, now: float) -> list[BulkEvent]:
         """Send what windows and links allow."""
@@ -365,31 +404,43 @@ class Bulk:
         if transfer.all_sent:
             return False
         if transfer.held is None:
-            if lane.out_bytes >= WINDOW_BYTES or self._out_bytes >= ALL_WINDOWS_BYTES:
+            if not lane.pace.has_room or self._out_bytes >= ALL_WINDOWS_BYTES:
                 return False
             if transfer.is_repair and not self.repairs.has_room(now):
                 return False
-            data = b"" if transfer.is_offered else next(transfer.chunks, b"")
-            transfer.held = (transfer.sent, data)
-        offset, data = transfer.held
-        first = transfer.header if offset == 0 else b""
+            transfer.held = (0, b"") if transfer.is_offered else self._read(transfer, lane.pace)
+        size, data = transfer.held
+        first = transfer.header if transfer.sent == 0 else b""
         places = transfer.ranges if transfer.is_offered else ()
         failpoint("push.chunk")
-        head: bytes = msgpack.packb([self._me, self._session, transfer.number, offset, places])
+        items = [self._me, self._session, transfer.number, transfer.sent, places]
+        head: bytes = msgpack.packb([*items, True] if len(data) < size else items)
         if not self._send_chunk(transfer.to, (head, first, data)):
             return None
         transfer.held = None
+        if not transfer.flights:
+            transfer.heard_at = now  # no answer was due before
         if transfer.is_offered:
             transfer.all_sent = True
             return True
-        transfer.sent += len(data)
-        lane.out_bytes += len(data)
-        self._out_bytes += len(data)
-        self.bytes_sent += len(data)
+        transfer.sent += size
+        flight = lane.pace.sent(len(first) + len(data), size, now)
+        transfer.flights.append((transfer.sent, flight))
+        self._out_bytes += flight.wire_bytes
+        self.bytes_sent += size
         if transfer.is_repair:
-            self.repairs.spend(len(data))
+            self.repairs.spend(size)
         transfer.all_sent = transfer.sent >= transfer.size
         return True
+
+    def _read(self, transfer: _Transfer, pace: Pace) -> tuple[int, bytes]:
+        """Return the plain size of a transfer's next chunk, and the bytes to send."""
+        if transfer.chunk_bytes != (size := min(CHUNK_BYTES, pace.chunk_bytes)):
+            transfer.chunk_bytes = size
+            transfer.chunks = read_ranges(_without(transfer.ranges, transfer.sent), size)
+        data = next(transfer.chunks, b"")
+        packed = pace.packed(data) if pace.is_slow and self._unpacks(transfer.to) else b""
+        return len(data), packed or data
 
     def receive(self, message: Answer, sender: NodeId, now: float) -> list[BulkEvent]:
         """Handle a reply from the receiver of a transfer."""
@@ -399,6 +450,8 @@ class Bulk:
         transfer.heard_at = now
         match message:
             case Stored(reason=reason, is_damaged=is_damaged):
+                if not reason:
+                    self._acknowledge(transfer, transfer.sent, now)
                 self._end(transfer)
                 if reason:
                     damaged = transfer.writer if is_damaged else 0
@@ -416,24 +469,33 @@ class Bulk:
                     # The receiver has the offer but reads offers in sequence, so this one may wait long.
                     transfer.moved_at = now
                 elif here > transfer.acked:
-                    transfer.moved_at = now
-                    self._credit(transfer, min(here, transfer.sent) - transfer.acked)
-                    transfer.acked = min(here, transfer.sent)
+                    self._acknowledge(transfer, min(here, transfer.sent), now)
                 elif here == 0 and transfer.acked:
                     self._rewind(transfer, 0)  # the receiver has lost what it had
+                elif here in transfer.asked:
+                    transfer.asked.remove(here)
+                elif here == transfer.acked and here < max(transfer.asked, default=0):
+                    self._rewind(transfer, here)
                 return self.pump(now)
 
     def tick(self, now: float) -> list[BulkEvent]:
-        """Retransmit after timeouts, and fail stalled transfers."""
+        """Ask about the transfers that are silent, and fail stalled ones."""
         events: list[BulkEvent] = []
         for transfer in list(self._transfers.values()):
-            if now - transfer.moved_at > GIVE_UP_AFTER_S:
+            lane = self._lanes[transfer.to]
+            if not transfer.flights and not transfer.all_sent:  # it waits for its turn
+                transfer.moved_at = max(transfer.moved_at, lane.moved_at)
+            silent_s = now - transfer.heard_at
+            if now - transfer.moved_at > GIVE_UP_AFTER_S + lane.pace.grace_s:
                 self._end(transfer)
                 events.append(SendFailed(tag=transfer.tag, reason="no answer"))
-            # A transfer with an empty body is fully sent at 0 bytes.
-            elif (transfer.sent or transfer.all_sent) and now - transfer.heard_at > RESEND_AFTER_S:
+            elif transfer.sent and (transfer.flights or transfer.all_sent):
+                if silent_s > ASK_AFTER_S and self._ask(transfer.to, transfer.number, transfer.sent):
+                    transfer.heard_at = now
+                    transfer.asked.add(transfer.sent)
+            elif transfer.all_sent and silent_s > RESEND_AFTER_S:
                 transfer.heard_at = now
-                self._rewind(transfer, transfer.acked)
+                self._rewind(transfer, 0)
         self.inbound.tick(now)
         return [*events, *self.pump(now)]
 
@@ -460,22 +522,32 @@ class Bulk:
 
     def _rewind(self, transfer: _Transfer, offset: int) -> None:
         """Begin again at a byte of the body."""
-        self._credit(transfer, transfer.sent - transfer.acked)
-        transfer.chunks = read_ranges(_without(transfer.ranges, offset), CHUNK_BYTES)
+        self._drop_flights(transfer)
+        transfer.asked.clear()
+        transfer.chunk_bytes = 0
         transfer.sent = transfer.acked = offset
         transfer.held = None
         transfer.all_sent = False
 
-    def _credit(self, transfer: _Transfer, count: int) -> None:
-        lane = self._lanes.get(transfer.to)
-        if lane is not None:
-            lane.out_bytes -= count
-            self._out_bytes -= count
+    def _acknowledge(self, transfer: _Transfer, offset: int, now: float) -> None:
+        lane = self._lanes[transfer.to]
+        transfer.acked = offset
+        transfer.moved_at = lane.moved_at = now
+        while transfer.flights and transfer.flights[0][0] <= offset:
+            _, flight = transfer.flights.popleft()
+            lane.pace.arrived(flight, now)
+            self._out_bytes -= flight.wire_bytes
+
+    def _drop_flights(self, transfer: _Transfer) -> None:
+        while transfer.flights:
+            _, flight = transfer.flights.popleft()
+            self._lanes[transfer.to].pace.dropped(flight)
+            self._out_bytes -= flight.wire_bytes
 
     def _end(self, transfer: _Transfer) -> None:
         del self._transfers[transfer.number]
         lane = self._lanes[transfer.to]
-        self._credit(transfer, transfer.sent - transfer.acked)
+        self._drop_flights(transfer)
         lane.turns.remove(transfer.number)
         if not lane.turns:
             del self._lanes[transfer.to]

@@ -36,7 +36,9 @@ from p2p.storage.file_ranges import FileRange, read_here
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import COPY_BYTES, ROW_COST_BYTES, DamagedSegment, parse_header
 from p2p.storage.store import Store, StoreFull
+from p2p.transfers.packing import unpack
 from p2p.transfers.short_circuit import parse_ranges
+from p2p.transport.interface import MAX_BULK_BYTES
 
 __all__ = ["Answer", "Inbound", "NotReadable", "Received", "Stored"]
 
@@ -132,7 +134,7 @@ class Inbound:
         """
         try:
             head, header, data = parts
-            sender, session, number, offset, rows = msgpack.unpackb(head)
+            sender, session, number, offset, rows, *more = msgpack.unpackb(head)
             if not (isinstance(sender, str) and len(sender) <= 64):
                 return []
             if any(type(value) is not int or value < 0 for value in (session, number, offset)):
@@ -140,6 +142,10 @@ class Inbound:
             places = parse_ranges(rows) if rows else []
         except (ValueError, TypeError, msgpack.UnpackException):
             return []
+        if more[:1] == [True]:
+            data = memoryview(unpack(data, MAX_BULK_BYTES))
+            if not data:
+                return []
         key = (NodeId(sender), session, number)
         if key in self._finished:
             return [(key[0], self._finished[key])]

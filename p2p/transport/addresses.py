@@ -12,7 +12,7 @@ import socket
 
 from msgspec import Struct
 
-from membership.view import Member
+from membership.view import BULK_PORT_META, Member
 from p2p.errors import BadAddress, NameNotResolved
 
 __all__ = [
@@ -27,7 +27,6 @@ __all__ = [
 ]
 
 DEFAULT_PORT = 7700
-BULK_PORT_META = "bulk"  # in a member's meta: the port of its inbox for data, at the same host
 
 _HOST = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,253}[A-Za-z0-9.])?")
 

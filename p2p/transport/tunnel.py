@@ -29,7 +29,7 @@ from p2p.errors import NoPeerReached
 if TYPE_CHECKING:
     from subprocess import Popen
 
-__all__ = ["choose", "endpoint_for"]
+__all__ = ["choose", "endpoint_for", "is_tunnelled"]
 
 LOGIN_LIMIT_S = 120.0  # a person may have to type a password
 FORWARD_LIMIT_S = 10.0
@@ -150,6 +150,11 @@ def choose(host: str, ring: str | None = None) -> None:
         _tunnels.pop(ring).close()
     if host:
         _tunnels.setdefault(ring, _Tunnel(host))
+
+
+def is_tunnelled(ring: str) -> bool:
+    """Whether clients reach the ring with this public key through an SSH host."""
+    return ring in _tunnels or None in _tunnels
 
 
 def endpoint_for(ring: str, address: str) -> str:

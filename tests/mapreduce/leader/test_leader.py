@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 import pytest
 from msgspec.structs import replace
 
+from mapreduce.copies.closed_ports import CLOSED
 from mapreduce.copies.placement import FAILING
 from mapreduce.leader.leader import Leader, LeaderPhase
 from mapreduce.protocol import effects as e
@@ -14,7 +15,7 @@ from mapreduce.protocol import messages as m
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import AttemptResult
 from mapreduce.protocol.record import Failure
-from membership.view import NodeId, Status
+from membership.view import NodeId, Status, View
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan, plan_with, step
 
 A, B, C = (node(number) for number in range(3))
@@ -71,6 +72,17 @@ def test_until_the_record_names_it_a_leader_answers_nobody() -> None:
     leader = swarm.leader()
     assert leader.receive(m.AskFate(job=JOB), B, swarm.now) == []
     assert leader.waiting_for == "waiting for the job's group to agree on a leader"
+
+
+def test_a_worker_whose_data_port_closes_is_named_and_loses_its_attempts_for_good() -> None:
+    swarm, leader = leading()
+    seat = leader._peers.get(B)
+    assert seat is not None
+    assert seat.attempts
+    members = [replace(one, meta=((CLOSED, A),)) if one.id == B else one for one in swarm.view]
+    assert "warning n1" in events(leader.on_view(View.of(members), swarm.now))
+    swarm.run_for(3 * CONFIG.beat_s)  # the worker reports them again
+    assert not seat.attempts
 
 
 def test_what_an_earlier_process_of_a_worker_says_does_not_count_and_a_later_one_has_nothing() -> None:

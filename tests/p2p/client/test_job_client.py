@@ -22,6 +22,7 @@ from p2p.client.results import FETCH_ROUNDS, ResultGone
 from p2p.client.submission import SubmitClient
 from p2p.errors import NoPeerReached
 from p2p.messages import jobs as q
+from p2p.transfers.pace import Pace
 from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES
 
 A, B, C = "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"
@@ -39,6 +40,7 @@ class ScriptedClient(SubmitClient):
         self._addresses, self._unresolved = list(peers), {}
         self._failed, self._number, self._timeout_s = {}, 0, 1.0
         self._beside = dict.fromkeys(peers, False)
+        self._paces, self._silent, self._unpacking, self._sizes = {}, set(), set(), {}
         self._waiting: list[Any] = []
         self.asked: list[tuple[str, Any]] = []
 
@@ -53,6 +55,9 @@ class ScriptedClient(SubmitClient):
     def _arrived(self, timeout_s: float) -> list[Any]:
         messages, self._waiting = self._waiting, []
         return messages
+
+    def _pace(self, address: str, *, is_inward: bool = False) -> Pace:
+        return self._paces.setdefault((address, is_inward), Pace(is_near=True))
 
     def _let_pass(self, seconds: float) -> None:
         pass

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from mapreduce.specs.spec import InputSplit, JobCode, JobPlan, JobSpec, StepPlan
-from p2p.client.submission import SubmissionRefused, SubmitClient
+from p2p.client.submission import SubmissionRefused
 from p2p.jobs.submissions import OpenSubmissions
 from p2p.jobs.vetting import FILES_PER_S, RESERVED_S, VET_LIMIT_S, extra_time_s
 from p2p.messages import jobs as q
 from p2p.messages.specs import pack_spec, spec_digest
+from tests.p2p.client.test_job_client import ScriptedClient
 from tests.p2p.jobs.test_submissions import NODES, VIEW
 from tests.p2p.peer.test_peer_engine import JOB, Talking
 
@@ -45,8 +45,6 @@ def test_the_id_stays_reserved_for_as_long(tmp_path: Path) -> None:
 
 
 def test_a_client_stops_sending_to_a_peer_that_acknowledges_nothing() -> None:
-    client: Any = SimpleNamespace(
-        ask=lambda *_: q.Uploaded(number=0, upload="", received=0), _addresses=["a"]
-    )
+    client = ScriptedClient({"a": lambda upload: [q.Uploaded(number=upload.number, upload="", received=0)]})
     with pytest.raises(SubmissionRefused, match="does not accept the upload"):
-        SubmitClient._uploaded(client, b"spec", q.Submit(number=0, nonce="", spec=b""))
+        client._uploaded(b"spec", q.Submit(number=0, nonce="", spec=b""))

@@ -10,6 +10,7 @@ Use:
     python -m tools.chaos upgrade --peers 5 --jobs 20
     python -m tools.chaos load --jobs 500 --kills 2
     python -m tools.chaos machines --rounds 20 --ways kill,cut
+    python -m tools.chaos networks --ways slow,drop
 """
 
 from __future__ import annotations
@@ -201,6 +202,16 @@ def _machines(arguments: Sequence[str], directory: Path, tell: Callable[[object]
     return wrong
 
 
+def _networks(arguments: Sequence[str], directory: Path, tell: Callable[[object], None]) -> int:
+    from tools.chaos.drills.networks import WAYS, run_trial
+    from tools.chaos.injectors.hosts import why_not
+
+    seed, rounds, ways = _chosen("networks", "ways", WAYS, arguments)
+    if reason := why_not():
+        raise Skipped(reason)
+    return _told((run_trial(directory / way, way, seed + n) for n in range(rounds) for way in ways), tell)
+
+
 DRILLS = {
     "failpoints": Drill(text="every named moment of a job's life with every fault", run=_failpoints),
     "split": Drill(text="the ring is cut in two in the midst of a job, and heals", run=_split),
@@ -211,6 +222,7 @@ DRILLS = {
     "hostile": Drill(text="user code does the worst, beside an innocent job", run=_hostile),
     "load": Drill(text="many jobs at one moment through one address, while peers are killed", run=_load),
     "machines": Drill(text="peers that share no files lose or gain a machine; needs root", run=_machines),
+    "networks": Drill(text="separate machines with slow links or a closed port; needs root", run=_networks),
     "upgrade": Drill(text="peers change to a later release one by one, while jobs run", run=_upgrade),
 }
 

@@ -36,7 +36,7 @@ from tools.chaos.chaos_peer import PeerWouldNotStart
 from tools.chaos.injectors.hosts import LAPTOP, Host, Hosts
 from tools.chaos.workloads import JOBS, Expected, Workload, expected_of, parts_of
 
-__all__ = ["WAYS", "Machines", "Round"]
+__all__ = ["JOB_LIMIT_S", "WAYS", "Machines", "Ring", "Round"]
 
 WAYS = ("kill", "cut", "unplug", "joiner")
 MAP_TASKS = 24
@@ -86,7 +86,7 @@ class Machines:
         """Run a round; its number, from 0, decides which peer is lost."""
         found, directory = Round(way), self._directory / f"round-{number}"
         with Hosts(directory) as hosts:
-            ring = _Ring(hosts)
+            ring = Ring(hosts)
             other_text = self._text.replace("w", "x")
             for index in range(self._peers):
                 ring.add(index, self._text if way == "joiner" else other_text)
@@ -99,7 +99,7 @@ class Machines:
         shutil.rmtree(directory)
         return found
 
-    def _run_job(self, ring: _Ring, number: int, found: Round, other_text: str) -> None:
+    def _run_job(self, ring: Ring, number: int, found: Round, other_text: str) -> None:
         job, first = f"{self._rng.getrandbits(128):032x}", next(iter(ring.peers))
         ring.await_members()
         ring.command(first, "put", "napping.py", "kept")
@@ -134,7 +134,7 @@ class Machines:
         return [complaint for complaint, holds in claims.items() if not holds]
 
 
-class _Ring:
+class Ring:
     """The laptop and the peers of one round, by node id."""
 
     def __init__(self, hosts: Hosts) -> None:

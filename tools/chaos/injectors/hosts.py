@@ -98,7 +98,7 @@ class Hosts:
     def __init__(self, directory: Path) -> None:
         self.home, self.keys, self._disks = directory / "home", directory / "keys", directory / "disks"
         self.home.mkdir(parents=True)
-        self._network = Namespaces(directory)
+        self.network = Namespaces(directory)
         self._numbers: list[int] = []
         self._processes: list[subprocess.Popen[bytes]] = []
 
@@ -109,7 +109,7 @@ class Hosts:
         for process in self._processes:
             with process:
                 process.kill()
-        self._network.close()
+        self.network.close()
 
     def add(self, number: int) -> Host:
         """Make a machine for a peer, or the `LAPTOP`."""
@@ -118,7 +118,7 @@ class Hosts:
         (disk / "boot_id").write_text(f"{uuid.uuid4()}\n")
         shutil.copytree(self.keys, disk / "keys")
         self._numbers.append(number)
-        place = None if number == LAPTOP else self._network.place(number)
+        place = None if number == LAPTOP else self.network.place(number)
         arguments = (str(disk), str(self.home), str(self._disks), f"host-{number}")
         prefix = (*(place.prefix if place else ()), "unshare", "--mount", "--uts", "sh", "-c", _ENTER, "sh")
         return Host(
@@ -179,12 +179,12 @@ class Hosts:
 
     def separate(self, one: Host, other: Host) -> None:
         """Drop every packet between two machines."""
-        self._network.block(one.number, other.number)
-        self._network.block(other.number, one.number)
+        self.network.block(one.number, other.number)
+        self.network.block(other.number, one.number)
 
     def cut_off(self, host: Host) -> None:
         """Drop every packet from and to a machine, silently and for good."""
         for other in self._numbers:
             if other != host.number:
-                self._network.block(host.number, other)
-                self._network.block(other, host.number)
+                self.network.block(host.number, other)
+                self.network.block(other, host.number)

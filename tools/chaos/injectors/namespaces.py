@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import json
 import os
 import shutil
 import subprocess
@@ -98,7 +99,7 @@ class Namespaces(Links):
         return f"{self._tag}-clients"
 
     def _peer(self, number: int) -> str:
-        return f"{self._tag}-{number}"
+        return self._clients if number == CLIENTS else f"{self._tag}-{number}"
 
     # ---- surroundings ----------------------------------------------------------------------------------
 
@@ -152,6 +153,20 @@ class Namespaces(Links):
         if bytes_per_s:
             self._slowed.add(number)
 
+    def close_data_port(self, source: int, target: int, *, rejects: bool) -> None:
+        """Drop, or reject, what one peer sends to another's data port."""
+        verdict = "prohibit" if rejects else "blackhole"
+        _ip("-n", self._router, "rule", "add", *_to_data_port(source, target), "type", verdict)
+
+    def open_data_port(self, source: int, target: int) -> None:
+        """Undo `close_data_port`."""
+        _ip("-n", self._router, "rule", "del", *_to_data_port(source, target))
+
+    def sent_bytes(self, number: int) -> int:
+        """Return what a peer, or the clients, have sent so far, with headers."""
+        (device,) = json.loads(_run("ip", "-n", self._router, "-j", "-s", "link", "show", f"v{number}"))
+        return int(device["stats64"]["rx"]["bytes"])
+
     # ---- inside ----------------------------------------------------------------------------------------
 
     def _make(self, name: str) -> None:
@@ -204,6 +219,10 @@ def _address(number: int) -> str:
     return f"{NETWORK}.{number}.2"
 
 
+def _to_data_port(source: int, target: int) -> tuple[str, ...]:
+    return ("from", _address(source), "to", _address(target), "ipproto", "tcp", "dport", str(PORT + 1))
+
+
 def _forward(namespace: str) -> None:
     """Let a namespace pass packets on."""
     _ip("netns", "exec", namespace, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
@@ -213,7 +232,8 @@ def _ip(*words: str) -> None:
     _run("ip", *words)
 
 
-def _run(*words: str) -> None:
+def _run(*words: str) -> str:
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     if done.returncode:
         raise FaultUnavailable(f"`{' '.join(words)}`: {done.stderr.strip() or done.returncode}")
+    return done.stdout

@@ -269,6 +269,7 @@ def install(interception: Interception, kernel: Kernel, network: Network) -> Non
         (runner, "Peer", peer),
         (runner, "raise_descriptor_limit", lambda: None),
         (runner, "keep_freed_memory", lambda: True),
+        (client, "is_this_machine", lambda address: address.rpartition(":")[0] == here().name),
         (results, "is_this_machine", lambda address: address.rpartition(":")[0] == here().name),
     ):
         interception.replace(where, name, value)

@@ -1,0 +1,179 @@
+"""Sends the blocks of a file to their first holders, at the pace of each link.
+
+Theory
+------
+Two blocks are under way at a time, in chunks whose size and number follow the link (`p2p.transfers.pace`).
+A peer answers every chunk with the bytes it has, and repeats the chunk's number. Chunks arrive in order, so:
+
+=====================================================  ==============================================
+event                                                  the client
+=====================================================  ==============================================
+no answer for `NUDGE_S`                                sends an empty chunk behind the others
+an answer has fewer bytes than its chunk ended at      resends from there: a chunk was lost
+an answer has the number of copies                     is done with the block
+a refusal, or nothing from the peer for `SILENCE_S`    starts over at the block's next place
+=====================================================  ==============================================
+
+So a connection that loses nothing carries nothing twice. A silent peer is tried last for later blocks.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections import deque
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from p2p.bounds import CHUNK_BYTES
+from p2p.client.connection import VIA_HINT, Client
+from p2p.errors import NoPeerReached
+from p2p.messages import files as f
+from p2p.reasons import FileReason
+from p2p.transfers.pace import Flight
+
+__all__ = ["Block", "BlockSender", "NoRoom"]
+
+BLOCKS_AT_A_TIME = 2
+NUDGE_S = 1.0
+SILENCE_S = 4.0
+
+
+class NoRoom(Exception):
+    """No place took a block, and one of them had no room for it."""
+
+
+@dataclass(slots=True)
+class Block:
+    """A block on its way."""
+
+    number: int
+    header: bytes
+    body: bytes
+    places: deque[str] = field(default_factory=deque)
+    upload: str = ""
+    address: str = ""
+    sent: int = 0
+    # (question number, offset of its end, flight unless it is empty) of each unanswered chunk.
+    flights: deque[tuple[int, int, Flight | None]] = field(default_factory=deque)
+    nudged_at: float = 0.0
+    reasons: list[str] = field(default_factory=list)
+    full: str = ""  # the error from a peer that has no room
+
+
+class BlockSender(Client):
+    """A client that sends blocks; see `Client` for its arguments."""
+
+    def _sent(
+        self, reading: Iterator[Block], places: Sequence[tuple[str, ...]], blocks: int, copies: int
+    ) -> Iterator[tuple[int, int]]:
+        """Send all blocks; yields (bytes, copies) of each that has all the copies that it gets.
+
+        Raises:
+            NoRoom, NoPeerReached: no peer takes a block.
+        """
+        under_way: dict[str, Block] = {}
+        heard_at: dict[str, float] = {}  # by address, since blocks share a connection
+        everybody = list(dict.fromkeys(address for row in places for address in row))
+        try:
+            while True:
+                while len(under_way) < BLOCKS_AT_A_TIME and (block := next(reading, None)) is not None:
+                    block.upload = secrets.token_hex(20)
+                    block.places.extend(self._silent_last(dict.fromkeys((*places[block.number], *everybody))))
+                    self._to_next_place(block, heard_at)
+                    under_way[block.upload] = block
+                if not under_way:
+                    return
+                self._feed(list(under_way.values()), blocks, copies)
+                for message in self._arrived(NUDGE_S / 4):
+                    if isinstance(message, f.BlockPut) and message.upload in under_way:
+                        block = under_way[message.upload]
+                        if self._is_stored(block, message, heard_at):
+                            del under_way[block.upload]
+                            yield len(block.body), message.copies
+                for block in [one for one in under_way.values() if self._is_silent(one.address, heard_at)]:
+                    block.reasons.append(f"{block.address} does not answer")
+                    self._silent.add(block.address)
+                    self._to_next_place(block, heard_at)
+        finally:
+            for block in under_way.values():
+                self._rewind(block, 0)
+
+    def _is_silent(self, address: str, heard_at: dict[str, float]) -> bool:
+        limit_s = SILENCE_S + self._pace(address).grace_s
+        return address in self._failed or time.monotonic() - heard_at[address] > limit_s
+
+    def _is_stored(self, block: Block, answer: f.BlockPut, heard_at: dict[str, float]) -> bool:
+        """Take an answer, and return whether the block has its copies."""
+        now = heard_at[block.address] = block.nudged_at = time.monotonic()
+        self._silent.discard(block.address)
+        if answer.reason:
+            if block.flights and answer.number < block.flights[0][0]:
+                return False  # a former place refuses each chunk that it got
+            block.reasons.append(answer.reason)
+            if answer.code is FileReason.FULL:
+                block.full = answer.reason
+            self._to_next_place(block, heard_at)
+            return False
+        while block.flights and block.flights[0][0] <= answer.number:
+            _, end, flight = block.flights[0]
+            (self._unpacking.add if answer.unpacks else self._unpacking.discard)(block.address)
+            if answer.received < end:
+                self._rewind(block, answer.received)
+                break
+            block.flights.popleft()
+            if flight is not None:
+                self._pace(block.address).arrived(flight, now)
+        if answer.copies:
+            self._rewind(block, 0)
+        return bool(answer.copies)
+
+    def _feed(self, under_way: Sequence[Block], blocks: int, copies: int) -> None:
+        """Send what the windows allow, and ask about the blocks that get no answer."""
+        for block in under_way:
+            pace = self._pace(block.address)
+            while block.sent < len(block.body) and pace.has_room:
+                data = block.body[block.sent : block.sent + min(CHUNK_BYTES, pace.chunk_bytes)]
+                self._send_chunk(block, data, blocks, copies)
+            if block.sent and time.monotonic() - block.nudged_at > NUDGE_S:
+                self._send_chunk(block, b"", blocks, copies)
+
+    def _send_chunk(self, block: Block, data: bytes, blocks: int, copies: int) -> None:
+        pace = self._pace(block.address)
+        packed = pace.packed(data) if block.address in self._unpacking else b""
+        question = f.PutBlock(
+            number=0,
+            upload=block.upload,
+            header=block.header if block.sent == 0 else b"",
+            offset=block.sent,
+            data=b"" if packed else data,
+            blocks=blocks,
+            copies=copies,
+            packed=packed,
+        )
+        question = self._numbered(question)
+        self._send(block.address, question)
+        block.sent += len(data)
+        block.nudged_at = time.monotonic()
+        flight = pace.sent(len(packed or data), len(data), block.nudged_at) if data else None
+        block.flights.append((question.number, block.sent, flight))
+
+    def _rewind(self, block: Block, offset: int) -> None:
+        for _, _, flight in block.flights:
+            if flight is not None:
+                self._pace(block.address).dropped(flight)
+        block.flights.clear()
+        block.sent = offset
+
+    def _to_next_place(self, block: Block, heard_at: dict[str, float]) -> None:
+        self._rewind(block, 0)
+        if not block.places:
+            if block.full:
+                raise NoRoom(f"no peer has room for block {block.number}: {block.full}")
+            reasons = "; ".join(dict.fromkeys(block.reasons))
+            hint = f"; {VIA_HINT}" if block.address in self._silent else ""
+            raise NoPeerReached(f"no peer takes block {block.number} ({reasons}){hint}")
+        block.address = block.places.popleft()
+        self._learn(block.address)
+        self._failed.pop(block.address, None)
+        heard_at[block.address] = block.nudged_at = time.monotonic()

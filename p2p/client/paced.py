@@ -1,0 +1,135 @@
+"""Reads a part and uploads a spec at the pace of the link (`p2p.transfers.pace`).
+
+Neither repeats a request on a connection that answers. A peer of release 0.2 ignores the size that is asked
+for and sends whole chunks; its first answer shows that, so it is asked once before it is asked ahead.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from typing import Any
+
+import xxhash
+from msgspec.structs import replace
+
+from p2p.client.connection import RENEW_S, SILENCE_S, Client
+from p2p.messages import jobs as q
+from p2p.transfers.pace import SLOWEST_BYTES_PER_S, Flight
+from p2p.transfers.packing import unpack
+
+__all__ = ["PacedClient", "bytes_of"]
+
+MAX_UPLOAD_SETBACKS = 20
+# A submission is repeated every second, so over a network only a spec this small travels in it.
+REPEATED_SPEC_BYTES = 16 << 10
+
+
+def bytes_of(chunk: q.PartChunk) -> bytes:
+    """Return a chunk's plain bytes; b"" if it is malformed."""
+    return unpack(chunk.packed, q.CHUNK_BYTES) if chunk.packed else chunk.data
+
+
+class PacedClient(Client):
+    """A client that moves parts and specs; see `Client` for its arguments."""
+
+    def _read_from(
+        self, address: str, job: str, row: q.PartRow, write: Callable[[bytes], Any]
+    ) -> bool | None:
+        """Fetch a part from one holder; False if it does not have it whole, None if it falls silent."""
+        digest, pace = xxhash.xxh3_128(), self._pace(address, is_inward=True)
+        self._failed.pop(address, None)
+        asked, done = 0, 0
+        waiting: dict[int, tuple[int, Flight]] = {}  # by question: the offset, and the plain bytes asked for
+        arrived: dict[int, bytes] = {}
+        heard_at, has_answered = time.monotonic(), False
+        if not pace.is_near and not self._sizes.get(address):
+            # The empty answer shows that the holder is there, and that a whole chunk is worth the wait.
+            self._send(address, self._numbered(_read(job, row, row.size_bytes, 0, may_pack=False)))
+        try:
+            while done < row.size_bytes:
+                while asked < row.size_bytes and pace.has_room and (address in self._sizes or not waiting):
+                    size = (
+                        min(q.CHUNK_BYTES, pace.chunk_bytes)
+                        if self._sizes.get(address, True)
+                        else q.CHUNK_BYTES
+                    )
+                    question = self._numbered(_read(job, row, asked, size, may_pack=pace.is_slow))
+                    size = min(size, row.size_bytes - asked)
+                    waiting[question.number] = asked, pace.sent(size, size, time.monotonic())
+                    self._send(address, question)
+                    asked += size
+                for message in self._arrived(RENEW_S / 4):
+                    has_answered = True
+                    if not isinstance(message, q.PartChunk) or message.number not in waiting:
+                        continue
+                    heard_at = time.monotonic()
+                    offset, flight = waiting.pop(message.number)
+                    pace.arrived(flight, heard_at)
+                    data, size = bytes_of(message), flight.plain_bytes
+                    if not message.is_here or not size <= len(data) <= row.size_bytes - offset:
+                        return False  # nothing more would come of what is lacking
+                    if offset + size < row.size_bytes and size < q.CHUNK_BYTES:
+                        self._sizes[address] = len(data) == size
+                    if asked == offset + size:
+                        asked, size = offset + len(data), len(data)
+                    arrived[offset] = data[:size]
+                while done in arrived:
+                    data = arrived.pop(done)
+                    digest.update(data)
+                    write(data)
+                    done += len(data)
+                    heard_at = time.monotonic()  # the writer may have blocked
+                grace_s = pace.grace_s
+                if has_answered and not pace.is_near and not self._sizes.get(address):
+                    grace_s = q.CHUNK_BYTES / SLOWEST_BYTES_PER_S
+                if address in self._failed or time.monotonic() - heard_at > SILENCE_S + grace_s:
+                    self._silent.add(address)
+                    return None
+        finally:
+            for _, flight in waiting.values():
+                pace.dropped(flight)
+        self._silent.discard(address)
+        return digest.digest() == row.digest
+
+    def _needs_upload(self, spec: bytes) -> bool:
+        """Whether a spec is to be uploaded before it is submitted."""
+        if len(spec) > q.INLINE_SPEC_BYTES:
+            return True
+        return len(spec) > REPEATED_SPEC_BYTES and not self._pace(self._addresses[0]).is_near
+
+    def _upload(self, spec: bytes) -> str:
+        """Upload a spec to the first peer that answers; return its name there, or "" if it is not kept."""
+        name = os.urandom(16).hex()
+        offset = setbacks = 0
+        while offset < len(spec) and setbacks <= MAX_UPLOAD_SETBACKS:
+            address = self._addresses[0]
+            pace = self._pace(address)
+            data = spec[offset : offset + min(q.CHUNK_BYTES, pace.window_bytes)]
+            packed = pace.packed(data) if address in self._unpacking else b""
+            upload = q.Upload(
+                number=0, upload=name, offset=offset, size_bytes=len(spec), data=b"" if packed else data
+            )
+            flight = pace.sent(len(packed or data), len(data), time.monotonic())
+            try:
+                answer = self.ask(replace(upload, packed=packed), q.Uploaded, more_s=pace.grace_s)
+            finally:
+                pace.arrived(flight, time.monotonic())
+            (self._unpacking.add if answer.unpacks else self._unpacking.discard)(self._addresses[0])
+            # Another peer than before has nothing of it: it is sent from the beginning.
+            setbacks += answer.received <= offset
+            offset = answer.received
+        return name if offset >= len(spec) else ""
+
+
+def _read(job: str, row: q.PartRow, offset: int, size: int, *, may_pack: bool) -> q.ReadPart:
+    return q.ReadPart(
+        number=0,
+        job=job,
+        stage=row.stage,
+        attempt=row.attempt,
+        offset=offset,
+        most_bytes=size,
+        may_pack=may_pack,
+    )

@@ -1,0 +1,139 @@
+"""Fits the window, the chunk size and compression to the speed of one link.
+
+Theory
+------
+TCP fills every queue on a slow path with whatever it is given. Pings and votes then wait behind the data,
+and the peer looks dead. So senders keep in flight only what the link delivers in its base round trip plus
+`QUEUE_S`. Like LEDBAT (RFC 6817), this controls delay instead of loss.
+
+Each acknowledged chunk is a sample: the bytes delivered during its round trip. The window moves towards the
+size that fits that rate, by at most the chunk's size, so it at most doubles in a round trip:
+
+round trip                            window
+------------------------------------  -----------------------------------------------------------------
+within base + `QUEUE_S`               grows, if the sample supports that; an idle link keeps its window
+longer                                shrinks
+longer, with the window at its least  the delay is not ours, so the base rises, up to `OTHERS_DELAY_S`
+
+A chunk is a quarter of the window. Progress thus shows several times a second at any speed, and timeouts
+need not know the rate. Only a link that slows down suddenly has large chunks in flight (`grace_s`).
+
+Chunks are compressed while the link delivers fewer plain bytes than `CODEC_BYTES_PER_S`.
+
+Pure: no clock, socket, file or process.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from p2p.transfers.packing import pack
+
+__all__ = ["WINDOW_BYTES", "Flight", "Pace"]
+
+WINDOW_BYTES: Final = 4 << 20
+FIRST_WINDOW_BYTES: Final = 16 << 10
+LEAST_WINDOW_BYTES: Final = 8 << 10
+LEAST_CHUNK_BYTES: Final = 4 << 10
+QUEUE_S: Final = 0.25  # half of the LAN profile's probe timeout
+OTHERS_DELAY_S: Final = 0.5
+LONGEST_BASE_S: Final = 1.0
+SLOWEST_BYTES_PER_S: Final = 64 << 10
+CODEC_BYTES_PER_S: Final = 100 << 20  # a third of zstd's level 1 on text, as the sender has other work
+SKIPPED_CHUNKS: Final = 7  # not compressed after one that did not shrink
+
+
+@dataclass(frozen=True, slots=True)
+class Flight:
+    """A chunk that has not been acknowledged, and what the link had delivered when it was sent."""
+
+    wire_bytes: int
+    plain_bytes: int
+    sent_at: float
+    wire_before: int
+    plain_before: int
+
+
+class Pace:
+    """The flow of chunks over one link, in one direction.
+
+    Args:
+        is_near: the other end is on this machine, so nothing is compressed.
+        first_bytes: the window to begin with.
+        least_bytes: the smallest window.
+    """
+
+    def __init__(
+        self, *, is_near: bool, first_bytes: int = FIRST_WINDOW_BYTES, least_bytes: int = LEAST_WINDOW_BYTES
+    ) -> None:
+        self.is_near = is_near
+        self.window_bytes = first_bytes
+        self.out_bytes = 0
+        self._least_bytes = least_bytes
+        self._base_s = LONGEST_BASE_S
+        self._wire_delivered = self._plain_delivered = 0
+        self._plain_bytes_per_s = 0.0
+        self._skipped = 0
+
+    @property
+    def has_room(self) -> bool:
+        """Whether another chunk may be sent."""
+        return self.out_bytes < self.window_bytes
+
+    @property
+    def chunk_bytes(self) -> int:
+        """The plain size of the next chunk, a power of two."""
+        return max(LEAST_CHUNK_BYTES, 1 << (self.window_bytes // 4).bit_length() - 1)
+
+    @property
+    def grace_s(self) -> float:
+        """How long one chunk in flight may take if the link has just become very slow."""
+        return 0.0 if self.is_near else min(self.out_bytes, self.chunk_bytes) / SLOWEST_BYTES_PER_S
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether compression pays."""
+        return not self.is_near and self._plain_bytes_per_s < CODEC_BYTES_PER_S
+
+    def packed(self, data: bytes) -> bytes:
+        """Return a chunk compressed, or b"" if it is better sent as it is."""
+        if not self.is_slow or len(data) < LEAST_CHUNK_BYTES // 4:
+            return b""
+        if self._skipped:
+            self._skipped -= 1
+            return b""
+        packed = pack(data)
+        self._skipped = 0 if packed else SKIPPED_CHUNKS
+        return packed
+
+    def sent(self, wire_bytes: int, plain_bytes: int, now: float) -> Flight:
+        """Count a chunk as in flight, until it is given to `arrived` or `dropped`."""
+        self.out_bytes += wire_bytes
+        return Flight(wire_bytes, plain_bytes, now, self._wire_delivered, self._plain_delivered)
+
+    def dropped(self, flight: Flight) -> None:
+        """Forget a chunk that was lost or is not awaited any more."""
+        self.out_bytes -= flight.wire_bytes
+
+    def arrived(self, flight: Flight, now: float) -> None:
+        """Adapt to a chunk's acknowledgement."""
+        self.out_bytes -= flight.wire_bytes
+        self._wire_delivered += flight.wire_bytes
+        self._plain_delivered += flight.plain_bytes
+        trip_s = max(now - flight.sent_at, 1e-4)
+        if flight.plain_bytes >= self.chunk_bytes // 2:  # a small chunk measures only latency
+            rate = (self._plain_delivered - flight.plain_before) / trip_s
+            self._plain_bytes_per_s = max(rate, 0.9 * self._plain_bytes_per_s)
+        self._base_s = min(self._base_s, trip_s)
+        wanted_s = self._base_s + QUEUE_S
+        window = self.window_bytes
+        fitting = int((self._wire_delivered - flight.wire_before) * wanted_s / trip_s)
+        if trip_s <= wanted_s:
+            # A token bucket passes a burst at once, so only a window that is in use may grow.
+            fitting = min(fitting, 4 * (self._wire_delivered - flight.wire_before))
+            self.window_bytes = max(window, min(fitting, window + flight.wire_bytes, WINDOW_BYTES))
+        elif window > self._least_bytes:
+            self.window_bytes = min(window, max(fitting, window - flight.wire_bytes, self._least_bytes))
+        else:
+            self._base_s = max(self._base_s, min(trip_s, OTHERS_DELAY_S))

@@ -1,0 +1,126 @@
+"""A client moves blocks, parts and specs over slow links, to peers of this release and of 0.2."""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+import xxhash
+from msgspec.msgpack import encode
+
+from p2p.client.block_sending import SILENCE_S, Block, BlockSender
+from p2p.client.paced import PacedClient
+from p2p.errors import NoPeerReached
+from p2p.jobs.uploads import Uploads
+from p2p.messages import files as f
+from p2p.messages import jobs as q
+from p2p.transfers.pace import Pace
+from p2p.transfers.packing import pack, unpack
+from tests.p2p.slow_link import MBIT, SlowLink
+
+TEXT = random.Random(1).randbytes(600_000).hex().encode()
+ROW = q.PartRow(
+    part=0, stage=0, attempt=1, digest=xxhash.xxh3_128_digest(TEXT), size_bytes=len(TEXT), holders=("a",)
+)
+
+
+class Holder:
+    """A peer that takes blocks and specs, and has `TEXT` as a part."""
+
+    def __init__(self, mbit: float, *, is_new: bool = True) -> None:
+        self.up, self.down = SlowLink(mbit * MBIT), SlowLink(mbit * MBIT)
+        self.is_new, self.uploads = is_new, Uploads()
+        self.blocks: dict[str, bytes] = {}
+        self.loses: Callable[[Any], bool] = lambda _message: False
+
+    def answer(self, message: Any) -> Any:
+        if isinstance(message, q.Upload):
+            return self.uploads.take(message, 0.0)
+        if isinstance(message, q.ReadPart):
+            data = TEXT[message.offset :][: message.most_bytes if self.is_new else q.CHUNK_BYTES]
+            packed = pack(data) if self.is_new and message.may_pack else b""
+            return q.PartChunk(number=message.number, offset=0, data=b"" if packed else data, packed=packed)
+        here = self.blocks.get(message.upload, b"")
+        if message.offset == len(here):
+            here += unpack(message.packed, q.CHUNK_BYTES) if self.is_new and message.packed else message.data
+        self.blocks[message.upload] = here
+        return f.BlockPut(
+            number=message.number,
+            upload=message.upload,
+            received=len(here),
+            copies=int(here == TEXT),
+            unpacks=self.is_new,
+        )
+
+
+class Linked(BlockSender, PacedClient):
+    """A client whose clock advances while it waits."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, **peers: Holder) -> None:
+        self.now, self.peers = 0.0, peers
+        monkeypatch.setattr(time, "monotonic", lambda: self.now)
+        self._addresses, self._unresolved, self._failed = list(peers), {}, {}
+        self._number, self._timeout_s = 0, 3.0
+        self._paces, self._silent, self._unpacking, self._sizes = {}, set(), set(), {}
+
+    def _pace(self, address: str, *, is_inward: bool = False) -> Pace:
+        return self._paces.setdefault((address, is_inward), Pace(is_near=False))
+
+    def _send(self, address: str, message: Any) -> None:
+        self.peers[address].up.send(message, len(encode(message)), self.now)
+
+    def _arrived(self, _timeout_s: float) -> list[Any]:
+        self.now += 0.02
+        for peer in self.peers.values():
+            for message in peer.up.arrived(self.now):
+                if not peer.loses(message):
+                    answer = peer.answer(message)
+                    peer.down.send(answer, len(encode(answer)), self.now)
+        return [message for peer in self.peers.values() for message in peer.down.arrived(self.now)]
+
+    def put(self, count: int = 1) -> None:
+        blocks = (Block(number, b"header", TEXT) for number in range(count))
+        assert len(list(self._sent(blocks, [tuple(self.peers)] * count, count, 1))) == count
+
+
+@pytest.mark.parametrize(("is_new", "share"), [(True, 0.6), (False, 1.03)])
+def test_blocks_and_parts_cross_a_slow_link_once(
+    monkeypatch: pytest.MonkeyPatch, is_new: bool, share: float
+) -> None:
+    peer = Holder(1, is_new=is_new)
+    client = Linked(monkeypatch, a=peer)
+    client.put(2)
+    assert peer.up.carried < share * 2 * len(TEXT)
+    assert peer.up.longest_wait_s < 0.7
+    chunks: list[bytes] = []
+    assert client._read_from("a", "", ROW, chunks.append)
+    assert b"".join(chunks) == TEXT
+    assert peer.down.carried < share * len(TEXT)
+
+
+def test_a_spec_crosses_a_slow_link_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    peer = Holder(0.5)
+    client = Linked(monkeypatch, a=peer)
+    assert client._needs_upload(TEXT[:100_000])
+    assert peer.uploads.whole(client._upload(TEXT), 0.0) == TEXT
+    assert peer.up.carried < 0.6 * len(TEXT)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_chunk_that_is_lost_is_sent_again(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    peer, chance = Holder(100), random.Random(seed)
+    peer.loses = lambda _message: chance.random() < 0.1
+    Linked(monkeypatch, a=peer).put()
+
+
+def test_a_peer_that_the_client_cannot_reach_is_waited_for_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    hidden = Holder(1000)
+    hidden.loses = lambda _message: True
+    client = Linked(monkeypatch, a=hidden, b=Holder(1000))
+    client.put(6)
+    assert client.now < 2 * SILENCE_S
+    with pytest.raises(NoPeerReached, match=r"a does not answer.*--via"):
+        Linked(monkeypatch, a=hidden).put()

@@ -1,0 +1,80 @@
+"""Peers find closed data ports, agree on whom to leave out, and take it back."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import pytest
+
+from mapreduce.copies.closed_ports import is_left_out
+from membership.features import said_of_us
+from p2p.cli.health import own_problems
+from p2p.core.data_ports import COMPLAINTS, PROBE_EVERY_S
+from p2p.messages.questions import AskMembers
+from tests.p2p.memory_swarm import MemorySwarm
+from tests.p2p.memory_transport import MemoryTransport
+from tests.p2p.ring_puts import BLOCK, content, put
+
+NOTICE_S = PROBE_EVERY_S + COMPLAINTS + 5.0
+
+
+class Firewalled(MemorySwarm):
+    """`closed` holds "ab" if a's data does not reach b."""
+
+    closed: Sequence[str] = ()
+
+    def left_out(self) -> set[str]:
+        """Return those that all peers leave out."""
+        views = [node.peer.swim.view for node in self.nodes.values()]
+        (agreed,) = {frozenset(one.id for one in view if is_left_out(one)) for view in views}
+        return set(agreed)
+
+
+@pytest.fixture
+def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Firewalled]:
+    made, send = Firewalled(tmp_path), MemoryTransport.send_bulk
+
+    def send_bulk(end: MemoryTransport, to: str, parts: Sequence[bytes]) -> bool:
+        names = {node.end.address: name for name, node in made.nodes.items()}
+        return names[end.address] + names.get(to, "") in made.closed or send(end, to, parts)
+
+    monkeypatch.setattr(MemoryTransport, "send_bulk", send_bulk)
+    made.meta = dict(said_of_us())
+    made.start("a", "b", "c")
+    yield made
+    made.close()
+
+
+@pytest.mark.parametrize(
+    ("closed", "left_out"),
+    [("ac bc", "c"), ("ab", "b"), ("ab ac", "a"), ("ab ba ac ca", "a"), ("ab ac ba bc ca cb", "bc")],
+)
+def test_the_fewest_peers_are_left_out_until_the_ports_open(
+    swarm: Firewalled, closed: str, left_out: str
+) -> None:
+    swarm.closed = closed.split()
+    swarm.run(NOTICE_S)
+    assert swarm.left_out() == set(left_out)
+    swarm.closed = ()
+    swarm.run(5.0)
+    assert swarm.left_out() == set()
+
+
+def test_a_closed_port_is_named_and_files_get_their_copies_elsewhere(swarm: Firewalled) -> None:
+    swarm.closed = ["ac", "bc"]
+    swarm.run(NOTICE_S)
+    node = swarm.nodes["c"]
+    named = f"has a closed data port: {node.end.bulk_address} cannot be reached from memory"
+    assert all(any(named in line for line in one.log) for one in swarm.nodes.values())
+    assert own_problems(node.peer.answers.members(AskMembers(number=0), swarm.now)) == [f"it {named}"]
+    assert not put(swarm, "file", content(6 * BLOCK)).reason
+    assert node.engine.parts.store.bytes_held == 0
+
+
+def test_complaints_that_piled_up_during_a_pause_close_no_port(swarm: Firewalled) -> None:
+    swarm.closed = ["ac"]
+    for _ in range(3 * COMPLAINTS):
+        swarm.nodes["c"].engine.parts.ports.complained(swarm.nodes["a"].id, swarm.now)
+    swarm.run(1.5)
+    assert swarm.left_out() == set()

@@ -1,0 +1,139 @@
+"""Transfers over links that are slow and lose nothing."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import msgpack
+import pytest
+import zstandard
+
+from membership.view import NodeId
+from p2p.storage.store import Store
+from p2p.transfers.bulk import Bulk, BulkEvent, Sent
+from p2p.transfers.pace import WINDOW_BYTES, Pace
+from p2p.transfers.packing import pack, unpack
+from tests.p2p.slow_link import MBIT, SlowLink
+from tests.p2p.transfer_pair import JOB, A, B, source
+
+NOISE = random.Random(1).randbytes(1_000_000)
+
+
+def transfer(
+    directory: Path,
+    link: SlowLink,
+    bodies: Sequence[bytes],
+    *,
+    is_far: bool = True,
+    unpacks: bool = True,
+    each_step: Callable[[], None] = lambda: None,
+) -> float:
+    """Send the bodies, check that they arrive, and return how long that took."""
+    now, store = 0.0, Store(str(directory / B))
+
+    def send(_to: NodeId, parts: Sequence[bytes]) -> bool:
+        link.send(parts, sum(map(len, parts)), now)
+        return True
+
+    sender = Bulk(
+        me=A,
+        session=1,
+        store=Store(str(directory / A)),
+        send_chunk=send,
+        is_far=lambda _: is_far,
+        unpacks=lambda _: unpacks,
+    )
+    receiver = Bulk(me=B, session=1, store=store, send_chunk=send)
+    events: list[BulkEvent] = []
+    for number, body in enumerate(bodies):
+        events += sender.send(JOB, 0, [source(directory, str(number), body, number)], B, number, now)
+    while sender.is_busy:
+        now += 0.02
+        each_step()
+        for parts in link.arrived(now):
+            for _, answer in receiver.inbound.take([memoryview(part) for part in parts], now):
+                events += sender.receive(answer, B, now)
+        events += sender.tick(now)
+    assert [type(event) for event in events] == [Sent] * len(bodies)
+    for number, body in enumerate(bodies):
+        located = store.find(JOB, 0, number)
+        assert located is not None
+        assert store.read(located) == body
+    return now
+
+
+@pytest.mark.parametrize("count", [1, 10])
+@pytest.mark.parametrize("mbit", [0.25, 1, 10])
+def test_a_slow_link_is_kept_busy_carries_nothing_twice_and_has_a_short_queue(
+    tmp_path: Path, mbit: float, count: int
+) -> None:
+    link = SlowLink(mbit * MBIT)
+    took_s = transfer(tmp_path, link, [NOISE[: len(NOISE) // count]] * count)
+    assert link.carried < 1.02 * len(NOISE)
+    assert took_s < 1.05 * len(NOISE) / link.bytes_per_s + 0.3
+    assert link.longest_wait_s < 0.7
+
+
+def test_a_link_that_slows_down_under_a_full_window_carries_nothing_twice(tmp_path: Path) -> None:
+    link = SlowLink(1000 * MBIT)
+
+    def slow_down() -> None:
+        if link.carried > 4_000_000:
+            link.bytes_per_s = MBIT
+
+    transfer(tmp_path, link, [NOISE * 9], each_step=slow_down)
+    assert link.carried < 1.01 * 9 * len(NOISE)
+
+
+@pytest.mark.parametrize(
+    ("is_far", "unpacks", "is_packed"), [(True, True, True), (True, False, False), (False, True, False)]
+)
+def test_chunks_are_compressed_only_for_another_machine_whose_release_reads_them(
+    tmp_path: Path, is_far: bool, unpacks: bool, is_packed: bool
+) -> None:
+    link, text = SlowLink(10 * MBIT), NOISE[:200_000].hex().encode()
+    transfer(tmp_path, link, [text], is_far=is_far, unpacks=unpacks)
+    assert (link.carried < 0.6 * len(text)) if is_packed else (link.carried > len(text))
+
+
+def flow(pace: Pace, link: SlowLink, seconds: float, step_s: float, now: float = 0.0) -> None:
+    for step in range(int(seconds / step_s)):
+        at = now + step * step_s
+        for flight in link.arrived(at):
+            pace.arrived(flight, at)
+        while pace.has_room:
+            link.send(pace.sent(pace.chunk_bytes, pace.chunk_bytes, at), pace.chunk_bytes, at)
+
+
+@pytest.mark.parametrize(("mbit", "is_slow"), [(100, True), (10_000, False)])
+def test_compression_stops_on_a_link_that_is_faster_than_the_codec(mbit: int, is_slow: bool) -> None:
+    pace = Pace(is_near=False)
+    flow(pace, SlowLink(mbit * MBIT, 0.0005), 1.0, 0.001)
+    assert pace.is_slow is is_slow
+
+
+@pytest.mark.parametrize("delay_s", [0.1, 0.6])
+def test_a_long_round_trip_is_not_taken_for_a_slow_link(delay_s: float) -> None:
+    pace = Pace(is_near=False)
+    flow(pace, SlowLink(1000 * MBIT, delay_s), 15.0, 0.01)
+    assert pace.window_bytes == WINDOW_BYTES
+
+
+def test_the_window_recovers_from_a_delay_that_others_cause() -> None:
+    pace, link = Pace(is_near=False), SlowLink(1000 * MBIT)
+    flow(pace, link, 1.0, 0.01)
+    link.delay_s = 0.6
+    flow(pace, link, 20.0, 0.01, now=1.0)
+    assert pace.window_bytes == WINDOW_BYTES
+
+
+def test_a_chunk_never_expands_beyond_its_limit(tmp_path: Path) -> None:
+    bomb = pack(bytes(5 << 20))
+    unsized = zstandard.ZstdCompressor(write_content_size=False).compress(bytes(1000))
+    assert unpack(pack(bytes(1000)), 1000) == bytes(1000)
+    assert [unpack(bad, 1000) for bad in (bomb, unsized, b"", b"junk", pack(bytes(1000))[:-2])] == [b""] * 5
+    receiver = Bulk(me=B, session=1, store=Store(str(tmp_path)), send_chunk=lambda *_: True)
+    parts = (msgpack.packb([A, 1, 1, 0, (), True]), b"", bomb)
+    assert receiver.inbound.take([memoryview(part) for part in parts], 0.0) == []
