@@ -28,6 +28,7 @@ from mapreduce import readers
 from mapreduce.columns import has_arrow
 from mapreduce.datasets.chains import Chain, Gives, PicklingReducer, Stage, TableChain
 from mapreduce.datasets.functions import Call
+from mapreduce.datasets.module_globals import changed_globals
 from mapreduce.datasets.nodes import (
     Form,
     Grouped,
@@ -268,7 +269,11 @@ class Compiler:
 
     def _kept(self, node: Kept, parents: list[Flow]) -> Flow:
         if (earlier := self._earlier[node]) is not None:
-            flow = self._add("kept", Flow(), earlier, node.form, "what an earlier job has kept")
+            flow = Flow(after=(self._free_name("kept"),), form=node.form)
+            self.steps[flow.after[0]], self.descriptions[flow.after[0]] = (
+                earlier,
+                "what an earlier job has kept",
+            )
             self._fixed.update(flow.after)
             self._of_earlier_jobs.update(flow.after)
             return flow
@@ -347,12 +352,15 @@ class Compiler:
             form,
         )
 
+    def _free_name(self, kind: str) -> str:
+        names = (kind if number == 1 else f"{kind}-{number}" for number in count(1))
+        return next(name for name in names if name not in self.steps)
+
     def _add(self, kind: str, flow: Flow, step: Step, form: Form, *does: str) -> Flow:
         """Add a step that reads a flow's input. Its mapper has the flow's functions."""
         if kind == "map":
             kind = flow.stages[-1].call.method if flow.stages else "read" if flow.read else "copy"
-        names = (kind if number == 1 else f"{kind}-{number}" for number in count(1))
-        name = next(name for name in names if name not in self.steps)
+        name = self._free_name(kind)
         if flow.read is not None:
             inputs = replace(
                 flow.read.inputs,
@@ -363,6 +371,14 @@ class Compiler:
             step = replace(step, reader=step.reader or flow.read.reader, inputs=inputs)
         elif flow.after:
             step = replace(step, after=flow.after)
+        functions = [
+            *(stage.call.function for stage in flow.stages),
+            step.reducer,
+            step.combiner,
+            step.sort_values,
+        ]
+        if changed := changed_globals(functions):
+            step = replace(step, setup=changed)
         self.steps[name] = replace(step, **flow.settings)
         self.descriptions[name] = ", ".join([*(str(stage.call) for stage in flow.stages), *does])
         return Flow(after=(name,), form=form)

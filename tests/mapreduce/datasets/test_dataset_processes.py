@@ -1,0 +1,118 @@
+"""Datasets in real worker processes: functions travel, and a session's workers never serve stale code."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import ringreduce as rr
+
+pytestmark = pytest.mark.slow
+
+PROGRAM = """
+import ringreduce as rr
+
+class Model:
+    def __init__(self, weight):
+        self.weight = weight
+
+def scaled(n):
+    return n * factor
+
+numbers = rr.items([1, 2]).map(scaled)
+for factor in (1, 10):
+    print(numbers.collect(), rr.items([Model(3)]).map(lambda model: model.weight * factor).collect())
+def scaled(n):
+    return -n
+models = rr.items([4]).map(scaled).map(Model).collect(pickled=True)
+print([(type(model) is Model, model.weight) for model in models])
+"""
+
+
+def python(*arguments: str, stdin: str = "") -> list[str]:
+    done = subprocess.run(
+        [sys.executable, *arguments], input=stdin, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()
+
+
+@pytest.mark.parametrize("is_script", [True, False], ids=["script", "no file, as in a notebook"])
+def test_functions_and_classes_of_main_travel_with_their_current_globals(is_script: bool) -> None:
+    Path("program.py").write_text(PROGRAM)
+    printed = python("program.py") if is_script else python("-", stdin=PROGRAM)
+    assert printed == ["[1, 2] [3]", "[10, 20] [30]", "[(True, -4)]"]
+
+
+def test_a_global_of_an_imported_module_travels_when_a_loop_changes_it() -> None:
+    Path("loop.py").write_text(
+        "import ringreduce as rr\n"
+        "factor = 1\n"
+        "def helper(n): return n * factor\n"
+        "def scaled(n): return helper(n)\n"
+        "def main():\n"
+        "    global factor\n"
+        "    for factor in (2, 3): print(rr.items([1]).map(scaled).collect())\n"
+    )
+    assert python("-c", "import loop; loop.main()") == ["[2]", "[3]"]
+
+
+def test_a_constant_that_the_program_replaces_travels_but_a_computed_global_does_not() -> None:
+    Path("settings.py").write_text("import os\nFACTOR = 1\nPID = os.getpid()\n")
+    program = """
+import os, settings, ringreduce as rr
+for settings.FACTOR in (5, 1):
+    print(rr.items([1]).map(lambda n: (n * settings.FACTOR, settings.PID == os.getpid())).collect())
+"""
+    assert python("-c", program) == ["[(5, True)]", "[(1, True)]"]
+
+
+def test_a_session_keeps_its_workers_until_it_ends() -> None:
+    pids = rr.items([0]).map(lambda _: os.getpid())
+    with rr.session(workers=1):
+        (pid,) = pids.collect()
+        assert pids.collect() == [pid]
+    with pytest.raises(ProcessLookupError):
+        os.kill(pid, 0)
+
+
+def test_workers_follow_the_environment_and_survive_a_failed_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    colour = rr.items([0]).map(lambda _: os.environ.get("COLOUR"))
+    with rr.session(workers=1):
+        assert colour.collect() == [None]
+        monkeypatch.setenv("COLOUR", "red")
+        assert colour.collect() == ["red"]
+        with pytest.raises(rr.TaskFailed):
+            rr.items([0]).map(lambda n: 1 // n).collect()
+        assert colour.collect() == ["red"]
+
+
+def test_a_reloaded_module_is_not_stale_in_warm_workers() -> None:
+    Path("lib").mkdir()
+    program = """
+import importlib, pathlib, sys
+import ringreduce as rr
+sys.path.append("lib")
+sys.dont_write_bytecode = True
+for text in ("1", "22"):
+    pathlib.Path("lib/helper.py").write_text(f"def f(_): return {text}")
+    importlib.invalidate_caches()
+    helper = importlib.reload(importlib.import_module("helper"))
+    print(rr.items([0]).map(helper.f).collect())
+"""
+    assert python("-c", program) == ["[1]", "[22]"]
+
+
+def test_a_job_file_needs_no_input_and_accepts_another() -> None:
+    Path("a").write_text("x y x\n")
+    Path("b").write_text("z\n")
+    Path("count.py").write_text(
+        "import ringreduce as rr\n"
+        "words = rr.read('a').flat_map(str.split).map(lambda word: (word, 1))\n"
+        "job = words.group(lambda word, ones: [(word, sum(ones))]).job()\n"
+    )
+    assert python("-m", "ringreduce", "run", "count.py") == ["x\t2", "y\t1"]
+    assert python("-m", "ringreduce", "run", "count.py", "b") == ["z\t1"]
