@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-__all__ = ["Condition", "FileReason", "SubmitReason"]
+__all__ = ["EARLIER_RELEASE", "Condition", "FileReason", "SubmitReason"]
 
 
 class Condition(StrEnum):
@@ -37,6 +37,7 @@ class SubmitReason(StrEnum):
     GONE = "gone"  # it did, and its time to live is over
     INPUTS = "inputs"  # a peer cannot read them
     PYTHON = "python"  # a peer has another version
+    PACKAGES = "packages"  # peers of the platforms in `paths` lack them; without any: a peer cannot get them
     CODE = "code"  # it cannot be loaded
     REPLICAS = "replicas"  # too few peers for `strict_replicas`
     QUORUM = "quorum"  # no majority has answered
@@ -69,3 +70,7 @@ class FileReason(StrEnum):
     @classmethod
     def _missing_(cls, _value: object) -> FileReason:
         return cls.OTHER
+
+
+EARLIER_RELEASE = "a peer runs a release before 0.3 (see 'ringreduce members')"
+"""Why a job's packages are refused; clients look for this text."""

@@ -35,6 +35,7 @@ from mapreduce.backends import calls, preparation
 from mapreduce.backends.backend import ClusterUnavailable, connect, resolve
 from mapreduce.backends.lock_use import refuse_locks
 from mapreduce.backends.messages import HEARTBEAT, Call, Manifest, Outcome, Status, status_name
+from mapreduce.backends.packages import stored_archives
 from mapreduce.backends.store import unique_name
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError
 from mapreduce.inputs.names import is_url, one_line
@@ -186,6 +187,7 @@ class ClusterExecutor:
                 task_timeout_s=self._job.task_timeout_s,
                 is_fresh=self._job.fresh,
                 lists_bad_records=self._bad_records.is_dir(),
+                archives=stored_archives(store, files.environment, facts, work_dir),
             )
             self._manifest = store.add_blob(pickle.dumps(manifest))
             resources.callback(self._end_sessions)

@@ -33,6 +33,7 @@ class WorkerFacts:
     memory_bytes: int
     store_problem: str
     missing_inputs: list[str]
+    platform: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +44,7 @@ class Manifest:
         module_path: the driver's own directories of modules, for workers that see them.
         directory: the driver's working directory, also for workers that see it.
         side_files: {name: (path in the store, original file name)}.
+        archives: of the job's packages: (platform, path in the store).
     """
 
     code: JobCode
@@ -53,6 +55,7 @@ class Manifest:
     task_timeout_s: float | None
     is_fresh: bool
     lists_bad_records: bool
+    archives: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -19,9 +19,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from operator import itemgetter
-from typing import Any, cast
+from typing import Any
 
 from mapreduce.backends.messages import HEARTBEAT, Call, Manifest
+from mapreduce.backends.packages import packages_on_worker
 from mapreduce.backends.store import UrlStore, open_store, unique_name
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.loading.code import Code
@@ -96,7 +97,8 @@ class Session:
             else:  # it holds map outputs, so the driver removes it
                 self._directory = _new_directory(self.store.root)
             self._code_directory = _new_directory(self._directory)
-            code = unbundle(self.manifest.code, self._code_directory)
+            packages = stack.enter_context(packages_on_worker(self.store, self.manifest))
+            code = unbundle(self.manifest.code, self._code_directory, packages)
             # Dask's upload_file and Ray's runtime environments add to the worker's module path.
             path = (*code.sys_path, *self.manifest.module_path, *map(os.path.abspath, filter(None, sys.path)))
             self._code = _packed(replace(code, sys_path=path), self.manifest.directory)
@@ -188,7 +190,7 @@ def _packed(code: Code, directory: str) -> bytes:
     if not (os.path.isdir(directory) and os.access(directory, os.X_OK)):
         return packed_code(code)
     # The worker cannot change its own directory: other people's tasks share it.
-    return packed_code(cast(Code, _Deferred(itemgetter(1), (_Deferred(os.chdir, directory), code))))
+    return packed_code(code, _Deferred(itemgetter(1), (_Deferred(os.chdir, directory), code)))
 
 
 def _new_directory(parent: str) -> str:

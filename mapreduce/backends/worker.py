@@ -28,6 +28,7 @@ from mapreduce.backends.store import UrlStore, open_store, unique_name
 from mapreduce.backends.transfers import download_inputs, publish_output
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError, describe_os_error
 from mapreduce.loading.pickles import opened
+from mapreduce.loading.versions import own_platform
 from mapreduce.readers import bad_records
 from mapreduce.system.machine import room_for_tasks
 from mapreduce.tasks.child_output import Printed
@@ -80,6 +81,7 @@ def inspect(root: str, inputs: Mapping[str, tuple[int, ...] | None]) -> WorkerFa
         host=socket.gethostname(),
         memory_bytes=room_for_tasks(1).memory_bytes,
         store_problem=problem,
+        platform=own_platform(),
         missing_inputs=[path for path, expected in inputs.items() if fingerprint(path) != expected],
     )
 

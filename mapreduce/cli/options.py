@@ -84,6 +84,8 @@ def _flag(option: Option) -> click.Option:
             more = {"is_flag": True, "default": default}
         case "pairs":
             more = {"multiple": True, "metavar": "K=V", "callback": parse_pairs}
+        case "variables":
+            more["multiple"] = True
         case _ if option.choices:
             more["type"] = click.Choice(option.choices)
     return click.Option(option.flags.split(), help=option.help, **more)

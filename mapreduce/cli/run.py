@@ -35,6 +35,7 @@ from mapreduce.inputs.names import is_url
 from mapreduce.job import Job
 from mapreduce.loading import code as loading
 from mapreduce.loading import finding
+from mapreduce.loading.environment import variables_set
 from mapreduce.outputs.styles import CSV_HEADER
 from mapreduce.report.job_report import check_reports, show_summary
 from mapreduce.report.progress import Reporter
@@ -150,7 +151,7 @@ def execute(
     if "-" in inputs and sys.stdin is None:
         raise InputError("-: standard input is closed; name a file")
     options = options.copy()
-    with loading_a_job():
+    with loading_a_job(), variables_set(options["env"]):
         job, options["code"], options["params"] = source(options["params"] or {})
     require_inputs(job, inputs)
     with interruptible(), contextlib.ExitStack() as stack:

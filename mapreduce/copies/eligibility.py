@@ -5,13 +5,10 @@ Theory
 Eligibility is a function of the job's plan and the membership view. It has no state, so a leader that takes
 over decides as its predecessor did, and workers compute the same homes as the leader.
 
-========  ===============  ===========================================================================
 scope     rules            a member that a rule refuses
-========  ===============  ===========================================================================
 job       `JOB_RULES`      runs no task of the job, and is no place for its outputs. A reduce task
                            runs where its partition is stored, so every place must be able to run it.
 stage     `STAGE_RULES`    runs no task of that stage. Reduce stages have no such rules.
-========  ===============  ===========================================================================
 
 A rule returns "" or a reason that continues the sentence "peer X …". A member that is left out may still lead
 the job and keep its record: neither runs the job's code.
@@ -27,6 +24,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from mapreduce.copies.closed_ports import closed_port_rule
+from mapreduce.copies.environment_rules import unfit_for
 from mapreduce.copies.placement import can_work, workers_ring
 from mapreduce.plan import IDENTIFIED
 from mapreduce.protocol.claims import homes
@@ -52,7 +50,7 @@ def _cannot_read_in_place(step: StepPlan, member: Member) -> str:
     return "runs an earlier release, which cannot read inputs in place" if is_in_place else ""
 
 
-JOB_RULES: tuple[JobRule, ...] = (closed_port_rule,)
+JOB_RULES: tuple[JobRule, ...] = (closed_port_rule, unfit_for)
 STAGE_RULES: tuple[StageRule, ...] = (_cannot_read_in_place,)
 
 

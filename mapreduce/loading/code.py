@@ -44,6 +44,7 @@ from typing import Any
 
 from mapreduce.errors import JobDefinitionError
 from mapreduce.job import Job
+from mapreduce.loading.environment import Environment, enter, of_file, variables_of
 from mapreduce.loading.pickles import opened
 from mapreduce.loading.user_frames import near_path
 from mapreduce.system.spelling import closest
@@ -66,11 +67,19 @@ class Code:
         job: the pickled `Job`.
         file: absolute path of the job file, to be loaded first; None: there is none.
         sys_path: entries to put first on the module path; the first is the job's own directory.
+        environment: what the process enters before it loads the job.
     """
 
     job: bytes
     file: str | None = None
     sys_path: tuple[str, ...] = ()
+    environment: Environment = Environment()  # noqa: RUF009  # a tuple
+
+    def with_variables(self, given: Any) -> Code:
+        """Return the code with the variables of the option `env`."""
+        if not given:
+            return self
+        return replace(self, environment=self.environment._replace(variables=(*variables_of(given).items(),)))
 
 
 # -- executing user code ------------------------------------------------------------------------------
@@ -391,6 +400,7 @@ def pack(job: Job, *, file: str | None = None, directory: str | None = None) -> 
         job=pickled,
         file=os.path.abspath(file) if file is not None else None,
         sys_path=tuple(dict.fromkeys(os.path.abspath(entry) for entry in path)),
+        environment=of_file(file or getattr(sys.modules.get(MAIN), "__file__", None)),
     )
 
 
@@ -440,6 +450,7 @@ def unpack(code: Code) -> Job:
     Raises:
         JobDefinitionError: the job's code does not load here as it did there.
     """
+    enter(code.environment)
     if code.file is not None:
         load_file(code.file, code.sys_path)
     else:

@@ -36,6 +36,7 @@ from mapreduce.loading.code import (
     python_files,
     replace_job,
 )
+from mapreduce.loading.environment import of_file, use_packages
 from mapreduce.loading.parameters import REQUIRED, arguments_of, typed, typed_params
 from mapreduce.loading.relative_paths import beside
 from mapreduce.system.spelling import closest
@@ -63,6 +64,7 @@ def load(argument: str, params: Mapping[str, str]) -> tuple[Job, Code, dict[str,
     target, name = _split_name(argument)
     if _names_file(target):
         file = os.path.abspath(target)  # first: the job file may change the current directory
+        use_packages(of_file(file).packages)
         module = load_file(target)
         directory = os.path.dirname(os.path.realpath(file))
     else:

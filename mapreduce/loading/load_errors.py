@@ -38,7 +38,7 @@ def refusal(label: str, error: BaseException, passed_over: Collection[str]) -> J
         case ModuleNotFoundError(name=str(name)):
             message = (
                 f"{place}: there is no module {name!r}: install it for {sys.executable}, "
-                "or put it beside the job file"
+                "put it beside the job file, or list its package in the file's script block (PEP 723)"
             )
         case ImportError(name=str(name)) if name in passed_over:
             message = (

@@ -20,6 +20,7 @@ from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job
 from mapreduce.loading.code import pack
+from mapreduce.loading.environment import variables_of, variables_set
 from mapreduce.loading.relative_paths import side_file_paths
 from mapreduce.local.engine import Engine
 from mapreduce.local.notebook import shown_in_notebook
@@ -161,8 +162,10 @@ def _run_in(
         )
     if not options["inline"] and (options["code"] is None or options["records"] is not None):
         options["code"] = pack(job)
+    options["code"] = options["code"] and options["code"].with_variables(options["env"])
     remarks = Remarks()
     with ExitStack() as stack:
+        stack.enter_context(variables_set(options["env"] if options["inline"] else None))
         engine = Engine(
             job=job,
             options=options,
@@ -195,7 +198,8 @@ def _run_in(
         try:
             report, parts = engine.run(sources)
         finally:
-            engine.recorder.publish(options, engine.params.values(), tell)
+            secrets = variables_of(options["env"] or {}).values()
+            engine.recorder.publish(options, [*engine.params.values(), *secrets], tell)
     if remarks.counts:
         report["inputs_left_out"] = remarks.report()
     if options["report"] is not None and not is_page(options["report"]):

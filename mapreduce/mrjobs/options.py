@@ -40,7 +40,7 @@ RUNNERS = ("inline", "local")
 ENGINE_VALUES = (
     *("--cluster", "--keys", "--max-runtime", "--memory", "--peer", "--priority", "--replicas", "--report"),
     *("--split-size", "--task-timeout", "--temp-dir", "--timeout", "--token", "--ttl", "--workers", "-j"),
-    "--via",
+    *("--via", "--env"),
 )
 ENGINE_FLAGS = ("--hidden", "--overwrite", "--strict-replicas")
 

@@ -81,6 +81,7 @@ def spec_of(
             "task_timeout_s": job.task_timeout_s,
             "max_runtime_s": job.max_runtime_s,
             "fresh": job.fresh,
+            "environment": code.environment.packages or ("variables" if code.environment.variables else ""),
         }
         plan = JobPlan(**{**stored, **computed})
     except ValueError as error:

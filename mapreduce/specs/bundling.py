@@ -3,9 +3,9 @@
 What travels is the job file and the modules beside it that the job imports: those that were imported when
 it was loaded, and those that its source, and theirs in turn, name in an import statement, also inside a
 function.  A job without a file (by module, or by value) starts from the modules that its pickle names.
-A package travels with all its Python files.  What is installed is expected to be installed there as well,
-and data travels as side files.  A module that is only ever imported by a name made at run time is not
-found, unless loading the job has imported it.
+A package travels with all its Python files, and with its other files as far as they fit, except hidden ones.
+Of what is installed only a description travels (`mapreduce.specs.environments`).  A module that is only
+ever imported by a name made at run time is not found, unless loading the job has imported it.
 
 Bundling only imported modules keeps a job file in a home directory from pulling in the whole directory, and
 makes the digest change only when the job does.
@@ -19,16 +19,28 @@ import ast
 import hashlib
 import os
 import re
-from collections.abc import Iterator, Mapping
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import cache, partial
+from importlib.machinery import EXTENSION_SUFFIXES
+from itertools import islice
+from typing import Any
+
+from msgspec.structs import replace
 
 from mapreduce.errors import EnvironmentFailed, JobDefinitionError
 from mapreduce.loading.code import OUR_PACKAGES, Code, is_installed, own_modules
-from mapreduce.specs.spec import JobCode
+from mapreduce.loading.environment import variables_of
+from mapreduce.specs import environments
+from mapreduce.specs.spec import JobCode, JobEnvironment
 
 MAX_FILES = 1000
 MAX_BYTES = 16 << 20
 ALWAYS_PARSED = 8  # for so few files, listing a large directory would cost more
+MAX_DATA_FILES_SEEN = 10 * MAX_FILES
+DAMAGED = "the job's files were damaged on the way: their digest does not match"  # clients look for this text
+_ZONE_FILE = ".ringreduce-zone"
 
 
 def bundle(code: Code) -> JobCode:
@@ -61,20 +73,52 @@ def bundle(code: Code) -> JobCode:
             # Parsing a large package takes seconds, and most of its files cannot name anything new.
             if len(files) <= ALWAYS_PARSED or _mentions(files[path], beside().difference(seen, wanted)):
                 wanted += _imported(files[path])
+    own = {path.partition("/")[0].partition(".")[0] for path in files}
+    _add_data(root, files)
     ordered = dict(sorted(files.items()))
     shown = os.path.dirname(code.file) if code.file is not None else root
-    return JobCode(job=code.job, files=ordered, file=main, digest=digest(code.job, ordered, main), root=shown)
+    if main is None:
+        seen.update(_words(code.job).intersection(sys.modules) - {"__main__"})
+    environment = environments.described(code.environment, seen - own)
+    return with_environment(
+        JobCode(job=code.job, files=ordered, file=main, digest="", root=shown), environment
+    )
 
 
-def unbundle(packed: JobCode, directory: str) -> Code:
+def with_environment(code: JobCode, environment: JobEnvironment) -> JobCode:
+    """Return a bundle with another environment, and the digest that goes with it."""
+    return replace(code, environment=environment, digest=digest(code.job, code.files, code.file, environment))
+
+
+def with_variables(code: JobCode, given: Any) -> JobCode:
+    """Return a bundle with the variables of the option `env`."""
+    if not given:
+        return code
+    variables = environments.packed_variables(variables_of(given))
+    return with_environment(code, replace(code.environment, variables=variables))
+
+
+def environment_digest(code: JobCode) -> str:
+    """Return a digest of all in a job's environment that can change its result."""
+    one = code.environment
+    described = repr((one.zone, one.packages, one.imports)).encode()
+    return _digest_of((one.variables, one.zone_rules, described))
+
+
+def unbundle(packed: JobCode, directory: str, packages: str = "") -> Code:
     """Write a bundle's files below a directory, on the machine where the job is to run.
+
+    Args:
+        packed: the bundle.
+        directory: for its files.
+        packages: where the job's packages lie, or will lie.
 
     Raises:
         JobDefinitionError: the bundle is not what its digest says, or names a path outside the directory.
         EnvironmentFailed: the files cannot be written.
     """
-    if digest(packed.job, packed.files, packed.file) != packed.digest:
-        raise JobDefinitionError("the job's files were damaged on the way: their digest does not match")
+    if digest(packed.job, packed.files, packed.file, packed.environment) != packed.digest:
+        raise JobDefinitionError(DAMAGED)
     # The job file is named apart from the files, so its name is looked at as well.
     for path in [*packed.files, *([packed.file] if packed.file is not None else [])]:
         if not all(part.strip() and part not in (".", "..") for part in path.split("/")) or "\0" in path:
@@ -86,16 +130,26 @@ def unbundle(packed: JobCode, directory: str) -> Code:
             os.makedirs(os.path.dirname(target), exist_ok=True)
             with open(target, "wb") as file:
                 file.write(content)
+        environment = environments.opened(packed.environment, os.path.join(root, _ZONE_FILE), packages)
     except OSError as error:
         raise EnvironmentFailed(f"cannot write the job's files to {root}: {error.strerror}") from None
     file_path = os.path.join(root, packed.file) if packed.file is not None else None
-    return Code(job=packed.job, file=file_path, sys_path=(root,))
+    return Code(job=packed.job, file=file_path, sys_path=(root,), environment=environment)
 
 
-def digest(job: bytes, files: Mapping[str, bytes], main: str | None) -> str:
-    """Return the digest of a bundle's parts, by blake2b; lengths keep one part from leaking into the next."""
+def digest(
+    job: bytes, files: Mapping[str, bytes], main: str | None, environment: JobEnvironment | None = None
+) -> str:
+    """Return the digest of a bundle's parts."""
+    contents = (part for name in sorted(files) for part in (name.encode(), files[name]))
+    more = environments.parts_of(environment) if environment else ()
+    return _digest_of((job, (main or "").encode(), *contents, *more))
+
+
+def _digest_of(parts: Iterable[bytes]) -> str:
+    """By blake2b; lengths keep one part from leaking into the next."""
     state = hashlib.blake2b(digest_size=32)
-    for part in (job, (main or "").encode(), *(p for n in sorted(files) for p in (n.encode(), files[n]))):
+    for part in parts:
         state.update(len(part).to_bytes(8, "big"))
         state.update(part)
     return state.hexdigest()
@@ -103,8 +157,50 @@ def digest(job: bytes, files: Mapping[str, bytes], main: str | None) -> str:
 
 def _named_in(pickled: bytes, root: str) -> list[str]:
     """Return the modules in `root` whose names occur in a pickle: of imported functions, or used by code."""
-    words = {word.decode() for word in re.findall(rb"[A-Za-z_][A-Za-z0-9_]*", pickled)}
-    return sorted(words & _names_in(root))
+    return sorted(_words(pickled) & _names_in(root))
+
+
+def _words(pickled: bytes) -> set[str]:
+    return {word.decode() for word in re.findall(rb"[A-Za-z_][A-Za-z0-9_]*", pickled)}
+
+
+def _add_data(root: str, files: dict[str, bytes]) -> None:
+    """Add the other files of the packages among `files`, the smallest first; warn if some do not fit."""
+    packages = sorted({path.partition("/")[0] for path in files if "/" in path})
+    found = islice((path for name in packages for path in _data_files(root, name)), MAX_DATA_FILES_SEEN)
+    sizes = {}
+    for path in found:
+        with suppress(OSError, UnicodeError):
+            if path.encode() and path not in files and os.access(os.path.join(root, path), os.R_OK):
+                sizes[path] = os.path.getsize(os.path.join(root, path))
+    room_bytes, left_out = MAX_BYTES - sum(map(len, files.values())), []
+    for path in sorted(sizes, key=lambda path: (sizes[path], path)):
+        room_bytes -= sizes[path]
+        if room_bytes < 0 or len(files) >= MAX_FILES:
+            left_out.append(path)
+        else:
+            files[path] = _read(root, path)
+    if left_out:
+        more = f" and {len(left_out) - 1:,} more files" if len(left_out) > 1 else ""
+        print(
+            f"warning: not sent with the job: {left_out[-1]}{more}, because its packages have more than "
+            f"{MAX_FILES:,} files or {MAX_BYTES >> 20} MiB; send what tasks read as side files",
+            file=sys.stderr,
+        )
+
+
+def _data_files(root: str, package: str) -> Iterator[str]:
+    for directory, below, names in os.walk(os.path.join(root, package)):
+        if "pyvenv.cfg" in names or "_SUCCESS" in names:  # a virtual environment, the output of a job
+            below[:] = names[:] = []
+        below[:] = sorted(name for name in below if _is_data(name))
+        for name in sorted(filter(_is_data, names)):
+            if os.path.isfile(path := os.path.join(directory, name)):
+                yield os.path.relpath(path, root)
+
+
+def _is_data(name: str) -> bool:
+    return bool(name.strip()) and not name.startswith(".") and not name.endswith(("__pycache__", ".pyc", "~"))
 
 
 def _names_in(root: str) -> set[str]:
@@ -124,8 +220,9 @@ def _sources(root: str, name: str) -> Iterator[str]:
     """Yield the Python files that importing `name` from `root` may need."""
     if not name.isidentifier():
         return
-    if os.path.isfile(os.path.join(root, f"{name}.py")):
-        yield f"{name}.py"
+    for ending in (".py", *EXTENSION_SUFFIXES):
+        if os.path.isfile(os.path.join(root, name + ending)):
+            yield name + ending
     top = os.path.join(root, name)
     for directory, below, names in os.walk(top):
         below[:] = sorted(b for b in below if b.isidentifier() and b != "__pycache__")

@@ -14,7 +14,7 @@ Peers of earlier releases ignore such a field; see `Step.limit` for one that the
 The idea of one table for all entrances is that of mrjob's `options.py`.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, TypeAlias, TypedDict, cast
 
 from mapreduce.errors import UsageError
@@ -45,7 +45,7 @@ __all__ = [
 ]
 
 FilePath: TypeAlias = "str | os.PathLike[str] | None"
-Kind = Literal["number", "size", "seconds", "flag", "text", "path", "pairs", "function", "any"]
+Kind = Literal["number", "size", "seconds", "flag", "text", "path", "pairs", "variables", "function", "any"]
 
 
 class Option(NamedTuple):
@@ -132,6 +132,9 @@ class JobOptions(TypedDict, total=False):
         "size]", least=1, most=100_000, refusal="{} partitions")]
     params: Annotated[Mapping[str, Any] | None, Option(
         "pairs", "--param", "Parameters of the job, found in task.params; the flag may be repeated.")]
+    env: Annotated[Mapping[str, str | None] | Sequence[str] | None, Option(
+        "variables", "--env", "Set a variable in the job's tasks; without a value, to its value here. "
+        "The flag may be repeated.", metavar="NAME[=VALUE]")]
     max_runtime_s: Annotated[float | None, Option(
         "seconds", "--max-runtime", "Fail the job if it runs longer than this.  [default: the job's, else "
         "none]")]
@@ -208,6 +211,7 @@ _TYPES: Mapping[Kind, tuple[str, Callable[[Any], bool]]] = {
     "text": ("text", lambda value: isinstance(value, str)),
     "path": ("a path", lambda value: isinstance(value, str) or hasattr(value, "__fspath__")),
     "pairs": ("a dict", lambda value: isinstance(value, Mapping)),
+    "variables": ("anything", lambda _: True),  # `variables_of` checks them without repeating a value
     "function": ("a function", callable),
     "any": ("anything", lambda _: True),
 }

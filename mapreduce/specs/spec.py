@@ -41,6 +41,7 @@ __all__ = [
     "InputFile",
     "InputSplit",
     "JobCode",
+    "JobEnvironment",
     "JobPlan",
     "JobSpec",
     "PackedColumn",
@@ -58,6 +59,8 @@ MAX_SIDE_FILES = 4_096
 MAX_CODE_BYTES = 64 << 20  # of the pickled job
 MAX_COLUMN_BYTES = 16 << 20
 MAX_PARAMS = 10_000
+MAX_PINS = 2_048
+MAX_IMPORTS = 256
 MAX_FILES = 1 << 20  # of one map task
 MAX_TTL_S = 30 * 24 * 3600.0
 MIN_ID_CHARS = 4
@@ -213,6 +216,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         python: "major.minor" of the interpreter that packed the job.
         fresh: each task has a process of its own.
         max_runtime_s: a job that runs longer, from its first stage on, fails; None: no limit.
+        environment: the digest of the job's packages, else "variables" if it has any, else "".
     """
 
     name: Text
@@ -228,6 +232,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
     python: Text
     fresh: bool = False
     max_runtime_s: Finite | None = None
+    environment: Text = ""
 
     def __post_init__(self) -> None:
         _check(1 <= len(self.steps) <= MAX_STEPS, f"{len(self.steps)} steps")
@@ -248,6 +253,32 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         return len(self.steps) - 1
 
 
+class JobEnvironment(Struct, frozen=True, kw_only=True, array_like=True):
+    """What a job needs around its code; see `mapreduce.specs.environments`.
+
+    Attributes:
+        variables: of `--env`, packed. They are secrets.
+        zone, zone_rules: the submitter's TZ, and the file that it names; "": the peer's own.
+        packages: the digest of the locked packages; "": there are none.
+        block, pins, system: their PEP 723 block, its lock, and `sys.platform` where it was locked.
+        unserved: platforms for which the submitter cannot get them.
+        imports: the submitter's version of each module that the job imports and does not bring.
+    """
+
+    variables: Annotated[bytes, Meta(max_length=128 << 10)] = b""
+    zone: Text = ""
+    zone_rules: Annotated[bytes, Meta(max_length=64 << 10)] = b""
+    packages: Hex = ""
+    block: Annotated[str, Meta(max_length=1 << 20)] = ""
+    pins: Annotated[tuple[Text, ...], Meta(max_length=MAX_PINS)] = ()
+    system: Text = ""
+    unserved: Annotated[tuple[Text, ...], Meta(max_length=1_024)] = ()
+    imports: Annotated[tuple[tuple[Text, Text], ...], Meta(max_length=MAX_IMPORTS)] = ()
+
+    def __repr__(self) -> str:
+        return f"<JobEnvironment zone={self.zone!r} pins={self.pins}>"
+
+
 class JobCode(Struct, frozen=True, kw_only=True, array_like=True):
     """A job, ready to travel to a machine that has none of the user's files; opened in child processes only.
 
@@ -257,6 +288,7 @@ class JobCode(Struct, frozen=True, kw_only=True, array_like=True):
         file: which of them is the job file; None: the job is carried by value or by module.
         digest: of all of the above, hexadecimal.
         root: the files' directory on the user's machine, for error messages; "" if unknown.
+        environment: its variables, time zone and packages.
     """
 
     job: Annotated[bytes, Meta(max_length=MAX_CODE_BYTES)]
@@ -264,6 +296,7 @@ class JobCode(Struct, frozen=True, kw_only=True, array_like=True):
     file: Text | None
     digest: Hex
     root: Path = ""
+    environment: JobEnvironment = JobEnvironment()
 
 
 class JobSpec(Struct, frozen=True, kw_only=True, array_like=True):

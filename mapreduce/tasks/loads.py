@@ -3,18 +3,22 @@
 A pool of children serves many jobs, and a load may be megabytes while an order is a few hundred bytes.  So a
 load is packed once, is sent to a child only when its next order has another one than its last, and is told
 from others by identity, not by its bytes.
+
+Shell: packs what child processes load.
 """
 
 from __future__ import annotations
 
 import pickle
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from mapreduce.loading.code import Code
 
-__all__ = ["Load", "packed_code"]
+__all__ = ["Load", "SecretCode", "packed_code"]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -38,6 +42,25 @@ class Load:
     partitions: int = 1
 
 
-def packed_code(code: Code) -> bytes:
-    """Return a job's code as children take it; one object for all loads of a job."""
-    return pickle.dumps(pickle.dumps(code))
+class SecretCode(bytes):
+    """The packed code of a job with variables; `masked` returns a child's event without their values."""
+
+    masked: Callable[[Any], Any]
+
+
+def packed_code(code: Code, stand_in: object = None) -> bytes:
+    """Return a job's code as children take it; one object for all loads of a job.
+
+    Args:
+        code: the job.
+        stand_in: is sent instead, and unpickles as `code`.
+    """
+    packed = pickle.dumps(pickle.dumps(stand_in or code))
+    if not code.environment.variables:
+        return packed
+    from mapreduce.tasks.masking import masked
+    from mapreduce.traces.redaction import Mask
+
+    secret = SecretCode(packed)
+    secret.masked = partial(masked, mask=Mask(value for _, value in code.environment.variables))
+    return secret

@@ -36,7 +36,7 @@ from typing import NamedTuple
 from mapreduce.loading.code import Code
 from mapreduce.tasks.child_output import Printed
 from mapreduce.tasks.child_process import Child, how_it_ended
-from mapreduce.tasks.loads import Load, packed_code
+from mapreduce.tasks.loads import Load, SecretCode, packed_code
 from mapreduce.tasks.orders import (
     AnyOrder,
     LockAnswer,
@@ -212,6 +212,10 @@ class Executor:
         Args:
             timeout_s: how long to wait at the most.
         """
+        for child, event in self._events(timeout_s):
+            yield child, child.code.masked(event) if isinstance(child.code, SecretCode) else event
+
+    def _events(self, timeout_s: float) -> Iterator[tuple[Child, Event]]:
         ready: dict[int, Child] = {}
         for key, events in self._selector.select(self._until_deadline(timeout_s)):
             if events & selectors.EVENT_WRITE:

@@ -1,4 +1,4 @@
-"""Keeps the values of a job's parameters out of its stored trace.
+"""Keeps the values of a job's parameters out of its stored trace, and those of its variables out of all text.
 
 Parameters are never recorded as such.  But they may be passwords, and user code may repeat them in an
 exception, a key or the name of a counter.  By then a value may be quoted, cut short, or have its lines
@@ -17,7 +17,7 @@ import msgpack
 from mapreduce.traces import journal
 from mapreduce.traces.head import HEAD, Parts, pack_head, unpack_head
 
-__all__ = ["redacted"]
+__all__ = ["Mask", "redacted"]
 
 MASK = "***"
 LEAST_CHARS = 4  # shorter values would match everywhere
@@ -26,6 +26,43 @@ FEW_PIECES = 128  # searching the bytes for each is then faster than decoding th
 # A parameter may be a large table.  These bounds are for each parameter.
 MOST_CHARS = 8_192
 MOST_ITEMS = 1_024
+
+
+class Mask:
+    """Hides some values wherever they are repeated."""
+
+    def __init__(self, values: Iterable[str]) -> None:
+        parts = (
+            value[at : at + MOST_CHARS] for value in values for at in range(0, len(value), MOST_CHARS // 2)
+        )
+        self._pieces = {piece for part in parts if len(part) >= LEAST_CHARS for piece in _pieces(part)}
+        self._lengths = set(map(len, self._pieces))
+
+    def text(self, text: str) -> str:
+        """Return a text with `MASK` in place of the values."""
+        if len(self._pieces) <= FEW_PIECES and not any(piece in text for piece in self._pieces):
+            return text
+        return _mask(self._pieces, self._lengths, text)
+
+    def packed(self, data: bytes) -> bytes:
+        """Do the same for the texts in msgpack, which must keep their lengths."""
+        hidden = bytearray(data)
+        for piece in self._pieces:
+            encoded = piece.encode(errors="backslashreplace")
+            at = data.find(encoded)
+            while at >= 0:
+                hidden[at : at + len(encoded)] = b"*" * len(encoded)
+                at = data.find(encoded, at + 1)
+        return bytes(hidden)
+
+    def error(self, error: BaseException) -> None:
+        """Hide the values in an error's text, notes and details."""
+        error.args = tuple([self.text(one) if isinstance(one, str) else one for one in error.args])
+        for name, value in vars(error).items():
+            if isinstance(value, str):
+                setattr(error, name, self.text(value))
+            elif name == "__notes__":
+                value[:] = map(self.text, value)
 
 
 def redacted(parts: Parts, values: Iterable[Any]) -> Parts:

@@ -277,7 +277,8 @@ def members(format: str, **where_to: Any) -> int:
         return _told_cut_off(answer.cut_off)
     for row in rows:
         row["marks"] = ",".join(name for name in ("full", "failing", "draining", "closed") if row[name])
-    print_table(rows, ("id", "address", "status", "incarnation", "pid", "slots", "zone", "version", "marks"))
+    columns = ("id", "address", "status", "incarnation", "pid", "slots", "zone", "version", "host", "python")
+    print_table(rows, (*columns, "marks"))
     for node, text in closed_ports(answer).items():
         click.echo(plain(f"warning: peer {node} {text}"), err=True)
     if answer.refused:
@@ -415,6 +416,7 @@ def _client(
 
 def _row(member: Member) -> dict[str, Any]:
     from mapreduce.copies.closed_ports import is_left_out
+    from mapreduce.copies.environment_rules import host_of, python_of
     from mapreduce.copies.placement import DRAINING, FAILING, FULL
     from membership.features import release_of
 
@@ -423,6 +425,8 @@ def _row(member: Member) -> dict[str, Any]:
         "address": member.address,
         "status": member.status.value,
         "version": release_of(member),
+        "host": host_of(member),
+        "python": python_of(member),
         "incarnation": member.incarnation,
         "pid": member.pid,
         "slots": member.slots,

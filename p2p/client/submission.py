@@ -63,10 +63,12 @@ from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job
 from mapreduce.specs.building import DEFAULTS, SubmitOptions, spec_of
+from mapreduce.specs.bundling import with_variables
 from mapreduce.specs.size_limits import check_job, check_whole
 from mapreduce.specs.spec import JobCode, JobSpec, job_id_of
 from mapreduce.specs.step_inputs import all_sources, is_from_memory
 from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
+from p2p.client.environments import PackagesNotThere, submitted_with_packages
 from p2p.client.in_place import InPlace
 from p2p.client.jobs import JobClient, JobHandle
 from p2p.errors import NoPeerReached, PeerError
@@ -178,6 +180,7 @@ def submit_job(
         raise UsageError(
             f"{job_id!r} is not a job id: choose 32 hexadecimal digits, such as uuid.uuid4().hex"
         )
+    code = with_variables(code, options["env"])
     check_job(job, code, options["params"] or {})
     with contextlib.ExitStack() as stack:
         given = _Inputs(client, options, tell, on_progress, stack)
@@ -190,7 +193,8 @@ def submit_job(
         client.submitting = ""
         try:
             submit = partial(client.submit, nonce=os.urandom(16).hex(), on_move=on_move, job=job_id)
-            answer = given.submitted(job, code, submit)
+            offer = partial(given.submitted, job, submit=submit)
+            answer = submitted_with_packages(client, code, offer, tell, on_progress)
         except BaseException:
             if given.ring is not None and not client.submitting:  # a job that may exist needs its inputs
                 given.ring.take_back()
@@ -502,6 +506,8 @@ def _check(answer: q.Submitted) -> None:
             return
         case SubmitReason.INPUTS:
             raise InputsNotThere(answer.text, answer.paths)
+        case SubmitReason.PACKAGES:
+            raise PackagesNotThere(text, answer.paths)
         case SubmitReason.CODE | SubmitReason.PYTHON | SubmitReason.SPEC:
             raise JobDefinitionError(text)
         case SubmitReason.QUORUM:

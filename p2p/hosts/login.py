@@ -17,14 +17,14 @@ import threading
 from pathlib import Path
 from typing import Any
 
+from mapreduce.loading.versions import PYTHON
 from p2p.errors import PeerError
 from p2p.hosts import agent
 from p2p.transport.saved_ring import SavedHost
 from p2p.transport.ssh import check_host, last_words, ssh_command
 
-__all__ = ["PYTHON", "HostFailed", "Login"]
+__all__ = ["HostFailed", "Login"]
 
-PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 ANSWER_LIMIT_S = 180.0  # above the agent's own limits
 MIN_UPLOAD_BYTES_PER_S = 20_000
 _NO_PYTHON = 97  # the exit code of the remote command

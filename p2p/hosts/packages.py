@@ -13,13 +13,8 @@ The digest of the files names the environment on the host. So an unchanged insta
 from __future__ import annotations
 
 import importlib.util
-import json
-import re
-import shutil
-import subprocess
 import sys
 import threading
-import zipfile
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from importlib import metadata
@@ -27,18 +22,24 @@ from pathlib import Path
 
 import xxhash
 from packaging.requirements import InvalidRequirement, Requirement
-from packaging.utils import canonicalize_name
 
+from mapreduce.errors import EnvironmentFailed
+from mapreduce.loading.distributions import (
+    closure,
+    files_below,
+    install,
+    installed_files,
+    is_editable,
+    runs_on,
+    write_zip,
+)
+from mapreduce.loading.versions import PYTHON, Platform
 from p2p.errors import BadConfig
-from p2p.hosts.agent import this_platform
-from p2p.hosts.login import PYTHON, HostFailed
-from p2p.transport.ssh import last_words
+from p2p.hosts.login import HostFailed
 
-__all__ = ["Bundle", "Packages", "platform_tags"]
+__all__ = ["Bundle", "Packages"]
 
 OWN_PACKAGES = ("membership", "mapreduce", "p2p", "ringreduce")
-FETCH_LIMIT_S = 600.0
-Platform = Mapping[str, str]  # see `this_platform`
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,21 +74,16 @@ class Packages:
         Raises:
             HostFailed: wheels are needed, and cannot be fetched.
         """
-        usable = {"any"}
-        if copies_compiled:
-            usable.update(platform_tags(host))
-            if host == this_platform():  # then what was compiled here should run, too
-                usable.add(f"linux_{host['machine']}")
-        copied = [one for one in self._needed.values() if one.files and usable & _tags_of(one)]
+        copied = [one for one in self._needed.values() if runs_on(one, host if copies_compiled else None)]
         fetched = [f"{one.name}=={one.version}" for one in self._needed.values() if one not in copied]
         key = (*fetched, *host.values()) if fetched else ()
         with self._lock:
             if key not in self._bundles:
                 files = dict(self._own)
                 for one in copied:
-                    files |= _installed_files(one)
+                    files |= installed_files(one)
                 if fetched:
-                    files |= _files_below(_fetch(fetched, host, self._scratch / str(len(self._bundles))))
+                    files |= files_below(_fetch(fetched, host, self._scratch / str(len(self._bundles))))
                 self._bundles[key] = Bundle(files, _digest(files))
             return self._bundles[key]
 
@@ -97,66 +93,27 @@ class Packages:
         with self._lock:
             if not path.exists():
                 partial = path.with_suffix(".partial")
-                with zipfile.ZipFile(
-                    partial, "w", zipfile.ZIP_DEFLATED, compresslevel=1, strict_timestamps=False
-                ) as archive:
-                    for name, source in bundle.files.items():
-                        archive.write(source, name)
+                write_zip(bundle.files, partial)
                 partial.rename(path)
         return path
 
 
-def platform_tags(host: Platform) -> list[str]:
-    """Return the platform tags of the wheels that run on a host, best first (PEP 600 and PEP 656)."""
-    machine = host["machine"]
-    major, minor, *_ = (*map(int, re.findall(r"\d+", host["version"])), 0, 0)
-    if host["system"] == "darwin":
-        from packaging.tags import mac_platforms
-
-        return list(mac_platforms((major, minor), machine))
-    if host["system"] != "linux":
-        return []
-    if host["libc"] != "glibc":
-        return [f"musllinux_1_{number}_{machine}" for number in (2, 1)]
-    names = [f"manylinux_{major}_{number}" for number in range(minor, 4, -1)]
-    return [f"{name}_{machine}" for name in (*names, "manylinux2014", "manylinux2010", "manylinux1")]
-
-
 def _with_dependencies(requirements: Iterable[str]) -> dict[str, metadata.Distribution]:
-    found: dict[str, metadata.Distribution] = {}
-    seen: set[tuple[str, str]] = set()
     try:
-        waiting = [Requirement(text) for text in requirements]
+        asked = [Requirement(text) for text in requirements]
     except InvalidRequirement as error:
         raise BadConfig(f"--with takes the name of a package: {str(error).splitlines()[0]}") from None
-    asked = list(waiting)
-    while waiting:
-        wanted = waiting.pop()
-        name = canonicalize_name(wanted.name)
-        try:
-            one = found.setdefault(name, metadata.distribution(name))
-        except metadata.PackageNotFoundError:
-            raise BadConfig(
-                f"hosts get their packages from here: install {name} for {sys.executable}"
-            ) from None
-        if wanted in asked and not wanted.specifier.contains(one.version, prereleases=True):
-            raise BadConfig(f"hosts get the version installed here, {name} {one.version}, not {wanted}")
-        origin = json.loads(one.read_text("direct_url.json") or "{}")
-        if name != "ringreduce" and origin.get("dir_info", {}).get("editable"):
+    needed = closure(asked)
+    for wanted in needed.missing:
+        raise BadConfig(f"hosts get their packages from here: install {wanted.name} for {sys.executable}")
+    for wanted in needed.unmet:
+        if wanted in asked:
+            version = metadata.version(wanted.name)
+            raise BadConfig(f"hosts get the version installed here, {wanted.name} {version}, not {wanted}")
+    for name, one in needed.found.items():
+        if name != "ringreduce" and is_editable(one):
             raise BadConfig(f"{name} is installed as editable, and cannot be copied: install it without -e")
-        for extra in ("", *wanted.extras):
-            if (name, extra) not in seen:
-                seen.add((name, extra))
-                needs = map(Requirement, one.requires or ())
-                waiting += [
-                    need for need in needs if not need.marker or need.marker.evaluate({"extra": extra})
-                ]
-    return dict(sorted(found.items()))
-
-
-def _tags_of(installed: metadata.Distribution) -> set[str]:
-    tags = re.findall(r"(?m)^Tag: \S+-(\S+)", installed.read_text("WHEEL") or "")
-    return {part for tag in tags for part in tag.split(".")}
+    return needed.found
 
 
 def _own_files(installed: metadata.Distribution, scratch: Path) -> dict[str, Path]:
@@ -167,25 +124,9 @@ def _own_files(installed: metadata.Distribution, scratch: Path) -> dict[str, Pat
         spec = importlib.util.find_spec(package)
         if spec is None or spec.origin is None:
             raise BadConfig(f"the package {package} is missing: install ringreduce again")
-        below = _files_below(Path(spec.origin).parent)
+        below = files_below(Path(spec.origin).parent)
         files |= {f"{package}/{name}": path for name, path in below.items() if not name.startswith("public/")}
     return files
-
-
-def _installed_files(installed: metadata.Distribution) -> dict[str, Path]:
-    listed = {one.as_posix(): Path(one.locate()) for one in installed.files or () if _is_sent(one.parts)}
-    return {name: path for name, path in listed.items() if path.is_file()}
-
-
-def _files_below(root: Path) -> dict[str, Path]:
-    paths = {path.relative_to(root): path for path in root.rglob("*") if path.is_file()}
-    return {name.as_posix(): path for name, path in paths.items() if _is_sent(name.parts)}
-
-
-def _is_sent(parts: tuple[str, ...]) -> bool:
-    """Leave out scripts and bytecode, and RECORD, which lists them: all hold paths of this machine."""
-    is_record = parts[-1] == "RECORD" and parts[0].endswith(".dist-info")
-    return parts[0] not in ("..", "/", "bin") and "__pycache__" not in parts and not is_record
 
 
 def _digest(files: Mapping[str, Path]) -> str:
@@ -197,46 +138,10 @@ def _digest(files: Mapping[str, Path]) -> str:
 
 def _fetch(pins: list[str], host: Platform, target: Path) -> Path:
     """Unpack the host's wheels into a directory, with uv or else with pip."""
-    common = [
-        "--quiet",
-        "--no-deps",
-        "--only-binary=:all:",
-        f"--python-version={PYTHON}",
-        f"--target={target}",
-    ]
-    commands = []
-    if uv := shutil.which("uv"):
-        commands.append([uv, "pip", "install", f"--python={sys.executable}", _uv_platform(host)])
-    pip = [sys.executable, "-m", "pip"] if importlib.util.find_spec("pip") else [shutil.which("pip3") or ""]
-    if pip[0] and (tags := platform_tags(host)):
-        flags = ["--no-compile", "--retries=1", "--disable-pip-version-check"]
-        commands.append([*pip, "install", *flags, *(f"--platform={tag}" for tag in tags)])
-    reason = "neither uv nor pip is installed here"
-    for command in commands:
-        shutil.rmtree(target, ignore_errors=True)
-        try:
-            done = subprocess.run(
-                [*command, *common, *pins],
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                timeout=FETCH_LIMIT_S,
-                check=False,
-            )
-        except subprocess.TimeoutExpired:
-            reason = f"no result within {FETCH_LIMIT_S:.0f} s"
-            continue
-        if done.returncode == 0:
-            return target
-        reason = last_words(done.stderr)
-    described = " ".join(filter(None, host.values()))
-    raise HostFailed(f"it needs wheels of {', '.join(pins)} for {described}, and fetching failed: {reason}")
-
-
-def _uv_platform(host: Platform) -> str:
-    machine = host["machine"].replace("arm64", "aarch64")
-    if host["libc"] == "glibc":  # uv knows only some versions by name
-        minor = int(host["version"].split(".")[1])
-        known = max(one for one in (17, 28, *range(31, 41)) if one <= max(minor, 17))
-        return f"--python-platform={machine}-manylinux_2_{known}"
-    system = {"darwin": "apple-darwin", "linux": "unknown-linux-musl"}.get(host["system"], host["system"])
-    return f"--python-platform={machine}-{system}"
+    try:
+        return install(["--no-deps", *pins], target, host)
+    except EnvironmentFailed as error:
+        described = " ".join(filter(None, host.values()))
+        raise HostFailed(
+            f"it needs wheels of {', '.join(pins)} for {described}, and fetching failed: {error}"
+        ) from None

@@ -61,6 +61,7 @@ from p2p.transport.interface import Connection
 __all__ = ["JobSubmissions", "OpenSubmissions"]
 
 MAX_PEERS_TOLD = 32
+MAX_WARNING_CHARS = 1_024
 BIRTH_LIMIT_S = 10.0
 MAX_SUBMISSIONS = 16
 """So many a peer has in hand; further clients try again (`p2p.client.submission`)."""
@@ -303,12 +304,19 @@ class OpenSubmissions:
             submission.known = tuple(NodeId(name) for name in message.text.split())
         elif not message.reason:
             submission.willing.append(sender)
+            if message.text:
+                submission.warnings.append(f"peer {sender} {message.text}"[:MAX_WARNING_CHARS])
+        elif message.reason == SubmitReason.PACKAGES and not message.paths:
+            submission.warnings.append(f"peer {sender} is left out of the job: {message.text}")
+            if not (submission.waiting or submission.willing or submission.refusal):
+                text = f"no peer can run the job: {message.text}"
+                submission.refusal = Submitted(number=0, job=message.job, reason=message.reason, text=text)
         elif message.reason == SubmitReason.UNABLE:
             submission.warnings.append(f"peer {sender} is left out of the job's start: {message.text}")
         elif (
             submission.refusal is None
             or message.reason == SubmitReason.TAKEN
-            or (message.reason == submission.refusal.reason == SubmitReason.INPUTS)
+            or (message.reason == submission.refusal.reason and bool(message.paths))
         ):
             # Of inputs the client wants to know all that anybody lacks.
             before = submission.refusal.paths if submission.refusal is not None else ()

@@ -1,6 +1,7 @@
 """Checks whether a submitted job can run on this peer.
 
-It stores and unpacks the spec, and has a child load the job's code and look for its inputs.
+It stores and unpacks the spec, gets the job's packages, and has a child load the job's code and look for its
+inputs. If the packages take longer than `BUILD_WAIT_S`, the answer is BUSY, and the client asks again.
 
 Peers have `VET_LIMIT_S` to answer, and more for a job with many files, much code, or digests of large inputs
 (`extra_time_s`). Reservations and the lifetime of the spec grow by the same amount.
@@ -14,21 +15,24 @@ remain on some peers: leaders and workers use only the spec whose digest is in t
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import accumulate
+from math import inf
 from typing import NamedTuple
 
 from mapreduce.errors import JobError
 from mapreduce.inputs.identities import Identified
 from mapreduce.inputs.names import is_url
+from mapreduce.loading.versions import PYTHON, own_platform
 from mapreduce.protocol.outcome import FailureKind
 from mapreduce.protocol.record import Failure
 from mapreduce.protocol.report_limits import MAX_MESSAGE_CHARS, plain
+from mapreduce.specs.environments import differences, set_key
 from mapreduce.specs.spec import JobPlan
 from mapreduce.system.failpoints import failpoint
 from mapreduce.tasks.orders import TaskError
+from membership.features import supports
 from membership.view import NodeId
 from p2p.blocks import RING
 from p2p.core.arrivals import JobArrivals
@@ -38,10 +42,11 @@ from p2p.core.registers import JobRegisters
 from p2p.core.table import JobTable
 from p2p.errors import MalformedFrame, NewerFormat
 from p2p.jobs.lifetimes import JobLifetimes
+from p2p.jobs.packages import JobPackages, State
 from p2p.messages import inquiries as iq
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT, nodes_of
 from p2p.messages.specs import are_alike, spec_digest, unpack_spec
-from p2p.reasons import SubmitReason
+from p2p.reasons import EARLIER_RELEASE, SubmitReason
 from p2p.storage.job_files import JobFiles
 from p2p.storage.segments import SPEC_STAGE, DamagedSegment, Located
 from p2p.storage.store import Store
@@ -49,8 +54,8 @@ from p2p.tasks.runner import TaskRunner
 
 __all__ = ["CONTESTED", "VET_LIMIT_S", "JobVetting", "extra_time_s", "id_taken", "sendable"]
 
-PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 VET_LIMIT_S = 10.0
+BUILD_WAIT_S = 4.0
 UNBORN_S = 60.0
 RESERVED_S = VET_LIMIT_S + 2.0
 # What a busy peer is expected to manage.
@@ -82,6 +87,7 @@ class JobVetting(JobPart):
         arrivals: brings specs here.
         lifetimes: says how long a job is kept that may never be born.
         submitted_here: returns the digest of this peer's open submission of a job id, or "".
+        packages: gets the packages of jobs.
     """
 
     def __init__(
@@ -95,7 +101,10 @@ class JobVetting(JobPart):
         arrivals: JobArrivals,
         lifetimes: JobLifetimes,
         submitted_here: Callable[[str], str],
+        packages: JobPackages,
     ) -> None:
+        self._packages = packages
+        self._building_until: dict[str, float] = {}
         self._context = context
         self._table = table
         self._registers = registers
@@ -130,8 +139,14 @@ class JobVetting(JobPart):
             self._digests[job] = self._store.find(job, SPEC_STAGE, SPEC_ATTEMPT), digest
         elif held is not None and self._table.plan(job) is not None:
             self._runner.drop_job(job)
+            self._packages.drop_job(job)
             self._table.forget_plan(job)
             self._store.drop(job, (SPEC_STAGE,))
+
+    def has_packages(self, job: str, now: float) -> bool:
+        """Whether a running job that was opened has its packages here; if not, try to get them."""
+        opened = self._files.get(job)
+        return opened is None or self._packages.may_work_on(job, opened.environment, now)
 
     def open_files(self, job: str) -> Failure | None:
         """Unpack a job's code and side files; return the failure, if any."""
@@ -273,16 +288,51 @@ class JobVetting(JobPart):
             return
         opened = self._files.get(job)
         assert opened is not None
+        state, reason = self._packages.obtain(job, opened.environment, now)
+        if state is not State.READY:
+            self._lacks_packages(job, state, reason, now)
+            return
+        self._building_until.pop(job, None)
         failpoint("vet.begin")
         try:
             self._runner.check(opened, job, _local_inputs(plan), self._extra_s.get(job, 0.0))
         except OSError as error:
             self.answer(job, SubmitReason.UNABLE, f"the job cannot be checked: {error.strerror or error}")
 
+    def _lacks_packages(self, job: str, state: State, reason: str, now: float) -> None:
+        if not supports(self._context.view, "environments"):
+            self.answer(job, SubmitReason.CODE, EARLIER_RELEASE)
+        elif state is State.BUILDING:
+            self._building_until.setdefault(job, now + BUILD_WAIT_S)
+            self._packages.call_after_build(job, partial(self._look_again, job))
+        elif state is State.WANTED:
+            self.answer(job, SubmitReason.PACKAGES, "the job's packages have not arrived", (own_platform(),))
+        else:
+            self.answer(job, SubmitReason.PACKAGES, reason)
+
+    def _look_again(self, job: str, now: float) -> None:
+        if job in self._vets:
+            self.look_at(job, now)
+
+    def tick(self, now: float) -> None:
+        """Answer for jobs whose packages take long."""
+        for job in [job for job, until in self._building_until.items() if until <= now]:
+            self.answer(job, SubmitReason.BUSY, "the job's packages are being installed: try again")
+
+    def next_deadline(self) -> float:
+        """When to be ticked again."""
+        return min(self._building_until.values()) if self._building_until else inf
+
+    def _differences(self, job: str) -> str:
+        opened = self._files.get(job)
+        if opened is None or not opened.environment.imports:
+            return ""
+        return differences(opened.environment, self._files.sets.packages(set_key(opened.environment)))
+
     def checked(self, job: str, error: TaskError | None) -> None:
         """A child has looked whether a job can run here."""
         if error is None:
-            self.answer(job)
+            self.answer(job, text=self._differences(job))
         elif error.kind == FailureKind.INPUT_NOT_HERE:
             self.answer(job, SubmitReason.INPUTS, error.message, sendable(error.traceback.split("\0")))
         else:
@@ -291,7 +341,8 @@ class JobVetting(JobPart):
     def answer(
         self, job: str, reason: SubmitReason = SubmitReason.NONE, text: str = "", paths: tuple[str, ...] = ()
     ) -> None:
-        """Tell whoever has asked whether the job can run here; `reason` is why not."""
+        """Tell the askers whether the job can run here; without a `reason`, `text` is a warning."""
+        self._building_until.pop(job, None)
         failpoint("vet.answer")
         if reason not in (SubmitReason.NONE, SubmitReason.INPUTS):
             self.release(job)  # a corrected job need not wait

@@ -157,6 +157,8 @@ class EffectPerformer:
     def _plan_sought(self, job: str, reason: str, now: float) -> None:
         """A job's spec has come, or has not (`reason`)."""
         failure = None if reason else self.vetting.open_files(job)
+        if not reason and not self.vetting.has_packages(job, now):
+            reason = "its packages are not here yet"
         plan = self.table.plan(job)
         if not reason and failure is None and plan is not None:
             self.queue.perform(self.worker.on_plan(job, plan, now))

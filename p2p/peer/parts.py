@@ -38,6 +38,7 @@ from p2p.jobs.leading import JobLeading
 from p2p.jobs.lifetimes import JobLifetimes
 from p2p.jobs.locks import JobLocks
 from p2p.jobs.outcomes import JobOutcomes
+from p2p.jobs.packages import JobPackages
 from p2p.jobs.pairs import JobPairs
 from p2p.jobs.restarts import JobRestarts
 from p2p.jobs.result_holder import ResultHolder
@@ -221,6 +222,8 @@ class EngineParts:
         self.watches = JobWatches(context, table, queue, registers, self.leading, knowledge, self.finals)
         self.gatherings = Gatherings(context)
         under_way = OpenSubmissions()
+        blocks, catalogue = self.ring_files.blocks, self.ring_files.catalogue
+        packages = JobPackages(context, self.files.sets, store, self.arrivals, blocks, catalogue)
         self.vetting = JobVetting(
             context,
             table,
@@ -231,6 +234,7 @@ class EngineParts:
             self.arrivals,
             self.lifetimes,
             under_way.digest_of,
+            packages,
         )
         self.submissions = JobSubmissions(context, table, registers, self.lifetimes, self.vetting, under_way)
         self.restarts = JobRestarts(
@@ -242,6 +246,7 @@ class EngineParts:
             context, table, registers, self.leading, self.lifetimes, tell_fate=self.outcomes.tell
         )
         self.hooked += [
+            packages,
             *(self.leading, self.admission, self.arrivals, self.submissions, self.vetting, self.finals),
             *(self.watches, self.gatherings, self.pairs),
             *(self.results, self.ring_files, self.ring_inputs, self.locks, self.faults, self.restarts),

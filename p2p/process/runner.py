@@ -20,6 +20,8 @@ from functools import partial
 from logging import Logger
 from pathlib import Path
 
+from mapreduce.copies.environment_rules import MACHINE_META, machine_text
+from mapreduce.loading.versions import PYTHON
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.system.durable import sync_directory, waited_s
 from mapreduce.system.failpoints import around
@@ -274,6 +276,7 @@ def _swim(
 ) -> Swim:
     bulk_port = transport.bulk_address.rpartition(":")[2]
     meta = [*said_of_us(), (BULK_PORT_META, bulk_port), (DISK_META, disk)]
+    meta.append((MACHINE_META, machine_text(PYTHON, os.uname().nodename)))
     if config.max_disk_bytes is not None:
         meta.append((MAX_DISK_META, str(config.max_disk_bytes)))
     if config.waits_when_alone:

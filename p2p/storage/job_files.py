@@ -4,7 +4,9 @@
     DIR/JOB/side/NAME         side files
     DIR/JOB/attempts/STAGE/…  what attempts write, until it has been pushed to the peers that store it
 
-All of this can be recreated from the job's spec, so it is removed when the peer starts and when the job ends.
+The packages of jobs lie beside DIR, in `environments/`, and outlast them (`p2p.jobs.packages`).
+
+All below DIR can be recreated from the spec, so it is removed when the peer starts and when the job ends.
 This module never unpickles: the code is passed to child processes, which load it after its digest is checked.
 
 A child's tracebacks, errors and crash stacks name these copies of the user's files. `OpenedJob.as_users`
@@ -22,9 +24,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from mapreduce.errors import EnvironmentFailed, JobDefinitionError
+from mapreduce.loading.package_store import PackageStore
 from mapreduce.loading.user_frames import near_path
 from mapreduce.specs.bundling import unbundle
-from mapreduce.specs.spec import JobPlan, JobSpec
+from mapreduce.specs.environments import set_key
+from mapreduce.specs.spec import JobEnvironment, JobPlan, JobSpec
 from mapreduce.tasks.loads import packed_code
 from mapreduce.values.columns import unpack_column
 
@@ -42,6 +46,7 @@ class OpenedJob:
         side_files: {name: local path}.
         private: the ways to write the directory of the code, each with a "/" at the end, the longest first.
         root: the code directory on the user's machine; "" if unknown.
+        environment: its variables, time zone and packages.
     """
 
     plan: JobPlan
@@ -50,6 +55,7 @@ class OpenedJob:
     side_files: Mapping[str, str]
     private: tuple[str, ...] = ()
     root: str = ""
+    environment: JobEnvironment = JobEnvironment()  # noqa: RUF009  # frozen
 
     def as_users(self, text: str) -> str:
         """Replace the local paths of the job's files in a text with the user's paths."""
@@ -71,6 +77,7 @@ class JobFiles:
 
     def __init__(self, directory: str) -> None:
         self._directory = directory
+        self.sets = PackageStore(os.path.join(os.path.dirname(directory), "environments"))
         self._opened: dict[str, OpenedJob] = {}
         self._dropped: set[str] = set()
         shutil.rmtree(directory, ignore_errors=True)
@@ -92,7 +99,8 @@ class JobFiles:
         code = spec.code
         side_files: dict[str, str] = {}
         try:
-            unbundled = unbundle(spec.code, os.path.join(root, "code"))
+            packages = self.sets.packages(set_key(code.environment)) if code.environment.packages else ""
+            unbundled = unbundle(spec.code, os.path.join(root, "code"), packages)
             if spec.side_files:
                 os.makedirs(os.path.join(root, "side"), exist_ok=True)
             for number, (name, content) in enumerate(spec.side_files.items()):
@@ -113,6 +121,7 @@ class JobFiles:
             side_files=side_files,
             private=_spellings(os.path.join(root, "code")),
             root=code.root,
+            environment=code.environment,
         )
         self._opened[job] = opened
         return opened

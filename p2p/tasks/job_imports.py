@@ -43,6 +43,8 @@ class JobImports:
         self.own: set[str] = set()
         self.is_complete = False
         self._words: set[bytes] = set()
+        if opened.environment.variables or opened.environment.packages:
+            return
         with suppress(OSError):
             root = opened.private[0]
             self.own = {name.removesuffix(".py") for name in os.listdir(root)}

@@ -10,8 +10,8 @@ and submodules that a job has imported and that its code names (`p2p.tasks.job_i
 * The base template serves none. It imports only the standard library and this project with its dependencies.
 * A job uses the largest template whose libraries it all names, unless one of its own modules has the name of
   a preloaded package.
-* A job that sets environment variables or the module path uses the base template, as a library may read them
-  when it is imported.
+* A job that sets environment variables or the module path, or brings variables or packages, uses the base
+  template, as a library may read them when it is imported.
 * A job that computes the names of its imports adds nothing to a template of libraries.
 
 A template never changes. When its list grows, a successor starts beside it and replaces it once ready. If the

@@ -66,6 +66,7 @@ class _Launcher:
         for name in settings:
             if later.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE:
                 settings[name] = later.params[name]
+        settings["env"] = (*self.given["env"], *settings["env"])
         settings["quiet"] = settings["quiet"] or bool(options.quiet)
         settings["workers"] = options.num_cores or settings["workers"]
         settings["temp_dir"] = options.local_tmp_dir or settings["temp_dir"]
@@ -76,6 +77,7 @@ def _mrjob(file: str, arguments: tuple[str, ...], **given: Any) -> int:
     import traceback
 
     from mapreduce.errors import InputError, JobError
+    from mapreduce.loading.environment import of_file, use_packages, variables_set
     from mapreduce.mrjobs import provide
     from p2p.errors import PeerError
 
@@ -92,7 +94,9 @@ def _mrjob(file: str, arguments: tuple[str, ...], **given: Any) -> int:
     sys.path.insert(0, os.path.dirname(os.path.abspath(file)))
     main = sys.modules["__main__"]
     try:
-        _run_script(os.path.abspath(file))
+        use_packages(of_file(file).packages)
+        with variables_set(given["env"]):
+            _run_script(os.path.abspath(file))
     except (JobError, PeerError, click.ClickException, BrokenPipeError):
         raise
     except Exception as error:  # the script's own: print it as Python would, from the script's first frame

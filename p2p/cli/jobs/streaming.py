@@ -20,7 +20,7 @@ __all__ = ["engine_options", "run_job", "streaming"]
 # Options of `submit` and `run` that say where and how a job runs, not what it does.
 _ENGINE_OPTIONS = (
     *("workers", "split_size", "memory", "temp_dir", "quiet", "report", "overwrite", "hidden"),
-    *("max_runtime", "task_timeout"),
+    *("max_runtime", "task_timeout", "env"),
     *("detach", "timeout", "replicas", "strict_replicas", "priority", "ttl", "keys", "cluster", "token"),
     "via",
 )

@@ -69,11 +69,12 @@ def _submit_parameters() -> list[click.Parameter]:
 def _submit(job_argument: str, inputs: tuple[str, ...], **given: Any) -> int:
     from mapreduce.loading import finding
     from mapreduce.loading.code import name_of
+    from mapreduce.loading.environment import variables_set
 
     following = follow_options(given, [job_argument, *inputs])
     options = options_from(given)
     options["name"] = name_of(job_argument)
-    with loading_a_job():
+    with loading_a_job(), variables_set(options["env"]):
         job, options["code"], options["params"] = finding.load(job_argument, given["param"])
     require_inputs(job, inputs)
     return run_on_swarm(job, inputs, options, following, label=job_argument, detach=given["detach"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -94,6 +95,7 @@ def test_a_package_travels_with_all_its_modules_but_not_its_caches(tmp_path: Pat
         "ring_beside.py",
         "ring_pack/__init__.py",
         "ring_pack/a.py",
+        "ring_pack/data.bin",
         "ring_pack/sub/b.py",
     ]
 
@@ -163,8 +165,8 @@ def test_a_bundle_runs_where_the_users_directory_is_not(tmp_path: Path) -> None:
         path.unlink()
     code = unbundle(packed, str(away))
     script = (
-        "import sys; from mapreduce.loading.code import Code, unpack\n"
-        f"job = unpack({code!r})\n"
+        "import pickle, sys; from mapreduce.loading.code import unpack\n"
+        f"job = unpack(pickle.loads({pickle.dumps(code)!r}))\n"
         "print(list(job.steps['job'].mapper('a')), [p for p in sys.path if 'home' in p])"
     )
     child = subprocess.run(

@@ -12,9 +12,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from mapreduce.loading.versions import PYTHON
 from p2p.cli import cli
 from p2p.errors import NoPeerReached
-from p2p.hosts.login import PYTHON, HostFailed, Login
+from p2p.hosts.login import HostFailed, Login
 from p2p.transport import tunnel
 from p2p.transport.saved_ring import SavedHost
 from p2p.transport.ssh import check_host

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from mapreduce.loading.distributions import platform_tags
 from p2p.errors import BadConfig
 from p2p.hosts import packages
 from p2p.hosts.agent import this_platform
-from p2p.hosts.packages import Packages, platform_tags
+from p2p.hosts.packages import Packages
 
 OTHER = {"system": "linux", "machine": "riscv64", "libc": "glibc", "version": "2.28"}
 

@@ -1,0 +1,51 @@
+"""What a member says about its machine, and why that leaves it out of a job (`mapreduce.copies.eligibility`).
+
+A member has at most 16 notes, so its Python and its host name share one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from mapreduce.specs.spec import JobPlan
+from membership.features import LEVELS, level_of, supports
+from membership.view import Member, View
+
+__all__ = ["LACKS_META", "MACHINE_META", "host_of", "lacks_text", "machine_text", "python_of", "unfit_for"]
+
+MACHINE_META = "machine"
+LACKS_META = "lacks"
+_NOTE_CHARS = 128
+_DIGEST_CHARS = 7
+
+
+def machine_text(python: str, host: str) -> str:
+    """Return the note `MACHINE_META`."""
+    return f"{python} {host.encode('ascii', errors='replace').decode()}"[:_NOTE_CHARS]
+
+
+def python_of(member: Member) -> str:
+    """Return a member's "major.minor" of Python; "" if it does not say."""
+    return dict(member.meta).get(MACHINE_META, "").partition(" ")[0]
+
+
+def host_of(member: Member) -> str:
+    """Return a member's host name; "" if it does not say."""
+    return dict(member.meta).get(MACHINE_META, "").partition(" ")[2]
+
+
+def lacks_text(digests: Iterable[str]) -> str:
+    """Return the note `LACKS_META` of a member that lacks these packages; it holds 16."""
+    return " ".join(sorted({digest[:_DIGEST_CHARS] for digest in digests}))[:_NOTE_CHARS]
+
+
+def unfit_for(plan: JobPlan, member: Member, view: View) -> str:
+    """Say why a member cannot give a job its Python, variables or packages; "" if it can."""
+    if plan.environment and level_of(member) < LEVELS["environments"]:
+        return "runs an earlier release, which cannot give a job variables or packages"
+    if plan.environment and plan.environment[:_DIGEST_CHARS] in dict(member.meta).get(LACKS_META, "").split():
+        return "lacks the job's packages"
+    # A leader of an earlier release would not follow this rule, so then the job is refused instead.
+    if python_of(member) not in ("", plan.python) and supports(view, "environments"):
+        return f"on {host_of(member)} runs Python {python_of(member)}, not {plan.python}"
+    return ""

@@ -1,0 +1,218 @@
+"""From a job file's PEP 723 block to exact packages, here and for other machines.
+
+Theory
+------
+If the installed packages satisfy the block, they are its lock. Otherwise uv or pip installs the block's
+packages into the user's store, once for each list of requirements, and that directory is the lock. Either way
+`run` and `submit` use the same versions, and other machines get copies of them (`Lock.archive`).
+
+ringreduce and the packages that its processes have loaded before any job (`ENGINE`) are never fetched or
+sent. The installer sees empty stand-ins with the installed versions, so it reports a conflict with them.
+
+Shell: reads installed packages, installs others.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import tomllib
+import zipfile
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache, partial
+from hashlib import blake2b
+from importlib import metadata
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from urllib.parse import unquote, urlsplit
+
+from packaging.requirements import Requirement
+from packaging.specifiers import SpecifierSet
+from packaging.utils import canonicalize_name
+
+from mapreduce.errors import EnvironmentFailed, JobDefinitionError, describe_os_error
+from mapreduce.loading import distributions
+from mapreduce.loading.package_store import PackageSet, user_store
+from mapreduce.loading.versions import PYTHON, own_platform, parse_platform
+
+__all__ = ["ENGINE", "Lock", "lock"]
+
+ENGINE = ("click", "cloudpickle", "msgpack", "msgspec", "pyzmq", "ringreduce", "xxhash", "zstandard")
+_UV_SETTINGS = ("sources", "index", "index-url", "extra-index-url", "find-links", "override-dependencies")
+
+
+@dataclass(frozen=True, slots=True)
+class Lock:
+    """The packages of a block on this machine.
+
+    Attributes:
+        requirements: the block's.
+        built: where they were installed; None if this installation has them.
+        pins: NAME==VERSION of each; one that came from a URL or a path has a digest behind its version.
+        digest: of the requirements and the packages' content; "" if there is nothing to send.
+    """
+
+    requirements: tuple[Requirement, ...]
+    built: PackageSet | None
+    pins: tuple[str, ...]
+    digest: str
+
+    def archive(self, platform: str, scratch: str) -> Path:
+        """Write the packages for a platform as a zip file into a directory.
+
+        Raises:
+            EnvironmentFailed: its wheels cannot be fetched.
+            OSError, ValueError: files cannot be read or written; there is no such platform.
+        """
+        host, root = parse_platform(platform), Path(scratch, platform)
+        root.mkdir(exist_ok=True)
+        path = None if self.built is None else [self.built.packages]
+        needed = distributions.closure(self.requirements, path, host, ENGINE)
+        sent = _sent(needed)
+        files: dict[str, Path] = {}
+        if needed.missing:  # only that platform needs them
+            pins = [f"{name}=={one.version}" for name, one in sent.items()]
+            _install(list(map(str, needed.missing)), pins, platform, str(root / "more"))
+            files |= distributions.files_below(root / "more")
+        fetched = [
+            f"{name}=={one.version}" for name, one in sent.items() if not distributions.runs_on(one, host)
+        ]
+        if fetched:
+            files |= distributions.files_below(
+                distributions.install(["--no-deps", *fetched], root / "own", host)
+            )
+        for one in sent.values():
+            if distributions.runs_on(one, host):
+                files |= distributions.installed_files(one)
+        distributions.write_zip(files, root / "packages.zip")
+        return root / "packages.zip"
+
+
+@cache
+def lock(block: str) -> Lock:
+    """Return the packages of a block's TOML text, after installing them if need be.
+
+    Raises:
+        JobDefinitionError: the block is invalid, or its packages cannot be installed.
+    """
+    requirements, uv_settings = _parsed(block)
+    built = None
+    needed = distributions.closure(requirements, leaves=ENGINE)
+    for wanted in needed.unmet:
+        if (name := str(canonicalize_name(wanted.name))) in ENGINE and wanted in requirements:
+            raise JobDefinitionError(
+                f"the job's script block asks for {wanted}, but jobs use the {name} that is installed with "
+                f"ringreduce, {needed.found[name].version}: change the block, or install that version"
+            )
+    from_elsewhere = [one for one in requirements if one.url and not _came_from(one, needed)]
+    if needed.missing or needed.unmet or from_elsewhere:
+        if uv_settings:
+            raise JobDefinitionError(
+                f"the job's script block has tool.uv.{uv_settings[0]}, which ringreduce does not follow: "
+                f"install its packages for {sys.executable}, or start the job with 'uv run'"
+            )
+        built = _built(requirements)
+        needed = distributions.closure(requirements, [built.packages], leaves=ENGINE)
+    pins, contents = [], []
+    for name, one in _sent(needed).items():
+        listing = (one.read_text("RECORD") or "").splitlines()
+        files = [line for line in listing if not line.startswith(("../", "bin/")) and not line.endswith(",,")]
+        contents.append(_digest(sorted(line for line in files if ".dist-info/" not in line)))
+        pins.append(
+            f"{name}=={one.version}" + (f" {contents[-1]}" if one.read_text("direct_url.json") else "")
+        )
+    has_markers = any(one.marker for one in requirements)
+    digest = _digest([PYTHON, *map(str, requirements), *pins, *contents]) if pins or has_markers else ""
+    return Lock(requirements, built, tuple(pins), digest)
+
+
+def _parsed(block: str) -> tuple[tuple[Requirement, ...], list[str]]:
+    try:
+        table = tomllib.loads(block)
+        texts, python = table.get("dependencies", []), table.get("requires-python", "")
+        if not isinstance(texts, list) or not all(isinstance(text, str) for text in [*texts, python]):
+            raise ValueError("dependencies must be a list of texts, and requires-python a text")
+        requirements = tuple(sorted(map(Requirement, texts), key=str))
+        running = ".".join(map(str, sys.version_info[:3]))
+        if running not in SpecifierSet(python):
+            print(
+                f"warning: the job's script block asks for Python {python}; this is {running}",
+                file=sys.stderr,
+            )
+        return requirements, [name for name in _UV_SETTINGS if name in table.get("tool", {}).get("uv", {})]
+    except (ValueError, AttributeError, TypeError) as error:
+        raise JobDefinitionError(f"the job's script block is invalid: {str(error).splitlines()[0]}") from None
+
+
+def _came_from(wanted: Requirement, needed: distributions.Closure) -> bool:
+    """Whether a requirement with a URL is met; ringreduce counts from wherever it came."""
+    name = canonicalize_name(wanted.name)
+    if name in ENGINE or name not in needed.found:
+        return True
+    address = (wanted.url or "").removeprefix("git+").partition("#")[0].partition(".git@")[0]
+    return address in (needed.found[name].read_text("direct_url.json") or "")
+
+
+def _sent(needed: distributions.Closure) -> dict[str, metadata.Distribution]:
+    return {
+        name: one
+        for name, one in needed.found.items()
+        if name not in ENGINE and not distributions.is_editable(one)
+    }
+
+
+def _built(requirements: Sequence[Requirement]) -> PackageSet:
+    texts = [str(one) for one in requirements if canonicalize_name(one.name) not in ENGINE]
+    # The extras of ringreduce stand for their packages.
+    of_engine = [one for one in requirements if canonicalize_name(one.name) in ENGINE]
+    texts += map(str, distributions.closure(of_engine, [], leaves=ENGINE).missing)
+    stamps = []
+    for one in requirements:
+        if (url := urlsplit(one.url or "")).scheme == "file":
+            with suppress(OSError):  # the installer will report it
+                stamps.append(str(os.stat(unquote(url.path)).st_mtime_ns))
+    store, key = user_store(), _digest([PYTHON, own_platform(), *sorted(texts), *stamps])
+    if (found := store.find(key)) is not None:
+        return found
+    names = ", ".join(dict.fromkeys(Requirement(text).name for text in texts))
+    print(f"installing the job's packages: {names}", file=sys.stderr)
+    try:
+        return store.build(key, partial(_install, texts, [], ""))
+    except (EnvironmentFailed, OSError) as error:
+        reason = describe_os_error(error) if isinstance(error, OSError) else error
+        raise JobDefinitionError(
+            f"the packages of the job's script block cannot be installed: {reason}"
+        ) from None
+
+
+def _install(requirements: Sequence[str], pins: Sequence[str], platform: str, target: str) -> None:
+    """Install requirements with their dependencies, except `ENGINE`, for a platform or else for here."""
+    if not requirements:
+        return
+    with TemporaryDirectory(prefix="ringreduce-lock-") as scratch:
+        stand_ins = [f"{name} @ {_stand_in(name, Path(scratch)).as_uri()}" for name in ENGINE]
+        constraints = Path(scratch, "constraints.txt")
+        constraints.write_text("\n".join([*stand_ins, *pins]))
+        host = parse_platform(platform) if platform else None
+        distributions.install([f"--constraint={constraints}", *requirements], Path(target), host)
+    for name in ENGINE:
+        for path in Path(target).glob(f"{name}-*.dist-info"):
+            shutil.rmtree(path)
+
+
+def _stand_in(name: str, directory: Path) -> Path:
+    """Write a wheel without modules that has the name and version of an installed package."""
+    version = metadata.version(name)
+    path, info = directory / f"{name}-{version}-py3-none-any.whl", f"{name}-{version}.dist-info"
+    with zipfile.ZipFile(path, "w") as wheel:
+        wheel.writestr(f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n")
+        wheel.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        wheel.writestr(f"{info}/RECORD", "")
+    return path
+
+
+def _digest(texts: Iterable[str]) -> str:
+    return blake2b("\n".join(texts).encode(), digest_size=16).hexdigest()

@@ -1,0 +1,158 @@
+"""A directory of package sets, shared by the processes of one machine.
+
+Theory
+------
+A set is built in a directory with a private name, written to disk, and then renamed. So a set that has its
+name is complete, whoever was killed when. If two processes build the same set, both use the first one's.
+
+Whoever builds or uses a directory holds a shared `flock` on it. After each build, unlocked remains of other
+builds are removed, and then the least recently used unlocked sets beyond `MAX_SETS` or `MAX_BYTES`. A lock on
+the store itself keeps this apart from the moment between making or finding a directory and locking it.
+
+Shell: makes, locks and removes directories.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import tempfile
+import weakref
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+
+__all__ = ["MAX_BYTES", "MAX_SETS", "PackageSet", "PackageStore", "user_store"]
+
+MAX_SETS = 8
+MAX_BYTES = 10 << 30
+_PACKAGES = "site-packages"  # modules below this name count as installed
+_SIZE = "size"
+_PARTIAL = ".partial-"
+
+
+class PackageSet:
+    """A directory that is not removed until this object is closed or collected.
+
+    Attributes:
+        packages: its entry for the module path.
+    """
+
+    def __init__(self, directory: str) -> None:
+        self.packages = os.path.join(directory, _PACKAGES)
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+        self.close = weakref.finalize(self, os.close, descriptor)
+        fcntl.flock(descriptor, fcntl.LOCK_SH)
+
+
+class PackageStore:
+    """The sets below a directory, which is made with the first of them."""
+
+    def __init__(self, directory: str) -> None:
+        self._directory = os.path.abspath(directory)
+
+    def packages(self, key: str) -> str:
+        """Return where the modules of a set lie once it is built."""
+        return os.path.join(self._directory, key, _PACKAGES)
+
+    def find(self, key: str) -> PackageSet | None:
+        """Return a set if it is here."""
+        path = os.path.join(self._directory, key)
+        with suppress(OSError), self._locked():
+            if os.path.isdir(self.packages(key)):
+                with suppress(OSError):
+                    os.utime(path)
+                return PackageSet(path)
+        return None
+
+    def build(self, key: str, fill: Callable[[str], object]) -> PackageSet:
+        """Make a set; `fill` writes its modules into a directory.
+
+        Raises:
+            OSError: it cannot be written. What `fill` raises is passed on. Nothing is left behind.
+        """
+        os.makedirs(self._directory, mode=0o700, exist_ok=True)
+        self._sweep()
+        with self._locked():
+            partial = tempfile.mkdtemp(prefix=_PARTIAL, dir=self._directory)
+            building = PackageSet(partial)
+        path = os.path.join(self._directory, key)
+        try:
+            os.mkdir(building.packages)
+            fill(building.packages)
+            with open(os.path.join(partial, _SIZE), "w") as file:
+                file.write(str(_synced_bytes(partial)))
+            with self._locked():
+                if not os.path.isdir(self.packages(key)):
+                    shutil.rmtree(path, ignore_errors=True)
+                    os.rename(partial, path)
+                built = PackageSet(path)
+        finally:
+            shutil.rmtree(partial, ignore_errors=True)
+            building.close()
+        self._sweep()
+        return built
+
+    def _sweep(self) -> None:
+        with self._locked():
+            paths = [entry.path for entry in os.scandir(self._directory) if entry.is_dir()]
+            sets = [path for path in paths if not os.path.basename(path).startswith(_PARTIAL)]
+            unwanted = [path for path in paths if path not in sets and not _is_held(path)]
+            sizes = {path: _recorded_bytes(path) for path in sorted(sets, key=os.path.getmtime)}
+            for path in list(sizes):
+                if (len(sizes) > MAX_SETS or sum(sizes.values()) > MAX_BYTES) and not _is_held(path):
+                    del sizes[path]
+                    unwanted.append(tempfile.mkdtemp(prefix=_PARTIAL, dir=self._directory))
+                    os.rename(path, unwanted[-1])
+        for path in unwanted:
+            shutil.rmtree(path, ignore_errors=True)
+
+    @contextmanager
+    def _locked(self) -> Iterator[None]:
+        descriptor = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            yield
+        finally:
+            os.close(descriptor)
+
+
+def user_store() -> PackageStore:
+    """Return the store in this user's cache directory."""
+    cache = os.environ.get("XDG_CACHE_HOME", "")
+    root = cache if cache.startswith("/") else os.path.expanduser("~/.cache")
+    return PackageStore(os.path.join(root, "ringreduce", "environments"))
+
+
+def _is_held(path: str) -> bool:
+    try:
+        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    except FileNotFoundError:  # another process is removing it
+        return True
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    finally:
+        os.close(descriptor)
+    return False
+
+
+def _synced_bytes(root: str) -> int:
+    """Write a tree to the disk, and return its size."""
+    size_bytes = 0
+    for directory, _, names in os.walk(root):
+        for name in [*names, ""]:
+            descriptor = os.open(os.path.join(directory, name), os.O_RDONLY)
+            try:
+                os.fsync(descriptor)
+                size_bytes += os.fstat(descriptor).st_size
+            finally:
+                os.close(descriptor)
+    return size_bytes
+
+
+def _recorded_bytes(path: str) -> int:
+    with suppress(OSError, ValueError), open(os.path.join(path, _SIZE)) as file:
+        return int(file.read())
+    return 0

@@ -1,0 +1,110 @@
+"""A job's environment as it travels (`JobEnvironment`): made by the submitter, and opened where tasks run.
+
+The digest of a job's code covers its variables and packages. So a release that knows neither refuses the job,
+instead of running it without them.
+
+Shell: reads the time zone and installed packages, writes a zone's rules.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterable, Mapping
+from hashlib import blake2b
+
+from mapreduce.loading.environment import Environment, own_zone, zone_rules
+from mapreduce.loading.versions import PYTHON, has_exactly, own_platform, version_of
+from mapreduce.specs.spec import MAX_IMPORTS, MAX_PINS, JobEnvironment
+
+__all__ = [
+    "described",
+    "differences",
+    "is_installed_here",
+    "opened",
+    "packed_variables",
+    "parts_of",
+    "set_key",
+]
+
+_OF_ENGINE = frozenset({"cloudpickle", "mapreduce", "membership", "mrjob", "p2p", "ringreduce"})
+
+
+def described(environment: Environment, modules: Iterable[str]) -> JobEnvironment:
+    """Describe the environment of a job that imports these top-level modules, which are not its own."""
+    digest = ""
+    pins: tuple[str, ...] = ()
+    if environment.block:
+        from mapreduce.loading.locking import lock
+
+        locked = lock(environment.block)
+        digest, pins = locked.digest, locked.pins
+    names = sorted(set(modules) - sys.stdlib_module_names - _OF_ENGINE)
+    versions = {name: version for name in names if len(name) <= 256 and (version := version_of(name))}
+    zone, rules = own_zone()
+    return JobEnvironment(
+        variables=packed_variables(dict(environment.variables)),
+        zone=os.fsencode(zone).decode(errors="replace")[:1_024],
+        zone_rules=rules,
+        packages=digest,
+        block=environment.block if digest else "",
+        pins=pins if len(pins) <= MAX_PINS else (),
+        system=sys.platform if digest else "",
+        imports=tuple(versions.items())[:MAX_IMPORTS],
+    )
+
+
+def packed_variables(variables: Mapping[str, str]) -> bytes:
+    """Return NAME=VALUE and a zero byte for each; a value need not be valid UTF-8."""
+    return b"".join(os.fsencode(f"{name}={value}\0") for name, value in sorted(variables.items()))
+
+
+def parts_of(environment: JobEnvironment) -> tuple[bytes, ...]:
+    """Return what the digest of a job's code covers; nothing if any release can run the job."""
+    parts = environment.variables, environment.packages.encode()
+    return (b"\0environment", *parts) if any(parts) else ()
+
+
+def set_key(environment: JobEnvironment) -> str:
+    """Return the name of a job's packages in a store of this machine."""
+    return blake2b(f"{environment.packages} {PYTHON} {own_platform()}".encode(), digest_size=16).hexdigest()
+
+
+def is_installed_here(environment: JobEnvironment) -> bool:
+    """Whether this installation has exactly a job's packages. Another system may need further ones."""
+    return environment.system == sys.platform and bool(environment.pins) and has_exactly(environment.pins)
+
+
+def opened(environment: JobEnvironment, zone_path: str, packages: str) -> Environment:
+    """Return a job's environment for the children on this machine.
+
+    Args:
+        environment: as it has travelled.
+        zone_path: a file for the time zone's rules, which is written if this machine has other ones.
+        packages: the directory of the job's packages.
+
+    Raises:
+        OSError: the file cannot be written.
+    """
+    zone = environment.zone
+    if environment.zone_rules and zone_rules(zone) != environment.zone_rules:
+        os.makedirs(os.path.dirname(zone_path), exist_ok=True)
+        with open(zone_path, "wb") as file:
+            file.write(environment.zone_rules)
+        zone = f":{zone_path}"
+    pairs = (os.fsdecode(text).partition("=") for text in environment.variables.split(b"\0"))
+    variables = tuple([(name, value) for name, _, value in pairs if name])
+    return Environment(variables, zone.replace("\0", ""), packages=packages if environment.packages else "")
+
+
+def differences(environment: JobEnvironment, packages: str) -> str:
+    """Say which imported modules are not the submitter's here, apart from those in the job's packages."""
+    sent = {name.partition(".")[0] for name in os.listdir(packages)} if os.path.isdir(packages) else set()
+    found = [
+        f"{name} {here}, not {version}" if here else f"no {name}"
+        for name, version in environment.imports
+        if name not in sent and (here := version_of(name)) != version
+    ]
+    if not found:
+        return ""
+    return f"has {'; '.join(found)}: results may differ; a script block in the job file sends your versions"

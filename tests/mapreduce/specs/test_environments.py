@@ -1,0 +1,70 @@
+"""What travels around a job's code, and what hides the values of its variables."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgpack
+import pytest
+
+from mapreduce.errors import UsageError
+from mapreduce.loading.code import Code
+from mapreduce.loading.environment import variables_of
+from mapreduce.specs import bundling
+from mapreduce.specs.bundling import bundle, digest, environment_digest, unbundle, with_variables
+from mapreduce.tasks.masking import masked
+from mapreduce.tasks.orders import TaskDone, TaskError
+from mapreduce.traces.redaction import Mask
+
+
+def bundled(root: Path, files: dict[str, str]) -> bundling.JobCode:
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+    return bundle(Code(job=b"", file=str(root / "job.py"), sys_path=(str(root),)))
+
+
+def test_a_packages_data_travels_as_far_as_it_fits_but_no_hidden_file_or_other_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(bundling, "MAX_BYTES", 100)
+    sent = {"job.py": "import lib, csv", "lib/__init__.py": "", "lib/stop-words/en.txt": "a"}
+    code = bundled(tmp_path, sent | {"lib/.env": "", "lib/model.bin": "x" * 100, "csv/in.csv": ""})
+    assert code.files.keys() == sent.keys()
+    assert "not sent with the job: lib/model.bin" in capsys.readouterr().err
+
+
+def test_variables_arrive_unchanged_and_a_release_that_ignores_them_refuses_the_job(tmp_path: Path) -> None:
+    plain = bundled(tmp_path, {"job.py": ""})
+    code = with_variables(plain, ["A=x=\udcff y", "B="])
+    opened = unbundle(code, str(tmp_path / "there"))
+    assert opened.environment.variables == (("A", "x=\udcff y"), ("B", ""))
+    assert plain.digest == digest(code.job, code.files, code.file) != code.digest
+    assert "x=" not in repr((code, opened))
+
+
+def test_variables_and_the_time_zone_are_inputs_of_a_job(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    digests = set()
+    for zone, value in [("UTC0", "1"), ("UTC0", "2"), ("CET-1", "1"), ("UTC0", "1")]:
+        monkeypatch.setenv("TZ", zone)
+        digests.add(environment_digest(with_variables(bundled(tmp_path, {"job.py": ""}), {"A": value})))
+    assert len(digests) == 3
+
+
+@pytest.mark.parametrize(
+    "given", [["=hunter2"], ["A:hunter2"], {"A": "hunter2\0"}, {"A": b"hunter2"}, {"A": "hunter2" * 20_000}]
+)
+def test_a_refusal_does_not_repeat_the_value(given: object) -> None:
+    with pytest.raises((UsageError, TypeError)) as refusal:
+        variables_of(given)
+    assert "hunter2" not in str(refusal.value)
+
+
+def test_a_value_is_hidden_in_counters_and_keys_but_not_in_what_the_engine_reads() -> None:
+    mask = Mask(["4096", "geheim-ä"])
+    counters, keys = {"for 4096": 1, "for geheim-ä": 2}, msgpack.packb(["'geheim-ä'"])
+    done = masked(TaskDone(task=0, attempt=1, counters=counters, measures=keys), mask)
+    assert (done.counters, msgpack.unpackb(done.measures)) == ({"for ***": 3}, ["'*********'"])
+    assert masked(TaskError(0, 1, "BlockNotHere", "4096"), mask).message == "4096"
