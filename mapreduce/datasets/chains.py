@@ -71,11 +71,10 @@ def _batches(rows: Iterator[Any], size: int) -> Iterator[list[Any]]:
 def _mapped(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
     for row in rows:
         try:
-            result = function(row)
+            yield function(row)
         except Exception as error:
             error.add_note(f"in {call.place}")  # a builtin leaves no frame of the user's
             raise
-        yield result
 
 
 def _filtered(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
@@ -138,6 +137,10 @@ class Chain:
             rows = stage.applied(rows)
         return _FORMS[self.gives](rows if self.limit is None else islice(rows, self.limit))
 
+    def __per_record__(self) -> Callable[..., Iterator[Any]]:
+        """Return a slower mapper of single records, with which bad ones can be left out."""
+        return self if any(stage.call.method == "map_batches" for stage in self.stages) else RecordChain(self)
+
     @staticmethod
     def part_batches(split: Split) -> Iterator[Batch]:
         """Read an earlier step's part, in place of the engine."""
@@ -145,6 +148,17 @@ class Chain:
             for codec, payload in read_payloads(file, split.start, split.end - split.start, whole=False):
                 pairs = pairs_of_block(codec, payload)
                 yield ListBatch(split.name, len(payload), pairs, partial(_place_of_pair, split.name, pairs))
+
+
+@stored_by_name()
+@dataclass(frozen=True, slots=True)
+class RecordChain:
+    """Passes one record of a reader through a chain."""
+
+    chain: Chain
+
+    def __call__(self, *record: Any) -> Iterator[Any]:
+        return self.chain(iter(record if len(record) == 1 else [record]))
 
 
 def pairs_of_block(codec: int, payload: bytes) -> list[Pair]:

@@ -16,52 +16,17 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from typing import Any
+from typing import TYPE_CHECKING
 
 from mapreduce.job import Job
 from mapreduce.loading.code import Code, is_users_module
-from mapreduce.tasks.loads import packed_code
-from mapreduce.tasks.orders import TaskDone
-from mapreduce.tasks.pool import Executor
 
-__all__ = ["WarmExecutor", "WarmWorkers", "warm_executor"]
+if TYPE_CHECKING:
+    from mapreduce.tasks.warm_pool import WarmExecutor
+
+__all__ = ["WarmWorkers", "warm_executor"]
 
 _lent: ContextVar[WarmWorkers | None] = ContextVar("warm workers", default=None)
-
-
-class WarmExecutor(Executor):
-    """An executor whose children outlive a job. `cpu_s` is that of the job's tasks."""
-
-    def __init__(self, workers: int, memory_bytes: int) -> None:
-        super().__init__(None, workers=workers, memory_limit_bytes=memory_bytes)
-        self.memory_bytes = memory_bytes
-
-    def begin_job(self, job: Job, code: Code) -> None:
-        """Make all further steps belong to this job."""
-        for _ in super().wait(0):  # removes children that died while they were idle
-            pass
-        self._code, self._task_timeout_s = packed_code(code), job.task_timeout_s
-        self.cpu_s = 0.0
-
-    def wait(self, timeout_s: float) -> Iterator[Any]:
-        """See `Executor.wait`."""
-        cpu_s = self.cpu_s  # a child that ends would add the time of earlier jobs
-        for child, event in super().wait(timeout_s):
-            cpu_s += event.cpu_s if isinstance(event, TaskDone) else 0.0
-            self.cpu_s = cpu_s
-            yield child, event
-
-    def close(self) -> None:
-        """End the job. Children stay unless one is still at work."""
-        for child in self.children:
-            self.peak_memory_bytes = max(self.peak_memory_bytes, child.peak_memory_bytes())
-        if any(child.orders for child in self.children):
-            for child in list(self.children):
-                self._end(child)
-
-    def end(self) -> None:
-        """End all children."""
-        super().close()
 
 
 class WarmWorkers:
@@ -105,6 +70,8 @@ class WarmWorkers:
 
     def executor(self, job: Job, code: Code, workers: int, memory_bytes: int) -> WarmExecutor | None:
         """Return the executor for a job, or None if the job needs one of its own."""
+        from mapreduce.tasks.warm_pool import WarmExecutor  # late: meanwhile the first child starts
+
         if job.fresh or any(getattr(step, "needs", None) for step in job.steps.values()):
             self._end()
             return None

@@ -103,6 +103,14 @@ def test_an_error_in_a_builtin_shows_where_it_was_given() -> None:
     assert "map(str)" not in text_of(caught.value)
 
 
+def test_bad_records_are_skipped_when_the_session_allows_it() -> None:
+    Path("a").write_text('{"n": 1}\nnot JSON\n{}\n{"n": 2}\n')
+    with rr.session(inline=True, on_bad_record="skip:2"):
+        numbers = rr.read("a", rr.JsonLines()).map(lambda row: row["n"])
+        assert numbers.collect() == [1, 2]
+        assert numbers.counters() == {"bad_records": 2}
+
+
 def test_batches_have_their_size() -> None:
     assert rr.items(range(7), per_task=7).map_batches(lambda some: [len(some)], size=3).collect() == [3, 3, 1]
 
