@@ -15,7 +15,7 @@ from collections import deque
 from functools import cache
 from typing import TYPE_CHECKING, Any, Self
 
-from mapreduce.errors import UsageError
+from mapreduce.errors import JobError, UsageError
 from mapreduce.job import Job
 from mapreduce.local.warm import WarmWorkers
 from mapreduce.specs.options import checked
@@ -71,8 +71,14 @@ class Session:
         """Run a job whose steps name their own inputs."""
         if any(getattr(step, "keep", None) is not None for step in job.steps.values()):
             options["kept"] = self.kept
-        with self._workers.lent():
-            result = job.run(**self.options, **options)
+        try:
+            with self._workers.lent():
+                result = job.run(**self.options, **options)
+        except JobError as error:
+            # A script that does not catch it shows the user's traceback, not the engine's.
+            if details := getattr(error, "details", ""):
+                error.add_note(details.rstrip())
+            raise error.with_traceback(None) from error.__cause__
         self.reports.append(result.report())
         return result
 

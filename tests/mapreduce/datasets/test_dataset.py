@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import traceback
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
@@ -27,7 +28,7 @@ def lines_in(directory: str) -> list[str]:
 
 
 def text_of(error: BaseException) -> str:
-    return "\n".join([str(error), getattr(error, "details", ""), *getattr(error, "__notes__", ())])
+    return "".join(traceback.format_exception_only(error))
 
 
 def test_maps_and_filters_are_one_step_and_keep_the_order() -> None:
