@@ -95,7 +95,8 @@ def _marked(function: F, kind: str) -> F:
 
 def batch_kind(mapper: Mapper) -> str | None:
     """Return the kind of batch that a function marked with `batch` takes, else None."""
-    return getattr(mapper, "__batch__", None)
+    kind: str | None = getattr(mapper, "__batch__", None)
+    return kind or getattr(getattr(mapper, "__call__", None), "__batch__", None)  # noqa: B004  # of a class
 
 
 def identity(key: Any, values: Any) -> Iterable[Pair]:
@@ -149,7 +150,7 @@ class Step:
     Attributes:
         mapper: `mapper(record)` in a step that reads the job's inputs, `mapper(key, value)` in one that
             reads another step's pairs or a reader of pairs; yields (key, value) pairs.  None in a later
-            step passes pairs on.
+            step passes pairs on.  A class with `__call__` is built once for each process and step.
         reducer: `reducer(key, values)`, yields pairs; None makes the step map-only, without a shuffle.
         combiner: like a reducer, applied to a map task's own output any number of times, keys that have a
             single value left out; it keeps the key.
@@ -167,6 +168,8 @@ class Step:
         max_attempts, task_timeout_s: as in `Job`, for this step alone; None: the job's.
         inputs: files, directories, globs or URLs that this first step reads instead of the job's inputs.
         gives_tables: the dicts that its mapper yields are the rows of tables; set by `Dataset`.
+        needs: what each map task needs, such as {"gpu": 1, "memory": "8G"}; it runs only where that is free.
+        backups: False: a slow task gets no second attempt on another peer, as for calls that cost money.
     """
 
     mapper: Mapper | None = None
@@ -187,6 +190,8 @@ class Step:
     task_timeout_s: float | None = None
     inputs: FilePath | Sequence[FilePath] | OwnInputs = field(default=(), compare=False)
     gives_tables: bool = False
+    needs: Mapping[str, int | str] | None = field(default=None, hash=False)
+    backups: bool = True
 
     @property
     def uses_tables(self) -> bool:
@@ -213,7 +218,7 @@ class Job:
 
     Args:
         mapper, reducer, combiner, partitioner, partitions, sort_values: the one step's, see `Step`.
-        setup, teardown, reader, on_bad_record, key: the one step's, see `Step`.
+        setup, teardown, reader, on_bad_record, key, needs, backups: the one step's, see `Step`.
         steps: instead of the above: {name: Step}; exactly one step is read by no other and is the end.
         name: names the job in messages; also its step, if it has only letters, digits, '_', '-' and '.'.
         params: defaults of the parameters that user code finds in `task.params`.
@@ -262,6 +267,8 @@ class Job:
         fresh: bool = False,
         max_runtime_s: float | None = None,
         key: str | Sequence[str] = (),
+        needs: Mapping[str, int | str] | None = None,
+        backups: bool = True,
     ) -> None:
         only = Step(
             mapper=mapper,
@@ -275,6 +282,8 @@ class Job:
             reader=reader,
             on_bad_record=on_bad_record,
             key=key,
+            needs=needs,
+            backups=backups,
         )
         if not isinstance(side_files, Iterable) or isinstance(side_files, str):
             side_files = (side_files,)

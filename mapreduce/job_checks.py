@@ -8,7 +8,9 @@ from math import inf
 from typing import Any
 
 from mapreduce.errors import JobDefinitionError
+from mapreduce.instances import is_mapper_class
 from mapreduce.job import ARROW, BATCH_KINDS, PARTITION, STEP_NAME, Step, TotalOrder, batch_kind, identity
+from mapreduce.needs import amounts_of
 
 __all__ = ["check_limits", "check_mapper", "check_step", "reads_pairs", "takes_pairs"]
 
@@ -60,6 +62,7 @@ def check_step(name: str, step: Step) -> None:
             f"{where}: on_bad_record={step.on_bad_record!r} is neither 'fail' nor 'skip:N'"
         )
     check_limits(1 if step.max_attempts is None else step.max_attempts, task_timeout_s=step.task_timeout_s)
+    _check_placement(where, step)
     if step.task_timeout_s == inf:
         raise JobDefinitionError(f"{where}: task_timeout_s=inf: leave it out, and the job's limit too")
     if step.after and step.reader is not None:
@@ -84,6 +87,15 @@ def check_step(name: str, step: Step) -> None:
             if batch_kind(function) == ARROW:
                 count, shape = 1, "(table)"
             _check_arity(where, role, function, count, shape)
+
+
+def _check_placement(where: str, step: Step) -> None:
+    try:
+        amounts_of(step.needs)
+    except ValueError as error:
+        raise JobDefinitionError(f"{where}: needs={step.needs!r}: {error}") from None
+    if not isinstance(step.backups, bool):
+        raise JobDefinitionError(f"{where}: backups={step.backups!r}: expected True or False")
 
 
 def _check_inputs(where: str, step: Step) -> None:
@@ -175,7 +187,19 @@ def check_mapper(where: str, step: Step, *, pairs: bool | None) -> None:
         _check_arity(where, "mapper", step.mapper, 1, "(record)")
 
 
+def _check_mapper_class(where: str, mapper: Any, count: int, shape: str) -> None:
+    import inspect
+    from types import FunctionType, MethodType
+
+    _check_arity(where, "mapper's class", mapper, 0, "()")
+    if isinstance(call := inspect.getattr_static(mapper, "__call__"), FunctionType):
+        _check_arity(where, f"method of {mapper.__name__}", MethodType(call, mapper), count, shape)
+
+
 def _check_arity(where: str, role: str, function: Callable[..., Any], count: int, shape: str) -> None:
+    if role.endswith("mapper") and is_mapper_class(function):
+        _check_mapper_class(where, function, count, shape)
+        return
     code = getattr(function, "__code__", None)
     name = getattr(function, "__name__", repr(function))
     # Plain functions answer without inspect, whose import would cost a small job a tenth of its time.

@@ -31,6 +31,7 @@ import click
 
 from mapreduce.cli import settings
 from mapreduce.errors import EnvironmentFailed, Interrupted, UsageError
+from mapreduce.sizes import parse_size
 from mapreduce.system.interrupts import INTERRUPTED, Interruption, wait_for_exec
 from mapreduce.system.plain_text import plain, plain_lines
 
@@ -41,14 +42,14 @@ _SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Size(click.ParamType):  # type: ignore[type-arg]  # generic from click 8.3 on only
-    """A number of bytes on the command line, see `settings.parse_size`."""
+    """A number of bytes on the command line, see `parse_size`."""
 
     name = "size"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Return the number of bytes, or fail as click expects."""
         try:
-            return settings.parse_size(str(value))
+            return parse_size(str(value))
         except ValueError as error:
             self.fail(str(error), param, ctx)
 

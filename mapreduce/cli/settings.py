@@ -1,4 +1,4 @@
-"""Where a command's settings come from, and how sizes are written.
+"""Where a command's settings come from.
 
 The order is  flag, then environment (`RINGREDUCE_SPLIT_SIZE` for `--split-size`), then `ringreduce.toml`
 in the current directory, then the default.  In the file each command has a table of its own name, and
@@ -21,7 +21,6 @@ Shell: reads the settings file.
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Collection, Mapping
 from typing import Any
 
@@ -77,34 +76,6 @@ TABLES = frozenset(
         "why",
     }
 )
-
-_SIZE = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?)\s*([a-z]*)\s*", re.IGNORECASE | re.ASCII)
-_POWERS = {"": 0, "k": 1, "m": 2, "g": 3, "t": 4}
-
-
-def parse_size(text: str) -> int:
-    """Return the bytes that `text` stands for: "4096", "100k", "32MiB", "1.5G", "10MB".
-
-    As with dd and ulimit, `k`, `M`, `G`, `T` and `KiB` … `TiB` are powers of 1024; `kB` … `TB` are powers of
-    1000.  Upper and lower case are the same.
-
-    Raises:
-        ValueError: it is no size, or less than one byte.
-    """
-    match = _SIZE.fullmatch(text)
-    unit = match[2].lower() if match else ""
-    base = 1000 if unit.endswith("b") and not unit.endswith("ib") and len(unit) > 1 else 1024
-    letter = unit.removesuffix("b").removesuffix("i")
-    if not match or letter not in _POWERS or unit in ("i", "ib"):
-        raise ValueError(f"{text!r} is not a size: write bytes, or a number with k, M, G, KiB, MiB or GiB")
-    size = (
-        int(float(match[1]) * base ** _POWERS[letter])
-        if "." in match[1]
-        else int(match[1]) * base ** _POWERS[letter]
-    )
-    if size < 1:
-        raise ValueError(f"{text!r} is less than one byte")
-    return size
 
 
 def environment_variable(option: str) -> str:

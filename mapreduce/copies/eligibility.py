@@ -5,41 +5,87 @@ Theory
 Eligibility is a function of the job's plan and the membership view. It has no state, so a leader that takes
 over decides as its predecessor did, and workers compute the same homes as the leader.
 
+========  ===============  ===========================================================================
 scope     rules            a member that a rule refuses
+========  ===============  ===========================================================================
 job       `JOB_RULES`      runs no task of the job, and is no place for its outputs. A reduce task
                            runs where its partition is stored, so every place must be able to run it.
 stage     `STAGE_RULES`    runs no task of that stage. Reduce stages have no such rules.
+task      its `peers`      does not run that task: its input lies on another machine.
+========  ===============  ===========================================================================
 
 A rule returns "" or a reason that continues the sentence "peer X …". A member that is left out may still lead
 the job and keep its record: neither runs the job's code.
 
 The leader asks before every grant, backups included. If no living member may run an unfinished task, the job
-waits and `Eligibility.unserved` says for what. It continues when the view has such a member again.
+waits and `Eligibility.lacking` says for what. It continues when the view has such a member again.
+
+*Earlier releases* know no needs and no `peers`. A job that uses them is refused while such a peer is in the
+ring (`refusal`). One that joins later cannot read the job's spec (`p2p.messages.specs`), so it neither leads
+the job nor claims its tasks, and a job rule keeps it from becoming a place.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from mapreduce.copies.closed_ports import closed_port_rule
 from mapreduce.copies.environment_rules import unfit_for
 from mapreduce.copies.placement import can_work, workers_ring
+from mapreduce.inputs.names import shown
+from mapreduce.needs import CPU, Amounts, amounts_text, parse_amounts, shortfall
 from mapreduce.plan import IDENTIFIED
 from mapreduce.protocol.claims import homes
 from mapreduce.protocol.record import NOBODY, StageKind
-from mapreduce.protocol.stages import Stage
+from mapreduce.protocol.stages import Stage, StageGraph
 from mapreduce.specs.spec import InputSplit, JobPlan, StepPlan
 from membership.features import LEVELS, level_of
 from membership.view import Member, NodeId, View
 
-__all__ = ["JOB_RULES", "STAGE_RULES", "Eligibility", "left_out", "view_for_places"]
+__all__ = [
+    "HAS_META",
+    "JOB_RULES",
+    "MAX_HAS_CHARS",
+    "STAGE_RULES",
+    "Eligibility",
+    "has_meta",
+    "left_out",
+    "refusal",
+    "resources_of",
+    "view_for_places",
+]
 
 MAX_NAMED = 4
+HAS_META = "has"
+MAX_HAS_CHARS = 128  # the limit of a value in `Member.meta`
 
 JobRule = Callable[[JobPlan, Member, View], str]
 StageRule = Callable[[StepPlan, Member], str]
+
+
+def has_meta(has: Amounts) -> str:
+    """Return what a member says under `HAS_META`. Its slots are a field of their own."""
+    return ",".join(f"{name}={amount}" for name, amount in has.items() if name != CPU)
+
+
+def resources_of(member: Member) -> dict[str, int]:
+    """Return what a member has for steps with needs."""
+    has = {CPU: member.slots}
+    with suppress(ValueError):
+        has |= parse_amounts([dict(member.meta).get(HAS_META, "")])
+    return has
+
+
+def _lacks_placement(plan: JobPlan, member: Member, _view: View) -> str:
+    is_earlier = level_of(member) < LEVELS["placement"]
+    return "runs an earlier release" if is_earlier and plan.placement else ""
+
+
+def _lacks_resources(step: StepPlan, member: Member) -> str:
+    return shortfall(step.needs, resources_of(member)) if step.needs else ""
 
 
 def _cannot_read_in_place(step: StepPlan, member: Member) -> str:
@@ -50,8 +96,8 @@ def _cannot_read_in_place(step: StepPlan, member: Member) -> str:
     return "runs an earlier release, which cannot read inputs in place" if is_in_place else ""
 
 
-JOB_RULES: tuple[JobRule, ...] = (closed_port_rule, unfit_for)
-STAGE_RULES: tuple[StageRule, ...] = (_cannot_read_in_place,)
+JOB_RULES: tuple[JobRule, ...] = (_lacks_placement, closed_port_rule, unfit_for)
+STAGE_RULES: tuple[StageRule, ...] = (_lacks_resources, _cannot_read_in_place)
 
 
 def left_out(plan: JobPlan, view: View) -> dict[NodeId, str]:
@@ -68,6 +114,20 @@ def view_for_places(plan: JobPlan, view: View) -> View:
     return _without_weight(view, left_out(plan, view))
 
 
+def refusal(plan: JobPlan, view: View) -> str:
+    """Say why a job is not accepted by the ring as it is now; "" if it is."""
+    earlier = {
+        one.id: "runs an earlier release" for one in view.ring_members if _lacks_placement(plan, one, view)
+    }
+    if earlier:
+        return f"{plan.placement}, but {_reasons(earlier)}: upgrade or stop it"
+    for stage in StageGraph(plan).stages:
+        if stage.kind is StageKind.MAP and (text := Eligibility(plan, stage, view).lacking(lambda _: True)):
+            advice = "; a peer declares what it has with --has" if plan.steps[stage.step].needs else ""
+            return f"it needs {text}{advice}"
+    return ""
+
+
 class Eligibility:
     """Which members may run the tasks of one stage, in one view.
 
@@ -81,19 +141,64 @@ class Eligibility:
         self._view = view
         splits = {StageKind.MAP: step.splits, StageKind.SAMPLE: step.samples}
         self._splits: Sequence[InputSplit] = splits.get(stage.kind, ())
-        self.refused = _refused(plan, None if stage.kind is StageKind.REDUCE else step, view)
+        self._is_reduce = stage.kind is StageKind.REDUCE
+        self.refused = _refused(plan, None if self._is_reduce else step, view)
         self.workers = frozenset(one.id for one in view.ring_members if one.id not in self.refused)
+        self._pinned: dict[tuple[NodeId, ...], list[int]] = {}
+        for task, split in enumerate(self._splits):
+            if split.peers:
+                self._pinned.setdefault(split.peers, []).append(task)
+        self._able = {peers: self.workers.intersection(peers) for peers in self._pinned}
+        self._is_all_pinned = sum(map(len, self._pinned.values())) == len(self._splits) > 0
+
+    @property
+    def has_pinned(self) -> bool:
+        """Whether the input of some task lies on one machine."""
+        return bool(self._pinned)
+
+    def pinned_to(self, task: int) -> frozenset[NodeId] | None:
+        """Return the workers on the machine that has a task's input; None if any worker may run it."""
+        return self._able.get(self._splits[task].peers) if self._able else None
+
+    def may_steal(self, node: NodeId) -> bool:
+        """Whether a worker may run any task that has another home."""
+        return not self._is_all_pinned or any(node in able and len(able) > 1 for able in self._able.values())
 
     def ring_homes(self, tasks: int) -> list[NodeId]:
         """Return the home of each of the stage's tasks, if they read the job's inputs."""
         keys = [split.key for split in self._splits[:tasks]]
-        return homes(keys, workers_ring(_without_weight(self._view, self.refused))) or [NOBODY] * len(keys)
+        ring = workers_ring(_without_weight(self._view, self.refused))
+        return self.with_pinned(homes(keys, ring) or [NOBODY] * len(keys))
 
-    def unserved(self) -> str:
-        """Say what the stage waits for if no living member may run it; else return ""."""
+    def with_pinned(self, preferred: list[NodeId]) -> list[NodeId]:
+        """Return these homes, but for the tasks whose input lies on one machine.
+
+        Such a task keeps a home there while the machine is gone, so that it finds the task when it returns.
+        """
+        found = list(preferred)
+        for peers, tasks in self._pinned.items() if preferred else ():
+            able = sorted(self._able[peers] or peers)
+            for task in tasks:
+                if task < len(found):
+                    found[task] = able[task % len(able)]
+        return found
+
+    def lacking(self, is_unfinished: Callable[[int], bool]) -> str:
+        """Describe the peer that an unfinished task lacks, if no living member may run it; else return ""."""
+        lost = [
+            (peers, task)
+            for peers, tasks in self._pinned.items()
+            if not self._able[peers] and (task := next(filter(is_unfinished, tasks), None)) is not None
+        ]
+        if lost:
+            names = ", ".join(shown(self._splits[task].name) for _, task in lost[:MAX_NAMED])
+            reasons = {node: self.refused.get(node, "is down") for peers, _ in lost for node in peers}
+            return f"the machine{'s that have' if lost[1:] else ' that has'} {names}: {_reasons(reasons)}"
         if self.workers:
             return ""
-        return f"waiting for a peer that can run step {self._step.name!r}: {_reasons(self.refused)}"
+        needs = "" if self._is_reduce else amounts_text(self._step.needs)
+        what = f"with {needs} for" if needs else "that can run"
+        return f"a peer {what} step {self._step.name!r}: {_reasons(self.refused)}"
 
 
 def _refused(plan: JobPlan, step: StepPlan | None, view: View) -> dict[NodeId, str]:

@@ -53,6 +53,8 @@ __all__ = [
     "compare",
     "identify",
     "local_file",
+    "network_source",
+    "sample_of",
     "with_digest",
 ]
 
@@ -149,10 +151,10 @@ def identify(sizes: Mapping[str, int | None]) -> dict[str, Identity]:
         status = os.stat(path)
         size_bytes = status.st_size if planned is None else planned
         found[path] = Identity(size_bytes, status.st_ino, status.st_mtime_ns, status.st_ctime_ns)
-        if status.st_ctime_ns % 10**9 == 0 and not _is_on_cluster(status.st_dev):
+        if status.st_ctime_ns % 10**9 == 0 and not network_source(status.st_dev):
             unreliable.append(path)
     for path in sorted(found, key=lambda path: -found[path].modified_ns)[:SAMPLED_FILES]:
-        found[path] = found[path]._replace(sample=_sample(path, found[path].size_bytes))
+        found[path] = found[path]._replace(sample=sample_of(path, found[path].size_bytes))
     is_small = len(found) <= SMALL_FILES and sum(one.size_bytes for one in found.values()) <= SMALL_BYTES
     for path in list(found) if is_small else unreliable:
         found[path] = with_digest(path, found[path])._replace(changed_ns=0)
@@ -165,13 +167,15 @@ def with_digest(path: str, identity: Identity) -> Identity:
 
 
 @lru_cache(64)
-def _is_on_cluster(device: int) -> bool:
+def network_source(device: int) -> str:
+    """Return what is mounted as a device of a cluster file system, such as "nas:/home"; else ""."""
     number = f"{os.major(device)}:{os.minor(device)}"
     with suppress(OSError), open("/proc/self/mountinfo", errors="replace") as mounts:
         for line in mounts:
             if line.split()[2] == number:
-                return line.partition(" - ")[2].startswith(_CLUSTER_FILE_SYSTEMS)
-    return False
+                kind, source, *_ = line.partition(" - ")[2].split()
+                return source if kind.startswith(_CLUSTER_FILE_SYSTEMS) else ""
+    return ""
 
 
 # -- on a peer -----------------------------------------------------------------------------------------
@@ -203,7 +207,7 @@ def _verdict(path: str, found: Identity, expected: Identity, proofs: str, may_gr
     has_grown = may_grow and found.inode == expected.inode and found.size_bytes > expected.size_bytes
     if found.size_bytes != expected.size_bytes and not has_grown:
         return Verdict.OTHER
-    if expected.sample and _sample(path, expected.size_bytes) != expected.sample:
+    if expected.sample and sample_of(path, expected.size_bytes) != expected.sample:
         return Verdict.OTHER
     if expected.changed_ns and (found[:4] == expected[:4] or (has_grown and expected.sample)):
         return Verdict.SAME
@@ -220,7 +224,7 @@ def _verdict(path: str, found: Identity, expected: Identity, proofs: str, may_gr
     return Verdict.SAME
 
 
-def _sample(path: str, size_bytes: int) -> str:
+def sample_of(path: str, size_bytes: int) -> str:
     """Return the digest of evenly spread blocks, the first and the last among them."""
     length = min(size_bytes, SAMPLE_BLOCK_BYTES)
     starts = {(size_bytes - length) * number // (SAMPLE_BLOCKS - 1) for number in range(SAMPLE_BLOCKS)}

@@ -22,7 +22,11 @@ from mapreduce.errors import InputError
 from mapreduce.inputs.names import shown
 from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
 
-__all__ = ["LocalFile", "has_magic", "local_files"]
+__all__ = ["LocalFile", "NoFiles", "has_magic", "local_files"]
+
+
+class NoFiles(InputError):
+    """A path is missing or matches nothing, as opposed to one that cannot be read."""
 
 
 class LocalFile(NamedTuple):
@@ -94,7 +98,7 @@ def _readable(found: LocalFile, prefix: str, remarks: Remarks) -> LocalFile:
 def _directory(path: str, prefix: str, hidden: bool, remarks: Remarks) -> list[LocalFile]:
     files = _Walk(path, prefix, hidden, remarks).files()
     if not files:
-        raise InputError(
+        raise NoFiles(
             f'{shown(prefix + path)}: the directory has no files to read (names that begin with "." or '
             '"_" need --hidden)'
         )
@@ -209,9 +213,7 @@ def _globbed(pattern: str, prefix: str, hidden: bool, remarks: Remarks) -> list[
     if directories:
         files = _with_directories(files, directories, prefix, hidden, remarks)
     if not files:
-        raise InputError(
-            f"{shown(prefix + pattern)}: no file matches the pattern{_brackets(pattern, prefix)}"
-        )
+        raise NoFiles(f"{shown(prefix + pattern)}: no file matches the pattern{_brackets(pattern, prefix)}")
     return files
 
 
@@ -274,7 +276,7 @@ def _not_there(path: str, prefix: str, error: OSError) -> InputError:
         return InputError(f"{name}: broken symbolic link")
     if not isinstance(error, (FileNotFoundError, NotADirectoryError)):
         return InputError(f"{name}: {error.strerror}")
-    return InputError(f"{name}: no such file or directory{_suggestion(path)}")
+    return NoFiles(f"{name}: no such file or directory{_suggestion(path)}")
 
 
 def _suggestion(path: str) -> str:

@@ -8,8 +8,10 @@ from typing import Final
 __all__ = [
     "BUCKETS",
     "CODECS",
+    "PEERS",
     "PIECES",
     "codec_of",
+    "is_on_peers",
     "is_remote",
     "is_ring",
     "is_url",
@@ -22,6 +24,7 @@ __all__ = [
 
 # The prefix of paths that `mapreduce.inputs.pieces` opens.
 PIECES = "pieces://"
+PEERS = "peers:"
 CODECS = {".gz": "gzip", ".bz2": "bz2", ".xz": "xz", ".lzma": "xz", ".zst": "zstd"}
 # Protocols of object stores: the first directory is a bucket, and the others are only prefixes of keys.
 BUCKETS: Final = frozenset(
@@ -46,6 +49,11 @@ def is_url(path: str) -> bool:
 def is_ring(path: object) -> bool:
     """Tell whether an output names files on the ring."""
     return isinstance(path, str) and path.startswith("ring:")
+
+
+def is_on_peers(given: str) -> bool:
+    """Tell whether an input names each machine's own files."""
+    return given.startswith(PEERS) and not is_url(given)
 
 
 def is_remote(path: str) -> bool:

@@ -35,7 +35,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.errors import InputError, UsageError
 from mapreduce.inputs.local_files import local_files
-from mapreduce.inputs.names import codec_of, is_url, shown, without_secrets
+from mapreduce.inputs.names import codec_of, is_on_peers, is_url, shown, without_secrets
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.inputs.streams import open_source
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
@@ -159,6 +159,11 @@ def expand(
         elif given.startswith("ring:"):
             raise InputError(
                 f"{shown(given)}: ring files can be read only on a swarm; submit the job to a peer (--peer)"
+            )
+        elif is_on_peers(given) and not os.path.lexists(given):
+            raise InputError(
+                f"{shown(given)}: the peers' own files can be read only on a swarm; submit the job to a peer "
+                "(--peer), or leave out 'peers:' for this machine's files"
             )
         elif given.startswith("file://"):
             sources += _local(given.removeprefix("file://"), "file://", hidden, remarks)

@@ -116,6 +116,8 @@ class CurrentStage:
         self.run.places_gone()
         if anyone_gone and (local := self._local_homes(self.run.stage, record, self.run.eligible)):
             self.run.pool.rehome(local)
+        elif self.run.eligible.has_pinned:
+            self.run.pool.rehome(self.run.eligible.ring_homes(self.run.pool.count))
 
     def new_offer(self, record: JobRecord, view: View, members: tuple[NodeId, ...]) -> Offer:
         """Return a new version of the stage's offer, including the places of its outputs.
@@ -141,4 +143,5 @@ class CurrentStage:
         self.run = None
 
     def _local_homes(self, stage: Stage, record: JobRecord, eligible: Eligibility) -> list[NodeId]:
-        return local_homes(self._plan, record, stage, self._inputs, self._keeper, eligible.workers)
+        homes = local_homes(self._plan, record, stage, self._inputs, self._keeper, eligible.workers)
+        return eligible.with_pinned(homes)

@@ -121,7 +121,9 @@ class StageRun:
     @property
     def unserved(self) -> str:
         """What the stage waits for if no living peer may run one of its unfinished tasks; else ""."""
-        return "" if self.is_finished else self.eligible.unserved()
+        states, unfinished = self.pool.states, (TaskState.WAITING, TaskState.GRANTED)
+        lacking = "" if self.is_finished else self.eligible.lacking(lambda task: states[task] in unfinished)
+        return lacking and f"waiting for {lacking}"
 
     @property
     def is_finished(self) -> bool:
@@ -176,7 +178,7 @@ class StageRun:
             peer.node,
             self._most(peer),
             lambda task: self._may_run(peer.node, task),
-            may_steal=now >= self._steal_at and not is_busy,
+            may_steal=now >= self._steal_at and not is_busy and self.eligible.may_steal(peer.node),
         )
         return [self._grant(peer, tasks, now)] if tasks else []
 
@@ -190,7 +192,7 @@ class StageRun:
 
     def _most(self, peer: PeerState) -> int:
         """Return the size of a worker's next grant. The stage's last tasks are shared evenly."""
-        if peer.node not in self.workers:
+        if peer.node not in (self.eligible.workers if self.eligible.has_pinned else self.workers):
             return 0
         fair = ceil(self.pool.waiting_count / len(self.workers))
         return max(0, min(peer.room_left, fair, MAX_GRANT_ITEMS))
@@ -198,6 +200,8 @@ class StageRun:
     def _may_run(self, node: NodeId, task: int) -> bool:
         """Whether a worker may have a task: it has what the task reads, and has not failed on it."""
         if self.stage.kind is StageKind.REDUCE and not self._can_reduce(node, task):
+            return False
+        if self.eligible.has_pinned and node not in self._candidates(task):
             return False
         avoided = self.pool.avoids(task)
         return node not in avoided or avoided.issuperset(self._candidates(task))
@@ -213,7 +217,8 @@ class StageRun:
 
     def _candidates(self, task: int) -> frozenset[NodeId]:
         if self.stage.kind is not StageKind.REDUCE:
-            return self.workers
+            pinned = self.eligible.pinned_to(task)
+            return self.workers if pinned is None else pinned
         return self.workers.intersection(self._keeper.reducers(self.stage.index - 1, task))
 
     def _grant(self, peer: PeerState, tasks: Sequence[int], now: float) -> Addressed:
@@ -444,7 +449,8 @@ class StageRun:
                 if attempt is None or now - attempt.mentioned_at > self._config.lease_s:
                     self._lost(peer, number)
         messages = self.grant_to_all(now) + self._revoke_queued(now)
-        return messages + (self._speculate(now) if not self.pool.waiting_count else [])
+        backs_up = self._plan.steps[self.stage.step].backups and not self.pool.waiting_count
+        return messages + (self._speculate(now) if backs_up else [])
 
     def _revoke_queued(self, now: float) -> Messages:
         """Revoke attempts that are queued at busy workers while others are idle."""

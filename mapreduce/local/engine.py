@@ -26,6 +26,7 @@ from mapreduce.loading.code import name_of
 from mapreduce.local.recorder import Recorder
 from mapreduce.local.stage import LocalStage, final_error, out_of_time
 from mapreduce.local.warm import warm_executor
+from mapreduce.needs import MEMORY, amounts_of
 from mapreduce.plan import (
     SAMPLE_SPLIT_BYTES,
     Split,
@@ -170,6 +171,8 @@ class Engine:
                 task_timeout_s=job.task_timeout_s,
                 is_fresh=job.fresh,
             )
+        if executor is None and any(step.needs for step in job.steps.values()):
+            self._provide_for_needs(workers)
         self._totals = _Sums()
         self.recorder = Recorder(job) if executor is None else Recorder(job, executor.name)
         self._cpu_before_s = 0.0  # what this process had used when the job began
@@ -178,6 +181,14 @@ class Engine:
         self._sources: list[Source] = []
         # Of each finished step that another reads: its parts as splits.
         self._splits_of: dict[str, list[Split]] = {}
+
+    def _provide_for_needs(self, workers: int) -> None:
+        from mapreduce.local.needs import resources_for
+        from mapreduce.tasks.reservations import Reservations
+
+        resources = resources_for(self._job, workers, self._memory_bytes, is_inline=self._options["inline"])
+        if isinstance(self._executor, Executor):
+            self._executor.reservations = Reservations(self._executor, resources, self._memory_bytes)
 
     def run(self, sources: list[Source]) -> tuple[dict[str, Any], list[str]]:
         """Run all steps; gives the report and the paths of the parts."""
@@ -228,7 +239,7 @@ class Engine:
         )
         if isinstance(step.partitioner, TotalOrder):
             setup = self._with_borders(setup, step, step.partitioner, splits)
-        self._executor.begin_step(setup)
+        self._executor.begin_step(_for_maps(setup, step))
         orders: list[Order] = [
             MapOrder(task=i, attempt=0, split=split, out_path="") for i, split in enumerate(splits)
         ]
@@ -237,6 +248,8 @@ class Engine:
         self._drop_splits_read_by(name)
         if step.map_only:
             return self._finish_step(setup, mapped)
+        if step.needs:
+            self._executor.begin_step(setup)
         runs: list[list[RunRange]] = [[] for _ in range(setup.partitions)]
         for done in mapped:
             for partition, run in done.ranges:
@@ -274,7 +287,7 @@ class Engine:
             splits = splits_of(self._job, step, self._sources, SAMPLE_SPLIT_BYTES)
         limit = 0 if step.after else self._limit
         chosen = splits[:1] if limit else sampled(splits)
-        self._executor.begin_step(setup)
+        self._executor.begin_step(_for_maps(setup, step))
         orders: list[Order] = [
             SampleOrder(task=i, attempt=0, split=split, keys=-(-order.sample // len(chosen)))
             for i, split in enumerate(chosen)
@@ -445,6 +458,13 @@ class Engine:
                 for name, seconds in self._seconds.items()
             ],
         }
+
+
+def _for_maps(setup: StepSetup, step: Step) -> StepSetup:
+    if not step.needs:
+        return setup
+    needs = amounts_of(step.needs)
+    return replace(setup, needs=needs, memory_bytes=max(setup.memory_bytes, needs.get(MEMORY, 0)))
 
 
 def _remove(path: str) -> None:

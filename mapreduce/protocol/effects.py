@@ -25,7 +25,9 @@ Announce       logs it, tells clients                      -
 
 from __future__ import annotations
 
-from msgspec import Struct
+from collections.abc import Mapping
+
+from msgspec import Struct, field
 
 from mapreduce.protocol.changes import Proposal
 from mapreduce.protocol.messages import AttemptResult, HeldGroup, Message, Piece
@@ -99,6 +101,7 @@ class StageSetup(Struct, frozen=True, kw_only=True):
         borders: of a `TotalOrder`.
         out_format: of the parts: "" for a run.
         map_only: the map tasks' outputs are parts.
+        needs: of each task, see `mapreduce.needs`.
     """
 
     job: str
@@ -110,6 +113,7 @@ class StageSetup(Struct, frozen=True, kw_only=True):
     borders: PackedColumn | None
     out_format: str
     map_only: bool
+    needs: Mapping[str, int] = field(default_factory=dict)
 
 
 class RunTask(Struct, frozen=True, kw_only=True):

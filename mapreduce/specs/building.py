@@ -18,6 +18,7 @@ from mapreduce.errors import BadValue, InputError, JobDefinitionError, UsageErro
 from mapreduce.inputs.planning import Source, plan_splits
 from mapreduce.job import UNNAMED, Job, TotalOrder
 from mapreduce.loading.relative_paths import side_file_paths
+from mapreduce.needs import amounts_of
 from mapreduce.plan import SAMPLE_SPLIT_BYTES, Split, execution_order, sampled
 from mapreduce.readers import Text
 from mapreduce.specs.options import JobOptions, SubmitOptions, output_style, with_defaults
@@ -141,6 +142,8 @@ def _step(
         skip_limit=step.skip_limit,
         max_attempts=step.max_attempts or 0,
         task_timeout_s=step.task_timeout_s,
+        needs=amounts_of(step.needs),
+        backups=step.backups,
         splits=tuple(map(InputSplit.of, splits)),
         samples=tuple(map(InputSplit.of, samples)),
     )

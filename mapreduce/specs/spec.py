@@ -23,10 +23,11 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
+from mapreduce.needs import MAX_NAMES
 from mapreduce.outputs.styles import STYLES
 from mapreduce.plan import DEFAULT_REPLICAS, DEFAULT_TTL_S, Split
 from mapreduce.specs.bounds import MAX_PARTITIONS, MAX_RUNS, MAX_STEPS, MAX_TASKS, Hex, Path
-from membership.bounds import Finite, Most, Text, UInt
+from membership.bounds import Finite, Many, MemberId, Most, Text, UInt
 
 __all__ = [
     "MAX_CODE_BYTES",
@@ -100,6 +101,7 @@ class InputSplit(Struct, frozen=True, kw_only=True, array_like=True):
             owner already holds it.
         files: all that the task reads, in order, where small files share it; else nothing.
         version: identifies the file's content when the job was planned; "": unknown.
+        peers: of a `peers:` input, those on whose machine it lies; no other may read it.
     """
 
     path: Path
@@ -110,6 +112,7 @@ class InputSplit(Struct, frozen=True, kw_only=True, array_like=True):
     key: Path
     files: Annotated[tuple[InputFile, ...], Meta(max_length=MAX_FILES)] = ()
     version: Text = ""
+    peers: Many[MemberId] = ()
 
     def __post_init__(self) -> None:
         if self.start >= 0 <= self.size_bytes and (self.end == -1 or self.end >= self.start):
@@ -169,6 +172,8 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
         samples: which splits its sampling looks at, for a `TotalOrder` step that reads the inputs.
         max_attempts, task_timeout_s: of this step; 0 and None: the plan's. The pickled `Step` has them too,
             so a peer that would ignore them refuses the job.
+        needs: of each map task, see `mapreduce.needs`.
+        backups: whether slow tasks get a second attempt.
     """
 
     name: Text
@@ -181,6 +186,10 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
     samples: Annotated[tuple[InputSplit, ...], Meta(max_length=1_024)] = ()
     max_attempts: UInt = 0
     task_timeout_s: Finite | None = None
+    needs: Annotated[Mapping[Text, Annotated[int, Meta(ge=1)]], Meta(max_length=MAX_NAMES)] = field(
+        default_factory=dict
+    )
+    backups: bool = True
 
     def __post_init__(self) -> None:
         _check(0 <= self.max_attempts <= MAX_ATTEMPTS, f"{self.max_attempts} attempts a task")
@@ -246,6 +255,16 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
             _check(limit_s is None or limit_s > 0, "a time limit must be greater than 0")
         _check(abs(self.priority) <= MAX_PRIORITY, f"priority {self.priority} must be between -10 and 10")
         _check(0 < self.ttl_s <= MAX_TTL_S, f"ttl_s={self.ttl_s:g} must be between 0 and {MAX_TTL_S:g}")
+
+    @property
+    def placement(self) -> str:
+        """Name what the job uses of the feature "placement", which earlier releases would ignore; or ""."""
+        for step in self.steps:
+            if step.needs or not step.backups:
+                return f"step {step.name!r} has {'needs' if step.needs else 'backups=False'}"
+            if any(split.peers for split in step.splits):
+                return "the job reads a peers: input"
+        return ""
 
     @property
     def last_step(self) -> int:

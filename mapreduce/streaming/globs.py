@@ -39,7 +39,7 @@ def inputs_of(path: str, *, hidden: bool = False) -> list[str]:
     if os.path.exists(path):
         return [path]
     patterns = [one if is_web(one) else _translated(one) for one in _alternatives(path)]
-    if path.startswith("ring:"):  # only peers can list it
+    if path.startswith(("ring:", "peers:")):  # only peers can list it
         return (
             patterns if hidden else [re.sub(r"(?<=[:/])\*(?=(\.[^/]*)?$)", "[!_.]*", one) for one in patterns]
         )

@@ -278,6 +278,10 @@ def _run(
     setup = place.setup
     assert setup is not None, "an order belongs to a step"
 
+    if not isinstance(order, ReduceOrder) and order.in_place is not None and order.in_place.are_own:
+        from mapreduce.tasks.input_checks import with_rotated_files
+
+        order = with_rotated_files(order)
     if refusal := _refusal(order):
         return refusal
 

@@ -24,8 +24,9 @@ import socket
 import subprocess
 import sys
 from collections import deque
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from mapreduce.tasks.child_output import ChildOutput
 from mapreduce.tasks.loads import Load
@@ -33,7 +34,7 @@ from mapreduce.tasks.orders import STACK_SIGNAL, AnyOrder, crash_path
 from mapreduce.tasks.secret_settings import without_secrets
 from mapreduce.tasks.starting.process import PACKAGE_ROOT, Started, take_early
 
-__all__ = ["MAX_WINDOW", "Child", "how_it_ended"]
+__all__ = ["MAX_WINDOW", "Child", "Reservation", "how_it_ended"]
 
 # However short its tasks, a child is not handed more than this at a time.
 MAX_WINDOW = 64
@@ -53,6 +54,14 @@ if not os.path.exists(_GUARD[0]):
 class _Process(Protocol):
     pid: int
     returncode: int | None
+
+
+class Reservation(NamedTuple):
+    """What a child holds for the map tasks of one step; see `mapreduce.tasks.reservations`."""
+
+    step: str
+    amounts: Mapping[str, int]
+    devices: tuple[str, ...]
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -75,6 +84,7 @@ class Child:
         is_spent: it ran out of memory, and begins no further order.
         job: on a peer, the one job that it serves; "" until its first order.
         modules: on a peer, the installed modules that it is known to have imported.
+        reservation: None unless it serves a step with needs.
     """
 
     process: _Process
@@ -100,18 +110,20 @@ class Child:
     is_spent: bool = False
     job: str = ""
     modules: tuple[str, ...] = ()
+    reservation: Reservation | None = None
 
     @classmethod
-    def start(cls, memory_limit_bytes: int) -> Child:
+    def start(cls, memory_limit_bytes: int, variables: Mapping[str, str] | None = None) -> Child:
         """Start a child that waits for orders; it is yet to be guarded.
 
         Args:
             memory_limit_bytes: what it may allocate, 0 for no limit.
+            variables: added to its environment.
 
         Raises:
             OSError: there is no room for another process or descriptor; nothing is left behind.
         """
-        started = take_early() or Started()
+        started = Started(variables=variables) if variables else take_early() or Started()
         try:
             channel = started.connect(memory_limit_bytes)
         except BaseException:

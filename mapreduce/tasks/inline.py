@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 
 from mapreduce.context import task as context
 from mapreduce.errors import Interrupted
+from mapreduce.instances import leave_step
 from mapreduce.job import Job
 from mapreduce.tasks import task_files
 from mapreduce.tasks.attempts.running import run_order
@@ -94,6 +95,7 @@ class InlineExecutor:
 
     def close(self) -> None:
         """Leave `mapreduce.task` as it was."""
+        leave_step()
         self._close_shared()
         for name, value in self._context.items():
             setattr(context, name, value)

@@ -40,6 +40,7 @@ class StepSetup:
         omits_empty_parts: nobody opens a part without pairs, so its file need not be made.
         map_tasks: how many the step has; 0: unknown.
         task_timeout_s: of this step, if it has a limit of its own; only the embedded engine sets it.
+        needs: of each task, see `mapreduce.needs`; only the embedded engine sets it, while it runs maps.
     """
 
     step: str
@@ -57,6 +58,7 @@ class StepSetup:
     omits_empty_parts: bool = False
     map_tasks: int = 0
     task_timeout_s: float | None = None
+    needs: Mapping[str, int] = field(default_factory=dict)
 
 
 class InPlaceFiles(NamedTuple):
@@ -65,6 +67,7 @@ class InPlaceFiles(NamedTuple):
     files: tuple[tuple[str, Identity], ...]
     proofs: str
     may_grow: bool
+    are_own: bool = False  # of a `peers:` input; see `mapreduce.inputs.own_files`
 
 
 @dataclass(frozen=True, slots=True)

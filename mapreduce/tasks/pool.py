@@ -31,7 +31,7 @@ import struct
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from mapreduce.loading.code import Code
 from mapreduce.tasks.child_output import Printed
@@ -49,6 +49,9 @@ from mapreduce.tasks.orders import (
     is_out_of_memory,
     unpack_report,
 )
+
+if TYPE_CHECKING:
+    from mapreduce.tasks.reservations import Reservations
 
 __all__ = ["ChildDied", "Event", "Executor"]
 
@@ -96,6 +99,7 @@ class Executor:
     Attributes:
         machine_cores: the workers of all pools on this machine that run the same jobs; 0 if it is alone.
             The reduce tasks of a step with fewer partitions share them.
+        reservations: must be set before a step with needs begins.
     """
 
     def __init__(
@@ -116,12 +120,19 @@ class Executor:
         self._selector = selectors.DefaultSelector()
         self.children: list[Child] = []
         self.failure: BaseException | None = None  # exceptions of other processes are told, not raised
+        self.reservations: Reservations | None = None
+        self._needy: StepSetup | None = None
         self.machine_cores = 0
         self.cpu_s = 0.0
         self.peak_memory_bytes = 0
 
     def begin_step(self, setup: StepSetup) -> None:
         """Make all further orders belong to this step; no order may be outstanding."""
+        self._needy = setup if setup.needs else None
+        wanted = setup.step if setup.needs else None
+        for child in list(self.children):
+            if not child.orders and (child.reservation and child.reservation.step) != wanted:
+                self.dismiss(child)
         timeout_s = setup.task_timeout_s or self._task_timeout_s
         self._load = Load(self._code, pickle.dumps(setup), setup.work_dir, timeout_s, self._is_fresh)
 
@@ -132,6 +143,9 @@ class Executor:
             waiting: how many orders wait, this one included: no child is started for which there is none.
             among: who may have it; default: all, and one that is started.
         """
+        if self._needy is not None:
+            assert self.reservations is not None, "a step with needs has begun"
+            return self.reservations.child_for("", self._needy.step, self._needy.needs)
         if among is None:
             idle = self.idle_child()
             if idle is not None:

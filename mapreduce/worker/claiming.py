@@ -48,6 +48,7 @@ class Claiming:
     Attributes:
         may_claim: False where the worker takes no more of the job.
         share: how many slots the job should claim for.
+        most_at_once: attempts that its needs allow here; None: the stage has no needs.
         seen: the number of the last grant that is counted.
         due_at: when to claim.
         depth: how many attempts a slot should be given at a time, so that it never waits for the next.
@@ -56,6 +57,7 @@ class Claiming:
     def __init__(self, hands: HeldAttempts, slots: int, config: JobsConfig) -> None:
         self.may_claim = True
         self.share = slots
+        self.most_at_once: int | None = None
         self.seen = 0
         self.due_at = inf
         self._hands = hands
@@ -92,7 +94,8 @@ class Claiming:
         before_s = self._task_s
         self._task_s = took_s if before_s == inf else (1 - SMOOTHING) * before_s + SMOOTHING * took_s
         self._queued_per_slot = self._config.queue_s / max(self._task_s, 1e-6)
-        self.depth = max(1, min(self._config.queue_most, int(self._queued_per_slot / 2)))
+        if self.most_at_once is None:
+            self.depth = max(1, min(self._config.queue_most, int(self._queued_per_slot / 2)))
 
     def granted(self, number: int, *, is_empty: bool) -> None:
         """A claim is answered, with the grant of this number."""
@@ -119,6 +122,8 @@ class Claiming:
         hands = self._hands
         if not self.may_claim or hands.pushing >= self._most_pending:
             return 0
+        if self.most_at_once is not None:  # one more, so that a device need not wait for the leader
+            return max(0, self.most_at_once + 1 - hands.queued - hands.running) if self.most_at_once else 0
         used = ceil(hands.running / self.depth)
         slots = max(self.share - used, self._idle)
         return max(0, slots + used + self._queue_goal - hands.queued - hands.running)

@@ -21,6 +21,8 @@ from math import inf
 
 from msgspec.structs import replace
 
+from mapreduce.copies.eligibility import resources_of
+from mapreduce.needs import Amounts, most_at_once
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.effects import (
     CancelPush,
@@ -193,6 +195,8 @@ class WorkerJob:
             self._leave_stage()
             self.claiming.begin_stage()
         self._stage = StageOffer(self.job, offer, self.plan, graph, self._me, old if same else None)
+        me = view.get(self._me)
+        self.claiming.most_at_once = most_at_once(self.needs, resources_of(me)) if self.needs and me else None
         self._distrust(_older_in(view, offer))
         for held in list(self.hands.attempts.values()):
             if held.phase in (Phase.PUSHING, Phase.FINISHED):
@@ -243,6 +247,11 @@ class WorkerJob:
         return lacking
 
     # -- claiming ------------------------------------------------------------------------------------------
+
+    @property
+    def needs(self) -> Amounts:
+        """What each attempt of the present stage needs."""
+        return {} if self._stage is None else self._stage.setup.needs
 
     @property
     def held_count(self) -> int:

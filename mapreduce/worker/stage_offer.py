@@ -62,6 +62,7 @@ class StageOffer:
                 borders=offer.borders,
                 out_format=plan.out_format if stage.index == graph.result_stage else "",
                 map_only=step.map_only,
+                needs={} if stage.kind is StageKind.REDUCE else step.needs,
             )
         )
         names = offer.nodes

@@ -11,6 +11,9 @@ the free slots. Busy workers therefore queue few tasks that idle ones could run,
 A slot is given more than one attempt at a time where tasks are so short that it would wait for the next one
 (`WorkerJob.depth`); a job's attempts count against its share by that measure.
 
+An attempt with needs (`mapreduce.needs`) begins when these are free, counted over all jobs, and may take
+several slots. While such a job is the furthest below its share, slots that become free are kept for it.
+
 Small jobs (`mapreduce.specs.job_sizes`) do not wait for the tasks of large ones, which may take an hour:
 where all slots are taken by these, one attempt of a small job runs beside them.
 
@@ -42,6 +45,8 @@ from itertools import count
 from math import ceil, inf
 from typing import assert_never
 
+from mapreduce.copies.eligibility import resources_of
+from mapreduce.needs import CPU, MEMORY, slots_taken
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.effects import (
     Announce,
@@ -100,10 +105,12 @@ class Worker:
         self._session = session
         self._slots = slots
         self._view = view
+        self._has = self._resources_in(view)
         self._config = config
         self._jobs: dict[str, WorkerJob] = {}
         self._ended: OrderedDict[str, Dissolve] = OrderedDict()
         self._draining = False
+        self._began_last = ""
         self._push_numbers = count(1)
         self._orphans_at = inf
         self._asked: dict[str, int] = {}
@@ -210,7 +217,7 @@ class Worker:
                 or new.session != member.session
             )
         )
-        self._view = view
+        self._view, self._has = view, self._resources_in(view)
         out: list[WorkerEffect] = []
         for job in list(self._jobs.values()):
             job.follow_view(view, restarted, now)
@@ -416,22 +423,26 @@ class Worker:
     def _fill(self, now: float) -> list[WorkerEffect]:
         """Give free slots to the jobs that have the least of their share."""
         out: list[WorkerEffect] = []
-        load = sum(job.hands.running / job.claiming.depth for job in self._jobs.values())
+        load = sum(job.hands.running * self._width(job) for job in self._jobs.values())
         kept: dict[str, int] = {}
         self._fill_at = inf
         ready = self._ready_jobs()
         asking = (
-            [job for job in self._jobs.values() if not job.hands.queue and job.asks(now)] if ready else []
+            [job for job in self._jobs.values() if not (job.hands.queue or job.needs) and job.asks(now)]
+            if ready
+            else []
         )
         while ready and load < self._slots:
-            job = min(
-                ready + asking,
-                key=lambda job: (
-                    (job.hands.running + kept.get(job.job, 0)) / job.claiming.depth / _weight(job)
-                ),
-            )
+            job = min(ready + asking, key=lambda job: self._rank(job, kept.get(job.job, 0)))
+            if job.needs and not self._free_for(job):
+                ready.remove(job)
+                continue
+            if job.needs and load + self._width(job) > self._slots + 1e-9:
+                load = self._slots  # narrower attempts would keep it waiting for ever
+                break
             if job.hands.queue:
-                load += job.run_next() / job.claiming.depth
+                load += job.run_next() * self._width(job)
+                self._began_last = job.job
             else:  # its task may come in a moment: keep the slot
                 kept[job.job] = kept.get(job.job, 0) + 1
                 load += 1 / job.claiming.depth
@@ -445,8 +456,31 @@ class Worker:
         load -= sum(count / self._jobs[name].claiming.depth for name, count in kept.items())
         idle = max(0, int(self._slots - load + 1e-9))
         for job in self._jobs.values():
-            job.claiming.may_use(idle, now)
+            usable = min(idle // int(self._width(job)), self._free_for(job)) if job.needs else idle
+            job.claiming.may_use(usable, now)
         return out
+
+    def _rank(self, job: WorkerJob, kept: int) -> tuple[float, int]:
+        """Order jobs by the part of their share that they use. One with needs wins every other tie."""
+        turn = 0 if not job.needs else 1 if job.job == self._began_last else -1
+        return (job.hands.running + kept) * self._width(job) / _weight(job), turn
+
+    def _resources_in(self, view: View) -> dict[str, int]:
+        me = view.get(self._me)
+        return {**(resources_of(me) if me is not None else {}), CPU: self._slots}
+
+    def _width(self, job: WorkerJob) -> float:
+        """Return how many slots one attempt of a job counts as."""
+        return slots_taken(job.needs, self._has) if job.needs else 1 / job.claiming.depth
+
+    def _free_for(self, job: WorkerJob) -> int:
+        """Return for how many more attempts of a job the resources are free, slots aside."""
+        counts = [self._slots]
+        for name, amount in job.needs.items():
+            used = sum(one.hands.running * one.needs.get(name, 0) for one in self._jobs.values())
+            if name not in (CPU, MEMORY):
+                counts.append((self._has.get(name, 0) - used) // amount)
+        return max(0, min(counts))
 
     def _ready_jobs(self) -> list[WorkerJob]:
         """Return the jobs that can start an attempt. Of the isolated jobs, only one runs at a time."""
@@ -460,7 +494,7 @@ class Worker:
         """Begin an attempt of a small job though all slots are taken, if all are by large ones."""
         if any(job.is_small and job.hands.running for job in self._jobs.values()):
             return
-        small = next((job for job in ready if job.is_small and job.hands.queue), None)
+        small = next((job for job in ready if job.is_small and job.hands.queue and not job.needs), None)
         if small is not None and small.run_next(is_extra=True):
             out += small.out
             small.out = []

@@ -93,6 +93,13 @@ max_disk_option = click.option(
     metavar="SIZE",
     help="Limit of each task; beyond it, spill [default: a share of what is free].",
 )
+@click.option(
+    "--has",
+    cls=_Repeatable,
+    multiple=True,
+    metavar="NAME=N",
+    help="What it offers to steps with needs, such as gpu=2; repeatable [default: the GPUs that are found].",
+)
 @max_disk_option
 @click.option("--zone", default="", help="Failure domain; copies go to other zones.")
 @click.option(
@@ -141,6 +148,7 @@ def peer(
     data: Path | None,
     slots: int | None,
     memory: int | None,
+    has: Sequence[str],
     max_disk: int | None,
     zone: str,
     weight: int,
@@ -192,6 +200,7 @@ def peer(
         metrics_token_file=metrics_token_file,
         waits_when_alone=when_alone == "wait",
         is_restored=restored,
+        has=tuple(has),
     )
     return run_peer(
         config, lifeline=lifeline, die_with_parent=die_with_parent, is_silent_when_ready=silent_when_ready

@@ -59,6 +59,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from mapreduce.errors import JobDefinitionError, UsageError
+from mapreduce.inputs.names import is_on_peers
 from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job
@@ -78,6 +79,7 @@ from p2p.reasons import SubmitReason
 
 if TYPE_CHECKING:
     from p2p.client.inputs import RingSources
+    from p2p.client.peer_inputs import PeerSources
 
 __all__ = [
     "InputsNotThere",
@@ -211,7 +213,10 @@ def submit_job(
         brought=brought,
         left_out=given.remarks.report(),
     )
-    return SubmittedJob(handle, _where(in_place, given.on_ring, len(brought)), reads_stdin)
+    where = _where(in_place, given.on_ring, len(brought))
+    if given.peers is not None and not (given.on_ring or brought):
+        where = "its inputs are read in place"
+    return SubmittedJob(handle, where, reads_stdin)
 
 
 class _Inputs:
@@ -220,6 +225,7 @@ class _Inputs:
     Attributes:
         on_ring: how many of `sources` were given as files of the ring.
         ring: None until an input lies on the ring, or has to be put there.
+        peers: None unless an input lies on the peers' own disks.
     """
 
     def __init__(
@@ -240,6 +246,7 @@ class _Inputs:
         self.remarks = Remarks()
         self.on_ring = 0
         self.ring: RingSources | None = None
+        self.peers: PeerSources | None = None
 
     def expand(
         self, job: Job, inputs: Sequence[str], stdin_path: str | None, *, checks_columns: bool
@@ -252,6 +259,10 @@ class _Inputs:
             for given in paths:
                 if given.startswith(RING):
                     found += self._opened_ring().expand(given, hidden, remarks)
+                elif is_on_peers(given) and not os.path.lexists(given):
+                    own = self._opened_peers().expand(given, hidden, remarks)
+                    self._not_in_place.update(source.path for source in own)
+                    found += own
                 else:
                     found += expand([given], stdin_path=stdin_path, hidden=hidden, remarks=remarks)
             return found
@@ -300,9 +311,18 @@ class _Inputs:
                 local.add_digests(unproven, self._tell)
 
     def _spec(self, job: Job, code: JobCode) -> JobSpec:
-        if self.ring is None:
-            return spec_of(job, code, self.sources, self._options)
-        return self.ring.anchored(spec_of(job, code, self.ring.planned(self.sources), self._options))
+        sources = self.sources if self.ring is None else self.ring.planned(self.sources)
+        sources = sources if self.peers is None else self.peers.planned(sources)
+        spec = spec_of(job, code, sources, self._options)
+        spec = spec if self.ring is None else self.ring.anchored(spec)
+        return spec if self.peers is None else self.peers.pinned(job, spec)
+
+    def _opened_peers(self) -> PeerSources:
+        if self.peers is None:
+            from p2p.client.peer_inputs import PeerSources
+
+            self.peers = PeerSources(self._client, self._directory(), self._tell)
+        return self.peers
 
     def _opened_ring(self) -> RingSources:
         if self.ring is None:

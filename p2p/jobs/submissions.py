@@ -33,8 +33,10 @@ from math import inf
 
 from msgspec.structs import replace
 
+from mapreduce.copies.eligibility import left_out, refusal
 from mapreduce.copies.placement import holders_ring, why_no_holder
 from mapreduce.protocol.record import born
+from mapreduce.protocol.report_limits import MAX_MESSAGE_CHARS
 from mapreduce.specs.spec import JobPlan, job_id_of
 from mapreduce.system.failpoints import failpoint
 from membership.consensus.register import AcceptorId, Group, Record
@@ -65,6 +67,8 @@ MAX_WARNING_CHARS = 1_024
 BIRTH_LIMIT_S = 10.0
 MAX_SUBMISSIONS = 16
 """So many a peer has in hand; further clients try again (`p2p.client.submission`)."""
+# Reasons that do not count if the peer runs no task of the job anyway.
+_OF_WORKERS = (SubmitReason.PYTHON, SubmitReason.CODE, SubmitReason.INPUTS, SubmitReason.UNABLE)
 
 
 class JobSubmissions(JobPart):
@@ -198,6 +202,13 @@ class JobSubmissions(JobPart):
 
     def on_vetted(self, message: Vetted, sender: NodeId, now: float) -> None:
         """A peer has looked at a job."""
+        submission = self._submissions.get(message.job)
+        if (
+            submission
+            and message.reason in _OF_WORKERS
+            and sender in left_out(submission.plan, self._context.view)
+        ):
+            submission.waiting.discard(sender)
         self._submissions.on_vetted(message, sender)
         self.tick(now)
 
@@ -361,9 +372,9 @@ class OpenSubmissions:
             for silent in sorted(submission.waiting):
                 submission.warnings.append(f"peer {silent} did not say whether it can run the job")
             if submission.refusal is not None:
-                refusal = submission.refusal
+                refused = submission.refusal
                 out.append(
-                    self._answer(submission, reason=refusal.reason, text=refusal.text, paths=refusal.paths)
+                    self._answer(submission, reason=refused.reason, text=refused.text, paths=refused.paths)
                 )
                 continue
             out.append(self._with_group(submission, view))
@@ -396,6 +407,10 @@ class OpenSubmissions:
             why = "those that are here do not answer" if len(holders_ring(view)) else why_no_holder(view)
             text = f"no peer can keep the job's record: {why}"
             return self._answer(submission, reason=SubmitReason.QUORUM, text=text)
+        if text := refusal(plan, view):
+            return self._answer(submission, reason=SubmitReason.SPEC, text=text[:MAX_MESSAGE_CHARS])
+        for node, reason in left_out(plan, view).items():
+            submission.warnings.append(f"peer {node} is left out of the job: it {reason}")
         if len(willing) >= plan.replicas and (warning := shortfall(members, plan.replicas, view)):
             submission.warnings.append(warning)
         return self._answer(submission, reason=SubmitReason.GROUP, group=members)

@@ -382,7 +382,7 @@ def _local_inputs(plan: JobPlan) -> tuple[tuple[str, int], ...]:
     places: set[str] = set()
     for step in plan.steps:
         for split in step.splits:
-            for file in split.each:
+            for file in () if split.peers else split.each:
                 path = file.path
                 if path.startswith(RING):
                     continue

@@ -14,7 +14,7 @@ from p2p.messages.wire import Kind, WireFormat
 
 __all__ = ["Topic", "client_wire_format"]
 
-Topic = Literal["ring", "jobs", "files", "restarts", "traces", "deliveries"]
+Topic = Literal["ring", "jobs", "files", "restarts", "traces", "deliveries", "own_files"]
 
 
 @cache
@@ -46,4 +46,8 @@ def client_wire_format(topics: frozenset[Topic]) -> WireFormat:
         from p2p.messages.deliveries import DELIVERY_KINDS
 
         kinds += DELIVERY_KINDS
+    if "own_files" in topics:
+        from p2p.messages.own_files import OWN_FILE_KINDS
+
+        kinds += OWN_FILE_KINDS
     return WireFormat(kinds)

@@ -17,7 +17,9 @@ from p2p.messages.stored import Stored
 __all__ = ["MAX_SPEC_BYTES", "are_alike", "pack_spec", "spec_digest", "unpack_spec"]
 
 MAX_SPEC_BYTES = 128 << 20
-SPEC_FORMAT = 2
+SPEC_FORMAT = 3
+FILES_FORMAT = 2
+"""Of specs without `JobPlan.placement`, which an earlier release must neither lead nor run."""
 PLAIN_FORMAT = 1
 """Of specs without `InputSplit.files`, which a release that does not know them would leave out silently."""
 
@@ -34,9 +36,10 @@ def pack_spec(spec: JobSpec) -> bytes:
         MalformedFrame: a value that msgpack cannot carry.
     """
     packed = _specs().pack(spec)
-    if any(split.files for step in spec.plan.steps for split in (*step.splits, *step.samples)):
+    if spec.plan.placement:
         return packed
-    return bytes((packed[0], PLAIN_FORMAT)) + packed[2:]
+    has_files = any(split.files for step in spec.plan.steps for split in (*step.splits, *step.samples))
+    return bytes((packed[0], FILES_FORMAT if has_files else PLAIN_FORMAT)) + packed[2:]
 
 
 def unpack_spec(data: bytes) -> JobSpec:

@@ -43,6 +43,7 @@ from p2p.jobs.result_keeper import ResultKeeper
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, LOCK_KEY, nodes_of
+from p2p.messages.own_files import ListOwnFiles
 from p2p.messages.results import AskKept, KeepRecord, TimeIsOver
 from p2p.messages.ring import ClockIs
 from p2p.peer.handover import Handover
@@ -69,6 +70,7 @@ Request = (
     | q.AskJobs
     | q.CancelJob
     | q.AskLogs
+    | ListOwnFiles
 )
 OtherMessage = (
     Answer
@@ -191,6 +193,8 @@ class PeerEngine:
                 parts.job_list.ask(request, connection, now)
             case q.CancelJob():
                 parts.watches.cancel(request, client, connection, now)
+            case ListOwnFiles():
+                answer(connection, parts.listings.answer(request, client, now))
             case q.AskLogs(number=number, job=job):
                 answer(
                     connection, q.LogsAre(number=number, node=parts.context.me, text=parts.runner.log(job))

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 # ruff: noqa: PLW0108 - a lambda looks up a part that does not exist yet when it is made
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.record import Failure
+from mapreduce.system.resources import Resources
 from mapreduce.traces.archive import Archive
 from mapreduce.worker.worker import Worker
 from membership.consensus.config import RegisterConfig
@@ -28,6 +29,7 @@ from p2p.core.queue import EffectQueue
 from p2p.core.registers import JobRegisters
 from p2p.core.ring_clock import RingClock
 from p2p.core.table import JobTable
+from p2p.files.listings import Listings
 from p2p.files.name_files import NameFiles
 from p2p.files.service import RingFiles
 from p2p.files.task_inputs import RingInputs
@@ -67,11 +69,13 @@ class OwnLimits:
     Attributes:
         slots: attempts at a time.
         memory_bytes: for each of them.
+        resources: for steps with needs.
         short_circuits: peers on one machine read each other's outputs from disk.
     """
 
     slots: int
     memory_bytes: int
+    resources: Resources | None = None
     short_circuits: bool = True
 
 
@@ -137,7 +141,12 @@ class EngineParts:
         self.context = Context(swim, clock, log, warn)
         self.table = JobTable(store)
         self.runner = TaskRunner(
-            me=self.me, slots=limits.slots, memory_bytes=limits.memory_bytes, files=files, store=store
+            me=self.me,
+            slots=limits.slots,
+            memory_bytes=limits.memory_bytes,
+            files=files,
+            store=store,
+            resources=limits.resources,
         )
         self.bulk = Bulk(
             me=self.me,
@@ -245,8 +254,10 @@ class EngineParts:
         self.faults = JobFaults(
             context, table, registers, self.leading, self.lifetimes, tell_fate=self.outcomes.tell
         )
+        self.listings = Listings(self.me)
         self.hooked += [
             packages,
+            self.listings,
             *(self.leading, self.admission, self.arrivals, self.submissions, self.vetting, self.finals),
             *(self.watches, self.gatherings, self.pairs),
             *(self.results, self.ring_files, self.ring_inputs, self.locks, self.faults, self.restarts),

@@ -6,7 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from mapreduce.copies.eligibility import MAX_HAS_CHARS, has_meta
+from mapreduce.needs import MAX_NAMES
 from mapreduce.system.machine import MIN_MEMORY_BYTES, room_for_tasks
+from mapreduce.system.resources import Resources, find_resources
 from membership.ring import MAX_WEIGHT
 from membership.swim.config import LAN, LOCAL, WAN, SwimConfig
 from p2p.errors import BadConfig, NameNotResolved
@@ -50,6 +53,7 @@ class PeerConfig:
         metrics_token_file: holds the bearer token that scrapers must send; None: they need none.
         waits_when_alone: jobs wait when the other of two peers is lost, see `p2p.jobs.pair_rules`.
         is_restored: `data` comes from a backup, so its votes are discarded.
+        resources: what it has for steps with needs.
         unresolved: why names of --join are missing from `join`.
     """
 
@@ -72,6 +76,7 @@ class PeerConfig:
     metrics_token_file: Path | None = None
     waits_when_alone: bool = False
     is_restored: bool = False
+    resources: Resources | None = None
     unresolved: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
@@ -137,6 +142,7 @@ class PeerConfig:
         metrics_token_file: Path | None = None,
         waits_when_alone: bool = False,
         is_restored: bool = False,
+        has: tuple[str, ...] = (),
     ) -> PeerConfig:
         """Resolve names and fill in what was left open.
 
@@ -144,6 +150,7 @@ class PeerConfig:
             bulk_port: None for the port after that of `listen`, see `default_bulk_port`.
             slots: None for one for each core, if there is enough memory.
             memory_bytes: for each task; None for a share of what this machine has left.
+            has: texts such as "gpu=2".
             peers_here: so many peers share this machine.
             profile: a name in `PROFILES`; None chooses `local` on loopback and `lan` elsewhere.
 
@@ -162,6 +169,7 @@ class PeerConfig:
         if profile is not None and profile not in PROFILES:
             raise BadConfig(f"there is no profile {profile!r}: choose from {', '.join(PROFILES)}")
         room = room_for_tasks(slots, sharers=peers_here)
+        memory_bytes = room.memory_bytes if memory_bytes is None else memory_bytes
         return cls(
             listen=bound,
             bulk_port=default_bulk_port(bound) if bulk_port is None else bulk_port,
@@ -170,7 +178,8 @@ class PeerConfig:
             unresolved=unresolved,
             data=data,
             slots=room.tasks,
-            memory_bytes=room.memory_bytes if memory_bytes is None else memory_bytes,
+            memory_bytes=memory_bytes,
+            resources=_resources(has, room.tasks, memory_bytes),
             max_disk_bytes=max_disk_bytes,
             zone=zone,
             weight=weight,
@@ -190,6 +199,16 @@ def _metrics_address(text: str) -> HostPort:
     if not text.rpartition(":")[2].isdigit():  # the default port is the peer's own
         raise BadConfig(f"--metrics {text!r} names no port: write HOST:PORT, as in 127.0.0.1:7790")
     return resolve(parse_address(f":{text}" if text.isdigit() else text))
+
+
+def _resources(has: tuple[str, ...], slots: int, memory_bytes: int) -> Resources:
+    try:
+        resources = find_resources(has, slots=slots, memory_bytes=memory_bytes)
+    except ValueError as error:
+        raise BadConfig(f"--has: {error}") from None
+    if len(has_meta(resources.amounts)) > MAX_HAS_CHARS or len(resources.amounts) > MAX_NAMES:
+        raise BadConfig(f"--has: too many names or too long ones; {MAX_HAS_CHARS} characters are allowed")
+    return resources
 
 
 def _seeds(join: tuple[str, ...]) -> tuple[dict[str, HostPort], tuple[str, ...]]:

@@ -20,6 +20,7 @@ from functools import partial
 from logging import Logger
 from pathlib import Path
 
+from mapreduce.copies.eligibility import HAS_META, has_meta
 from mapreduce.copies.environment_rules import MACHINE_META, machine_text
 from mapreduce.loading.versions import PYTHON
 from mapreduce.protocol.config import JobsConfig
@@ -250,6 +251,7 @@ def _jobs(
         limits=OwnLimits(
             slots=config.slots,
             memory_bytes=config.memory_bytes,
+            resources=config.resources,
             short_circuits=config.short_circuits,
         ),
         jobs=JobsConfig(),
@@ -279,6 +281,8 @@ def _swim(
     meta.append((MACHINE_META, machine_text(PYTHON, os.uname().nodename)))
     if config.max_disk_bytes is not None:
         meta.append((MAX_DISK_META, str(config.max_disk_bytes)))
+    if config.resources is not None:
+        meta.append((HAS_META, has_meta(config.resources.amounts)))
     if config.waits_when_alone:
         meta.append((ALONE_META, "wait"))
     me = Member(

@@ -20,6 +20,7 @@ from collections.abc import Collection, Sequence
 
 from mapreduce.inputs.identities import Identified
 from mapreduce.inputs.pieces import pieces_path
+from mapreduce.needs import MEMORY
 from mapreduce.plan import Split
 from mapreduce.protocol.effects import RunTask, StageSetup
 from mapreduce.protocol.failures import INPUT_GONE, NOT_BEGUN
@@ -130,7 +131,7 @@ class TaskOrders:
             work_dir=work_dir,
             out_format=setup.out_format or None,
             split_bytes=opened.plan.split_bytes,
-            memory_bytes=self._memory_bytes,
+            memory_bytes=max(self._memory_bytes, setup.needs.get(MEMORY, 0)),
             asks_for_locks=True,
             head_bytes=HEAD_BYTES,
             reports_imports=True,
@@ -176,8 +177,8 @@ class TaskOrders:
         files = {known.file: known.identity for known in parsed if known is not None}
         if not files:
             return None
-        may_grow = effect.setup.job in self._vetted
-        return InPlaceFiles(tuple(files.items()), os.path.dirname(load.work_dir), may_grow)
+        may_grow, are_own = effect.setup.job in self._vetted, bool(effect.split and effect.split.peers)
+        return InPlaceFiles(tuple(files.items()), os.path.dirname(load.work_dir), may_grow, are_own)
 
     def _split(self, effect: RunTask, more_blocks: Collection[int]) -> Split:
         if effect.split is not None:

@@ -14,6 +14,9 @@ No more than `slots` children have tasks, since each task may use its share of t
 where the worker says so (`RunTask.is_extra`).  Idle children make room for other jobs, longest idle first.
 One child beyond the slots may stay idle for `KEEP_IDLE_S`, so that two jobs can take turns on a slot.
 
+A task with needs waits for a child that holds them (`mapreduce.tasks.reservations`). Such a child runs
+nothing else. It ends with its job's next step here, or after `KEEP_IDLE_S` if other children want its slots.
+
 *Checks* of jobs that are submitted do not wait for tasks, which may take long: where all children are busy
 one more is started, and others, up to `MAX_CHECKERS`, where that one takes long.
 
@@ -40,6 +43,7 @@ from msgspec import Struct
 
 from mapreduce.errors import EnvironmentFailed, describe_os_error
 from mapreduce.inputs.pieces import BlockDamaged, BlockNotHere
+from mapreduce.needs import CPU
 from mapreduce.protocol.effects import RunTask, TaskOutput
 from mapreduce.protocol.failures import INPUT_GONE
 from mapreduce.protocol.left_out import bounded
@@ -49,6 +53,7 @@ from mapreduce.protocol.record import Failure
 from mapreduce.specs.bounds import MAX_MEASURES_BYTES
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.machine import usable_cores
+from mapreduce.system.resources import Resources
 from mapreduce.tasks.child_output import Printed
 from mapreduce.tasks.child_process import Child
 from mapreduce.tasks.loads import Load
@@ -62,6 +67,7 @@ from mapreduce.tasks.orders import (
     TaskProgress,
 )
 from mapreduce.tasks.pool import ChildDied, Executor
+from mapreduce.tasks.reservations import Reservations
 from membership.view import Member, NodeId
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.segments import Source
@@ -165,14 +171,26 @@ class TaskRunner:
         memory_bytes: what each may use.
         files: the jobs' files.
         store: where the inputs of reduce tasks and of later steps lie.
+        resources: for steps with needs; None: only the slots.
     """
 
-    def __init__(self, *, me: NodeId, slots: int, memory_bytes: int, files: JobFiles, store: Store) -> None:
+    def __init__(
+        self,
+        *,
+        me: NodeId,
+        slots: int,
+        memory_bytes: int,
+        files: JobFiles,
+        store: Store,
+        resources: Resources | None = None,
+    ) -> None:
         self._me = me
         self._slots = slots
         self._files = files
         self._executor = Executor(None, workers=slots, memory_limit_bytes=memory_bytes)
+        self._reservations = Reservations(self._executor, resources or Resources({CPU: slots}), memory_bytes)
         self._waiting: deque[_Run] = deque()
+        self._needy: deque[_Run] = deque()
         self._unchecked: deque[_Run] = deque(maxlen=MAX_CHECKS)
         self._checker_began_at = -inf
         self._under_way: dict[int, _Run] = {}  # by id of the order, which stays alive here
@@ -236,7 +254,10 @@ class TaskRunner:
             self._fail(effect, FailureKind.ENVIRONMENT_FAILED, error.strerror or str(error))
         else:
             run = _Run(effect.setup.job, order, load, effect)
-            if effect.is_extra:
+            self._end_reservations(effect)
+            if effect.setup.needs:
+                self._needy.append(run)
+            elif effect.is_extra:
                 self._begin(run)
             else:
                 self._waiting.append(run)
@@ -246,8 +267,9 @@ class TaskRunner:
 
     def cancel(self, job: str, attempt: int) -> None:
         """End an attempt, whatever it does, and remove what it wrote; nothing is told of it."""
-        for run in [one for one in self._waiting if one.job == job and one.order.attempt == attempt]:
-            self._waiting.remove(run)
+        for waiting in (self._waiting, self._needy):
+            for run in [one for one in waiting if one.job == job and one.order.attempt == attempt]:
+                waiting.remove(run)
         for child in self._executor.children:
             for place, order in enumerate(child.orders):
                 held = self._under_way.get(id(order))
@@ -301,7 +323,7 @@ class TaskRunner:
     @property
     def is_busy(self) -> bool:
         """Whether anything runs or waits to run."""
-        return bool(self._waiting or self._unchecked or self._under_way or self._checks)
+        return bool(self._waiting or self._needy or self._unchecked or self._under_way or self._checks)
 
     # -- outputs ---------------------------------------------------------------------------------------
 
@@ -321,7 +343,7 @@ class TaskRunner:
 
     def drop_job(self, job: str) -> None:
         """End what runs of a job and drop all its files but the log."""
-        for waiting in (self._waiting, self._unchecked):
+        for waiting in (self._waiting, self._needy, self._unchecked):
             for run in [one for one in waiting if one.job == job]:
                 waiting.remove(run)
         for child in self._executor.children:
@@ -357,31 +379,59 @@ class TaskRunner:
         now = time.monotonic()
         while self._unchecked and self._may_begin_check(now):
             self._begin(self._unchecked.popleft())
+        if self._needy:
+            self._hand_out_needy()
         while self._waiting:
             at_work = [child for child in self._executor.children if self._has_task(child)]
             if len(at_work) < self._slots:
                 self._begin(self._waiting.popleft())
                 continue
-            own = [child for child in at_work if child.job == self._waiting[0].job and not child.killed_for]
+            job = self._waiting[0].job
+            own = [one for one in at_work if one.job == job and not (one.killed_for or one.reservation)]
             child = self._executor.child_with_room(len(self._waiting), own)
             if child is None:
                 break
             self._submit(child, self._waiting.popleft())
-        for child in self._idle() if len(self._executor.children) > self._slots else ():
-            if len(self._executor.children) > self._slots + (now - child.busy_since < KEEP_IDLE_S):
+        for child in self._idle() if self._slots_held() > self._slots else ():
+            is_recent = now - child.busy_since < KEEP_IDLE_S
+            if self._slots_held() > self._slots + is_recent and not (is_recent and child.reservation):
                 self._executor.dismiss(child)
         self._preloading.tick(now)
 
+    def _slots_held(self) -> int:
+        return sum(one.reservation.amounts[CPU] if one.reservation else 1 for one in self._executor.children)
+
+    def _hand_out_needy(self) -> None:
+        for run in list(self._needy):
+            assert run.task is not None, "a check has no needs"
+            try:
+                child = self._reservations.child_for(run.job, run.task.setup.step_name, run.task.setup.needs)
+            except OSError as error:
+                self._needy.remove(run)
+                self._fail(run.task, FailureKind.ENVIRONMENT_FAILED, describe_os_error(error))
+                continue
+            if child is not None:
+                self._needy.remove(run)
+                self._submit(child, run)
+
+    def _end_reservations(self, effect: RunTask) -> None:
+        """End the idle children that hold resources for an earlier stage of a task's job."""
+        setup = effect.setup
+        for child in [one for one in self._executor.children if one.reservation and one.job == setup.job]:
+            is_current = setup.needs and child.reservation and child.reservation.step == setup.step_name
+            if not (is_current or child.orders):
+                self._executor.dismiss(child)
+
     def _idle(self) -> list[Child]:
-        """Return the children that can begin an order at once, the longest idle first."""
+        """Return the children that can begin an order at once, the longest idle first, reserved ones last."""
         idle = [
             one for one in self._executor.children if not one.orders and one.takes_more and not one.killed_for
         ]
-        return sorted(idle, key=lambda child: child.busy_since)
+        return sorted(idle, key=lambda child: (child.reservation is not None, child.busy_since))
 
     def _begin(self, run: _Run) -> None:
         """Give an order to an idle child of its job, or else to a clean one."""
-        idle = {child.job: child for child in self._idle()}
+        idle = {child.job: child for child in self._idle() if child.reservation is None}
         child = idle.get(run.job) or idle.get("")
         if child is None:
             opened = self._files.get(run.job)
@@ -440,7 +490,7 @@ class TaskRunner:
                 if run is not None:
                     self._failed(run, event)
             case TaskProgress(imports=[_, *_]):
-                if (opened := self._files.get(child.job)) is not None:
+                if child.reservation is None and (opened := self._files.get(child.job)) is not None:
                     self._preloading.learn(event.imports, child, opened, time.monotonic())
             case TaskProgress():
                 run = self._under_way.get(id(child.orders[0])) if child.orders else None
@@ -531,7 +581,8 @@ class TaskRunner:
         for order in reversed(event.unbegun):
             run = self._under_way.pop(id(order), None)
             if run is not None and not run.is_cancelled:
-                (self._waiting if run.task is not None else self._unchecked).appendleft(run)
+                waiting = self._unchecked if run.task is None else self._waiting
+                (self._needy if run.task and run.task.setup.needs else waiting).appendleft(run)
 
     def _print(self, child: Child, text: str) -> None:
         order: Any = child.orders[0] if child.orders else child.answered

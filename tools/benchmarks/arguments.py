@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from collections.abc import Callable, Sequence
 
-from mapreduce.cli.settings import parse_size
+from mapreduce.sizes import parse_size
 
 # What a benchmark may take of the disk: inputs of three kinds, and one output at a time.
 MAX_SIZE_BYTES = 16 << 30

@@ -24,7 +24,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from mapreduce.cli.settings import parse_size
+from mapreduce.sizes import parse_size
 from tools.benchmarks.inputs import InputSpec, made_apart
 from tools.benchmarks.rounds import in_turns
 

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from dataclasses import replace
 
 from mapreduce.inputs.planned import reading_split
-from mapreduce.job import Job
+from mapreduce.instances import InstanceCall, enter_step, is_mapper_class
+from mapreduce.job import Job, batch_kind
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.attempts.task_errors import describe
 from mapreduce.tasks.orders import Order, ReduceOrder, StepSetup, TaskProgress, pack_report
@@ -42,10 +44,13 @@ def run_order(
     attempt: Attempt | None = None
     first = None
     try:
+        enter_step(job, setup.step)
         if not isinstance(order, ReduceOrder) and (limit := order.limit or job.steps[setup.step].limit):
             from mapreduce.readers.first_records import limited
 
             job, first = limited(job, setup.step, limit)
+        if not isinstance(order, ReduceOrder):
+            job = _with_instance(job, setup.step)
         kind = Attempt
         if job.steps[setup.step].uses_tables:
             from mapreduce.tasks.attempts.row_attempt import attempt_class
@@ -67,3 +72,12 @@ def run_order(
         if attempt is not None:
             report.measures = attempt.measures()
         return pack_report(report)
+
+
+def _with_instance(job: Job, name: str) -> Job:
+    """Return a job in which a step whose mapper is a class calls this process's instance of it."""
+    step = job.steps[name]
+    if not (isinstance(step.mapper, type) and is_mapper_class(step.mapper)):
+        return job
+    call = InstanceCall(step.mapper, batch_kind(step.mapper), step.setup)
+    return replace(job, steps={**job.steps, name: replace(step, mapper=call, setup=call.setup)})

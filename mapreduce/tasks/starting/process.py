@@ -68,7 +68,7 @@ class Started:
         OSError: there is no room for another process or descriptor; nothing is left behind.
     """
 
-    def __init__(self, *, as_template: bool = False) -> None:
+    def __init__(self, *, as_template: bool = False, variables: Mapping[str, str] | None = None) -> None:
         self.inherited = _inheritance()
         with ExitStack() as passed_on, ExitStack() as undo:
             self._channel, theirs = _socket.socketpair()
@@ -85,7 +85,7 @@ class Started:
                 pass_fds=(theirs.fileno(),),
                 start_new_session=True,
                 # Sets and dicts of strings in user code iterate alike in every attempt and every run.
-                env={**_DEFAULTS, **without_secrets(os.environ), "PYTHONHASHSEED": "0"},
+                env={**_DEFAULTS, **without_secrets(os.environ), **(variables or {}), "PYTHONHASHSEED": "0"},
             )
             undo.pop_all()
 

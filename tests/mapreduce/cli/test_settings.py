@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from mapreduce.cli.run import run
-from mapreduce.cli.settings import TABLES, environment_variable, from_file, parse_size
+from mapreduce.cli.settings import TABLES, environment_variable, from_file
 from mapreduce.errors import UsageError
+from mapreduce.sizes import parse_size
 from p2p.cli import COMMANDS
 
 

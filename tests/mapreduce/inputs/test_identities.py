@@ -24,7 +24,7 @@ def file(tmp_path: Path) -> str:
 @pytest.fixture
 def large(file: str, monkeypatch: pytest.MonkeyPatch) -> Identity:
     monkeypatch.setattr(identities, "SMALL_BYTES", 1000)
-    monkeypatch.setattr(identities, "_is_on_cluster", lambda _: True)  # whatever times this disk has
+    monkeypatch.setattr(identities, "network_source", lambda _: "nas:/")  # whatever times this disk has
     return identify({file: SIZE})[file]
 
 

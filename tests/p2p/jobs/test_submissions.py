@@ -8,23 +8,16 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.copies.placement import FULL
-from mapreduce.specs.spec import JobPlan
 from membership.view import Member, NodeId, View
 from p2p.jobs.submissions import VET_LIMIT_S, OpenSubmissions
 from p2p.messages.inquiries import Vetted
 from p2p.messages.keys import DISK_META
 from p2p.reasons import SubmitReason
 from p2p.transport.interface import Connection
+from tests.mapreduce.fake_swarm import plan
 
 JOB = "0123456789abcdef"
 NODES = tuple(NodeId(name) for name in ("a", "b", "c", "d"))
-
-
-class Plan:
-    """As much of a plan as a submission looks at."""
-
-    replicas = 2
-    strict_replicas = False
 
 
 VIEW = View.of(
@@ -36,7 +29,7 @@ VIEW = View.of(
 def submissions() -> OpenSubmissions:
     made = OpenSubmissions()
     client = (cast(Connection, object()), 7)
-    made.begin(JOB, "digest", cast(JobPlan, Plan()), client, NODES, 0.0)
+    made.begin(JOB, "digest", plan(), client, NODES, 0.0)
     return made
 
 
@@ -109,8 +102,7 @@ def test_nothing_begins_before_the_client_has_fixed_the_group(submissions: OpenS
     assert submissions.get(JOB) is None
     elsewhere = OpenSubmissions()
     client = (cast(Connection, object()), 8)
-    plan = cast(JobPlan, Plan())
-    elsewhere.begin_birth(JOB, "digest", plan, client, 2.0)
+    elsewhere.begin_birth(JOB, "digest", plan(), client, 2.0)
     assert elsewhere.due(VIEW, 2.0) == []
     (born,) = elsewhere.founded(JOB, answered.answer.group)
     assert (born.answer.reason, len(born.answer.members)) == ("", 3)
@@ -121,7 +113,7 @@ def test_a_birth_that_finds_no_majority_is_told(submissions: OpenSubmissions) ->
         submissions.on_vetted(vetted(), node)
     submissions.due(VIEW, 1.0)
     client = (cast(Connection, object()), 8)
-    submissions.begin_birth(JOB, "digest", cast(JobPlan, Plan()), client, 2.0)
+    submissions.begin_birth(JOB, "digest", plan(), client, 2.0)
     assert submissions.due(VIEW, 2.0) == []
     (told,) = submissions.due(VIEW, submissions.next_deadline())
     assert told.answer.reason == "quorum"

@@ -126,8 +126,8 @@ def test_what_is_written_is_read_and_begins_as_nothing_of_release_0_1(name: str)
 
 @pytest.mark.parametrize("name", VALUES)
 def test_a_later_format_is_not_damage(name: str) -> None:
-    with pytest.raises(NewerFormat, match=r"has format 3, .* later release"):
-        unpack(name, b"\xc1\x03 whatever")
+    with pytest.raises(NewerFormat, match=r"has format 99, .* later release"):
+        unpack(name, b"\xc1\x63 whatever")
 
 
 def test_a_spec_whose_tasks_share_files_is_closed_to_who_would_read_the_first_only() -> None:

@@ -1,0 +1,83 @@
+"""Child processes for steps with needs: each holds its resources for as long as it lives.
+
+Theory
+------
+A model stays in its process between tasks, and so in the memory of its GPU. So resources belong to a child,
+not to a task. Such a child serves one step of one job, and the sum over all of them never exceeds what the
+machine has:
+
+=================================================  ======================================================
+a task with needs finds                            it gets
+=================================================  ======================================================
+an idle child of its step                          that child, with its instance and its devices
+enough free resources                              a new child
+enough once idle children of other steps end       a new child, after those have been reaped
+none of these                                      nothing yet
+=================================================  ======================================================
+
+The child is a new interpreter. CUDA reads `CUDA_VISIBLE_DEVICES` once, perhaps while the job file is
+imported, and a process cannot raise its memory limit.
+
+Shell: starts and ends child processes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from mapreduce.needs import CPU, GPU, MEMORY, Amounts, slots_taken
+from mapreduce.system.resources import DEVICES_VARIABLE, Resources
+from mapreduce.tasks.child_process import Child, Reservation
+
+if TYPE_CHECKING:
+    from mapreduce.tasks.pool import Executor
+
+__all__ = ["Reservations"]
+
+
+class Reservations:
+    """Gives out the resources of one pool.
+
+    Args:
+        pool: whose children hold them.
+        resources: all that there is.
+        memory_limit_bytes: of a task that needs no more; 0 for none.
+    """
+
+    def __init__(self, pool: Executor, resources: Resources, memory_limit_bytes: int) -> None:
+        self.resources = resources
+        self._pool = pool
+        self._memory_limit_bytes = memory_limit_bytes
+
+    def child_for(self, job: str, step: str, needs: Amounts) -> Child | None:
+        """Return an idle child that holds these needs for this step; None while they are not free.
+
+        Raises:
+            OSError: no process can be started.
+        """
+        holders = [child for child in self._pool.children if child.reservation is not None]
+        idle = [one for one in holders if not one.orders and one.takes_more and not one.killed_for]
+        for child in idle:
+            if child.job == job and child.reservation is not None and child.reservation.step == step:
+                return child
+        wanted = {**needs, CPU: slots_taken(needs, self.resources.amounts)}
+        if not self._fits(wanted, [child for child in holders if child not in idle]):
+            return None
+        for child in sorted(idle, key=lambda child: child.busy_since):
+            if not self._fits(wanted, holders):
+                self._pool.dismiss(child)
+                holders.remove(child)
+        taken = {device for child in holders if child.reservation for device in child.reservation.devices}
+        devices = tuple([one for one in self.resources.devices if one not in taken][: needs.get(GPU, 0)])
+        limit_bytes = self._memory_limit_bytes and max(self._memory_limit_bytes, needs.get(MEMORY, 0))
+        child = Child.start(limit_bytes, {DEVICES_VARIABLE: ",".join(devices)} if devices else None)
+        child.job, child.reservation = job, Reservation(step, wanted, devices)
+        return self._pool.start(child)
+
+    def _fits(self, wanted: Amounts, holders: Sequence[Child]) -> bool:
+        held = [child.reservation.amounts for child in holders if child.reservation is not None]
+        return all(
+            amount + sum(one.get(name, 0) for one in held) <= self.resources.amounts.get(name, 0)
+            for name, amount in wanted.items()
+        )

@@ -1,0 +1,341 @@
+"""A job's `peers:` inputs: asks every peer for its own files, and pins their splits to those peers.
+
+Theory
+------
+``peers:/PATH`` names the matching files of every machine, ``peers:HOST,HOST:/PATH`` those of some. No machine
+is left out silently:
+
+==========================================================  ===============================================
+a peer                                                      the submission
+==========================================================  ===============================================
+lists files                                                 reads them there, in the order of host and path
+lists a file that another peer has listed                   reads it once, on either of them
+lists nothing                                               warns; fails if no peer lists anything
+has left the ring in good order                             warns
+is dead, silent, of an earlier release, or cannot list      fails, and names it
+==========================================================  ===============================================
+
+A dead, silent or departed peer does not count if another one with its host name and address answers. The ring
+forgets dead peers after `SwimConfig.reap_after_s`, so the hosts that are read are always reported.
+
+A source's path is an `Identified` one, which this machine cannot open by mistake. Planning looks at a
+temporary file with the beginning of the real one instead.
+
+Asks peers, and makes temporary files.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import groupby, pairwise
+from typing import Any
+
+from msgspec import structs
+
+from mapreduce.copies import environment_rules
+from mapreduce.errors import InputError, UsageError
+from mapreduce.inputs.identities import Identified, Identity
+from mapreduce.inputs.names import PEERS, codec_of, shown
+from mapreduce.inputs.planning import Source
+from mapreduce.inputs.remarks import Remark, Remarks
+from mapreduce.job import Job
+from mapreduce.specs.spec import MAX_TASKS, InputFile, InputSplit, JobSpec, StepPlan
+from mapreduce.system.plain_text import counted, size_text
+from membership.features import LEVELS, level_of
+from membership.view import Member, NodeId, Status
+from p2p.client.connection import PATIENCE_S, RENEW_S, Client
+from p2p.errors import NoPeerReached
+from p2p.messages.own_files import ListOwnFiles, OwnFileRow, OwnFilesAre
+from p2p.messages.questions import AskMembers, MembersAre
+from p2p.transport.addresses import host_of
+
+__all__ = ["PeerSources"]
+
+LISTING_LIMIT_S = 600.0
+FIRST_PAUSE_S = 0.005
+LONGEST_PAUSE_S = 0.25
+MAX_NAMED = 10
+
+
+@dataclass(slots=True)
+class Listed:
+    """What one peer has answered so far; `last` is its latest page."""
+
+    member: Member
+    rows: list[OwnFileRow] = field(default_factory=list)
+    last: OwnFilesAre | None = None
+
+    @property
+    def host(self) -> str:
+        """Its machine's name."""
+        return self.last.host if self.last else _host(self.member)
+
+
+@dataclass(slots=True)
+class _File:
+    host: str
+    row: OwnFileRow
+    peers: list[NodeId]
+
+
+class PeerSources:
+    """The `peers:` inputs of one submission.
+
+    Args:
+        client: of the swarm; a connection of its own is made.
+        directory: for temporary files.
+        tell: takes a line for people.
+    """
+
+    def __init__(self, client: Client, directory: str, tell: Callable[[str], Any]) -> None:
+        self._client = client
+        self._directory = directory
+        self._tell = tell
+        self._files: dict[str, _File] = {}  # by the path of its source, and by that of its head
+        self._paths: dict[str, str] = {}  # on the peer, by the same keys
+
+    def expand(self, given: str, hidden: bool, remarks: Remarks) -> list[Source]:
+        """Return the files that ``peers:…`` stands for; otherwise like `mapreduce.inputs.planning.expand`.
+
+        Raises:
+            InputError: no file matches, or a peer cannot list its files.
+            NoPeerReached: a machine is down or does not answer.
+        """
+        _, pattern = _parsed(given)
+        with _ListingClient(self._client.keys, self._client.addresses) as client:
+            members = client.ask(AskMembers(number=0), MembersAre).members
+            listings = client.listings(given, chosen(given, members, self._warn), pattern, hidden)
+        return self.sources(given, listings, remarks)
+
+    def sources(self, given: str, listings: Sequence[Listed], remarks: Remarks) -> list[Source]:
+        """Return the sources of complete listings, and report the hosts."""
+        listings = sorted(listings, key=lambda one: (one.host, one.member.id))
+        _add_remarks(listings, remarks)
+        files = _distinct(listings)
+        asked = sorted({one.host for one in listings})
+        if not files:
+            raise InputError(f"{shown(given)}: no file matches on {_named(asked)}")
+        read = sorted({file.host for file in files})
+        size = size_text(sum(file.row.size_bytes for file in files))
+        self._tell(f"{shown(given)}: {counted(len(files), 'file')}, {size}, on {_named(read)}")
+        if empty := sorted(set(asked) - {one.host for one in listings if one.rows}):
+            self._warn(f"{shown(given)}: no file matches on {_named(empty)}")
+        return [self._source(file) for file in files]
+
+    def _source(self, file: _File) -> Source:
+        row, path = file.row, os.fsdecode(file.row.path)
+        identity = Identity(row.size_bytes, row.inode, row.modified_ns, 0, row.sample)
+        # Cloned machines have equal identities, so the key is numbered.
+        key = f"{Identified(identity, str(len(self._files)))}{path}"
+        self._files[key], self._paths[key] = file, str(Identified(identity, path))
+        name = f"{file.host}:{path}"
+        return Source(path=key, name=name, size_bytes=row.size_bytes, splittable=codec_of(path) is None)
+
+    def planned(self, sources: Sequence[Source]) -> list[Source]:
+        """Return the sources with paths at which planning can look at their beginnings."""
+        found = []
+        for source in sources:
+            file = self._files.get(source.path)
+            if file is None or not file.row.head or not source.splittable:
+                found.append(source)
+                continue
+            head = os.path.join(self._directory, f"{len(self._files)}{os.path.splitext(source.path)[1][:32]}")
+            with open(head, "wb") as written:
+                written.write(file.row.head)
+            self._files[head], self._paths[head] = file, self._paths[source.path]
+            found.append(replace(source, path=head))
+        return found
+
+    def pinned(self, job: Job, spec: JobSpec) -> JobSpec:
+        """Give the splits of these inputs their real paths and their peers.
+
+        Raises:
+            UsageError: the job cannot be divided among machines.
+        """
+
+        def of_step(step: StepPlan) -> StepPlan:
+            splits = [piece for split in step.splits for piece in self._by_machine(split)]
+            if job.steps[step.name].limit and len(splits) > 1:
+                raise UsageError("a limit counts the records of one machine: name it, as in peers:HOST:/PATH")
+            if len(splits) > MAX_TASKS:
+                raise UsageError(f"step {step.name!r} has more than {MAX_TASKS:,} tasks: raise --split-size")
+            samples = [piece for split in step.samples for piece in self._by_machine(split)]
+            return structs.replace(step, splits=tuple(splits), samples=tuple(samples))
+
+        plan = structs.replace(spec.plan, steps=tuple(map(of_step, spec.plan.steps)))
+        return structs.replace(spec, plan=plan)
+
+    def _by_machine(self, split: InputSplit) -> Iterator[InputSplit]:
+        """Pin a split. Small files that share it are divided where the machine changes."""
+
+        def peers_of(file: InputFile) -> tuple[NodeId, ...]:
+            return tuple(self._files[file.path].peers) if file.path in self._files else ()
+
+        if not any(map(peers_of, split.each)):
+            yield split
+            return
+        for peers, group in groupby(split.each, peers_of):
+            files = [structs.replace(one, path=self._paths.get(one.path, one.path)) for one in group]
+            first = files[0]
+            yield structs.replace(
+                split,
+                path=first.path,
+                name=first.name,
+                key=f"{first.name}:{split.start}",
+                version=first.version,
+                size_bytes=sum(file.size_bytes for file in files),
+                files=tuple(files) if split.files else (),
+                peers=peers,
+            )
+
+    def _warn(self, line: str) -> None:
+        self._tell(f"warning: {line}")
+
+
+def _parsed(given: str) -> tuple[list[str], str]:
+    """Return the hosts that an input names, none for all, and its pattern."""
+    hosts, pattern = "", given.removeprefix(PEERS)
+    if not pattern.startswith(("/", "~")):
+        cut = min((at for mark in (":/", ":~") if (at := pattern.find(mark)) > 0), default=0)
+        hosts, pattern = pattern[:cut], pattern[cut + 1 :] if cut else ""
+    if not pattern or "\0" in pattern:
+        raise InputError(f"{shown(given)}: expected a whole path, as in peers:/PATH or peers:HOST,HOST:/PATH")
+    return hosts.split(",") if hosts else [], pattern
+
+
+def chosen(given: str, members: Sequence[Member], warn: Callable[[str], Any]) -> list[Member]:
+    """Return the members to ask for an input; see the module's table.
+
+    Raises:
+        InputError, NoPeerReached: one of them cannot be asked.
+    """
+    hosts, _ = _parsed(given)
+    for host in hosts:
+        if not any(host in _names(member) for member in members):
+            known = _named(sorted(set(map(_host, members))))
+            raise InputError(f"{shown(given)}: the ring has no host {shown(host)!r}, only {known}")
+    wanted = [one for one in members if not hosts or _names(one).intersection(hosts)]
+    living = [one for one in wanted if one.status.in_ring]
+    served = set(map(_machine, living))
+    for member in wanted:
+        if member.status.in_ring and level_of(member) < LEVELS["placement"]:
+            raise InputError(f"{shown(given)}: {_peer(member)} runs an earlier release: upgrade or stop it")
+        if _machine(member) in served:
+            continue
+        if member.status is Status.LEFT and not hosts:
+            warn(f"{shown(given)}: {_peer(member)} has left the ring, so its files are not read")
+        else:
+            raise _unreachable(given, member, "is down", living)
+    return living
+
+
+def _unreachable(given: str, member: Member, problem: str, living: Sequence[Member]) -> NoPeerReached:
+    others = ",".join(sorted(set(map(_host, living)) - {_host(member)}))
+    remedy = f", or name the other hosts: '{shown(f'{PEERS}{others}:{_parsed(given)[1]}')}'" if others else ""
+    return NoPeerReached(
+        f"not submitted: {shown(given)}: {_peer(member)} {problem}, so its files would be missing; "
+        f"bring it back{remedy}"
+    )
+
+
+class _ListingClient(Client):
+    topics = frozenset({"own_files"})
+
+    def listings(self, given: str, members: Sequence[Member], pattern: str, hidden: bool) -> list[Listed]:
+        """Ask all members at once, each until it has sent its last page."""
+        question = ListOwnFiles(
+            number=0, listing=os.urandom(16).hex(), pattern=os.fsencode(pattern), hidden=hidden, first=0
+        )
+        listings = [Listed(member) for member in members]
+        waiting = {one.member.id: one for one in listings}
+        began = time.monotonic()
+        heard_at, ask_at = dict.fromkeys(waiting, began), dict.fromkeys(waiting, began)
+        self.add_addresses(member.address for member in members)  # so that refused connections are noticed
+        while waiting:
+            now = time.monotonic()
+            for node, listed in list(waiting.items()):
+                if self._failed.get(listed.member.address) or now - heard_at[node] > PATIENCE_S:
+                    listings.remove(waiting.pop(node))
+                    if all(_machine(one.member) != _machine(listed.member) for one in listings):
+                        raise _unreachable(given, listed.member, "does not answer", members)
+                elif now - began > LISTING_LIMIT_S:
+                    raise _unreachable(given, listed.member, "does not finish its listing", members)
+                elif now >= ask_at[node]:
+                    # The number names the page, so an answer to a repeated question is as good as the first.
+                    first = len(listed.rows)
+                    self._send(listed.member.address, structs.replace(question, number=first, first=first))
+                    ask_at[node] = now + RENEW_S
+            for answer in self._arrived(max(0.0, min(map(ask_at.__getitem__, waiting), default=now) - now)):
+                if not isinstance(answer, OwnFilesAre) or answer.node not in waiting:
+                    continue
+                listed = waiting[answer.node]
+                heard_at[answer.node] = now = time.monotonic()
+                if answer.is_pending:
+                    ask_at[answer.node] = now + min(LONGEST_PAUSE_S, FIRST_PAUSE_S + (now - began) / 4)
+                elif answer.number == len(listed.rows):
+                    listed.rows += answer.rows
+                    listed.last, ask_at[answer.node] = answer, now
+                    if answer.problem:
+                        raise InputError(
+                            f"{shown(given)}: on {answer.host} (peer {answer.node}): {answer.problem}"
+                        )
+                    if len(listed.rows) >= answer.total:
+                        del waiting[answer.node]
+        return listings
+
+
+def _distinct(listings: Sequence[Listed]) -> list[_File]:
+    """Return each file once, with the peers that see it at its path, in the order of host and path."""
+    files: list[_File] = []
+    by_place: dict[bytes, list[_File]] = {}
+    for listed in listings:
+        node, added = listed.member.id, []
+        for row in listed.rows:
+            if row.place not in by_place:
+                added.append(_File(listed.host, row, [node]))
+            for known in by_place.get(row.place, ()):
+                if known.row.path == row.path and node not in known.peers:
+                    known.peers.append(node)
+        for file in added:  # only now: a pattern may give one peer two names of a file, as it does locally
+            by_place.setdefault(file.row.place, []).append(file)
+        files += added
+    files.sort(key=lambda file: (file.host, file.row.path))
+    pairs = pairwise(files)
+    ambiguous = {one.host for one, other in pairs if (one.host, one.row.path) == (other.host, other.row.path)}
+    for file in files:
+        if file.host in ambiguous:  # machines that share a name
+            file.host += f"@{file.peers[0]}"
+    return sorted(files, key=lambda file: file.host)
+
+
+def _add_remarks(listings: Sequence[Listed], remarks: Remarks) -> None:
+    seen = {(one.host, row) for one in listings if one.last for row in one.last.remarks}
+    for host, row in sorted(seen, key=lambda pair: (pair[0], pair[1].kind)):
+        if row.kind in Remark.__members__:
+            for _ in range(row.count):
+                remarks.add(Remark[row.kind], f"{host}:{row.example}")
+
+
+def _host(member: Member) -> str:
+    return shown(environment_rules.host_of(member) or host_of(member.address))
+
+
+def _machine(member: Member) -> tuple[str, str]:
+    return _host(member), host_of(member.address)
+
+
+def _names(member: Member) -> set[str]:
+    """Return the names by which a user may choose a member."""
+    return {_host(member), host_of(member.address), member.address, member.id}
+
+
+def _peer(member: Member) -> str:
+    return f"peer {member.id} on {_host(member)}"
+
+
+def _named(hosts: Sequence[str]) -> str:
+    more = f" and {len(hosts) - MAX_NAMED} more" if len(hosts) > MAX_NAMED else ""
+    return ", ".join(hosts[:MAX_NAMED]) + more

@@ -1,0 +1,66 @@
+"""How a client asks a peer for its machine's own files (`mapreduce.inputs.own_files`)."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from mapreduce.specs.bounds import Hex, Int64, LongText
+from membership.bounds import Few, Many, MemberId, Text, UInt
+from p2p.messages.roles import Role
+from p2p.messages.wire import Kind
+
+__all__ = ["OWN_FILE_KINDS", "ListOwnFiles", "OwnFileRow", "OwnFilesAre", "RemarkRow"]
+
+_Bytes = Annotated[bytes, Meta(max_length=64 << 10)]
+"""Paths travel as the file system has them: not all are text."""
+
+
+class ListOwnFiles(Struct, frozen=True, kw_only=True, array_like=True):
+    """Ask for the files that match, from number `first` on. Questions with one `listing` share its result."""
+
+    number: UInt
+    listing: Hex
+    pattern: _Bytes
+    hidden: bool
+    first: UInt
+
+
+class OwnFileRow(Struct, frozen=True, kw_only=True, array_like=True):
+    """As `mapreduce.inputs.own_files.OwnFile`."""
+
+    path: _Bytes
+    size_bytes: UInt
+    inode: UInt
+    modified_ns: Int64
+    sample: Hex
+    place: _Bytes
+    head: _Bytes
+
+
+class RemarkRow(Struct, frozen=True, kw_only=True, array_like=True):
+    """How many names of a kind (`mapreduce.inputs.remarks.Remark`) were left out, and one of them."""
+
+    kind: Text
+    count: UInt
+    example: LongText
+
+
+class OwnFilesAre(Struct, frozen=True, kw_only=True, array_like=True):
+    """Some of `total` files. `is_pending`: ask again. `problem`: why there is no listing."""
+
+    number: UInt
+    node: MemberId
+    host: Text
+    is_pending: bool = False
+    problem: LongText = ""
+    total: UInt = 0
+    rows: Many[OwnFileRow] = ()
+    remarks: Few[RemarkRow] = ()
+
+
+OWN_FILE_KINDS: tuple[Kind, ...] = (
+    Kind(tag=210, message=ListOwnFiles, role=Role.SUBMIT),
+    Kind(tag=211, message=OwnFilesAre, role=Role.PEER),
+)
