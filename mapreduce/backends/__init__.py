@@ -1,1 +1,1 @@
-"""Runs a job's tasks on Dask or Ray: `ringreduce run --on`.  Start with `mapreduce.backends.executor`."""
+"""Runs tasks on Dask, Ray or Spark: `ringreduce run --on`.  Start with `mapreduce.backends.executor`."""

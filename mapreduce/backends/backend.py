@@ -14,7 +14,12 @@ from urllib.parse import urlsplit
 from mapreduce.errors import JobError, UsageError
 
 CONNECT_TIMEOUT_S = 10.0
-_DASK_PORT, _RAY_PORT = 8786, 10001
+NO_SPARK_CONNECT = (
+    "a Spark Connect session has no access to executors; use a classic session: spark://HOST:PORT, or "
+    "spark-submit"
+)
+_DASK_PORT, _RAY_PORT, _SPARK_PORT = 8786, 10001, 7077
+_PACKAGES = {"dask": "distributed", "ray": "ray", "spark": "pyspark"}
 
 
 class ClusterUnavailable(JobError):
@@ -35,25 +40,25 @@ class Backend(Protocol):
         """Run a function on one core. The engine may run it again if it loses the worker."""
 
     def broadcast(self, function: Callable[..., Any], *arguments: Any) -> dict[str, Any]:
-        """Run a function on every worker, busy or not; return each one's result or exception."""
+        """Run a function on every worker, as far as the engine can; return each result or exception."""
 
     def close(self) -> None:
         """Disconnect, unless the connection belongs to the caller."""
 
 
 def resolve(on: object) -> tuple[str, Any]:
-    """Return the engine that `on` names, "dask" or "ray", and what to connect to.
+    """Return the engine that `on` names, "dask", "ray" or "spark", and what to connect to.
 
     Args:
-        on: "dask://HOST:PORT", "ray://HOST:PORT", "ray", a Dask client or cluster, the module `ray`, or
-            the result of `ray.init()`.
+        on: "dask://HOST:PORT", "ray://HOST:PORT", "ray", "spark://HOST:PORT", "spark", a Dask client or
+            cluster, the module `ray`, the result of `ray.init()`, or a Spark session or context.
 
     Raises:
         UsageError: the address is malformed, or the engine is not installed.
         TypeError: `on` is none of these.
     """
     engine, target = _parse(on) if isinstance(on, str) else _classify(on)
-    if find_spec("distributed" if engine == "dask" else "ray") is None:
+    if find_spec(_PACKAGES[engine]) is None:
         raise UsageError(f"{engine.title()} is not installed: pip install 'ringreduce[{engine}]'")
     return engine, target
 
@@ -64,17 +69,23 @@ def connect(engine: str, target: Any) -> Backend:
         from mapreduce.backends.dask_backend import DaskBackend
 
         return DaskBackend(target)
+    if engine == "spark":
+        from mapreduce.backends.spark_backend import SparkBackend
+
+        return SparkBackend(target)
     from mapreduce.backends.ray_backend import RayBackend
 
     return RayBackend(target)
 
 
 def _parse(text: str) -> tuple[str, Any]:
-    if text == "ray":
-        return "ray", None
+    if text in ("ray", "spark"):
+        return text, None
+    if text.startswith("sc://"):
+        raise UsageError(NO_SPARK_CONNECT)
     malformed = UsageError(
-        f"--on {text!r}: expected dask://HOST:PORT, ray://HOST:PORT or ray; for peers, use 'ringreduce "
-        "submit', or in Python on=Swarm(ADDRESS)"
+        f"--on {text!r}: expected dask://HOST:PORT, ray://HOST:PORT, spark://HOST:PORT, ray or spark; for "
+        "peers, use 'ringreduce submit', or in Python on=Swarm(ADDRESS)"
     )
     try:
         url = urlsplit(text)
@@ -86,6 +97,8 @@ def _parse(text: str) -> tuple[str, Any]:
     host = f"[{url.hostname}]" if ":" in url.hostname else url.hostname
     if url.scheme == "ray":
         return "ray", f"ray://{host}:{_RAY_PORT if port is None else port}"
+    if url.scheme == "spark":
+        return "spark", f"spark://{host}:{_SPARK_PORT if port is None else port}"
     if url.scheme in ("dask", "tcp", "tls"):  # a Dask scheduler prints its address with the last two
         scheme = "tls" if url.scheme == "tls" else "tcp"
         return "dask", f"{scheme}://{host}:{_DASK_PORT if port is None else port}"
@@ -98,6 +111,12 @@ def _classify(on: object) -> tuple[str, Any]:
         return "dask", on
     if "ray" in packages or getattr(on, "__name__", None) == "ray":
         return "ray", None
+    if "pyspark" in packages:
+        if any(base.__module__.startswith("pyspark.sql.connect") for base in type(on).__mro__):
+            raise UsageError(NO_SPARK_CONNECT)
+        if {base.__name__ for base in type(on).__mro__} & {"SparkSession", "SparkContext"}:
+            return "spark", on
     raise TypeError(
-        f"on={on!r}: expected a Swarm, a Dask client, 'ray', or an address such as 'dask://HOST:PORT'"
+        f"on={on!r}: expected a Swarm, a Dask client, a Spark session, 'ray', or an address such as "
+        "'dask://HOST:PORT'"
     )

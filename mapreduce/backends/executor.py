@@ -1,4 +1,4 @@
-"""The embedded engine's executor for Dask and Ray.
+"""The embedded engine's executor for Dask, Ray and Spark.
 
 The embedded engine stays in the user's process, the *driver*.  It plans, retries and publishes as usual, so
 the output has the same bytes.  It sees one `Slot` for each core of the cluster.  A slot's orders travel as
@@ -8,6 +8,9 @@ costs some milliseconds.
 Data goes through the store (`mapreduce.backends.store`), never through the engine.  So a lost worker takes no
 finished output with it.  The engine runs a lost call again, possibly while the first execution still runs.
 Each execution writes under its own names, and only the one whose result arrives is ever read.
+
+Workers write the last step's parts to the output (`mapreduce.backends.direct_parts`), and the driver only
+names the winners. At a URL, reduce orders may wait for merges (`mapreduce.backends.merging`).
 
 Shell: talks to a cluster; threads, files and the clock.
 """
@@ -34,6 +37,7 @@ from xxhash import xxh3_128
 from mapreduce.backends import calls, preparation
 from mapreduce.backends.backend import ClusterUnavailable, connect, resolve
 from mapreduce.backends.lock_use import refuse_locks
+from mapreduce.backends.merge_step import MergeStep
 from mapreduce.backends.messages import HEARTBEAT, Call, Manifest, Outcome, Status, status_name
 from mapreduce.backends.packages import stored_archives
 from mapreduce.backends.store import unique_name
@@ -42,6 +46,8 @@ from mapreduce.inputs.names import is_url, one_line
 from mapreduce.inputs.planning import Source
 from mapreduce.job import Job
 from mapreduce.loading.code import Code
+from mapreduce.outputs.publishing import Output
+from mapreduce.outputs.staging import StagedPart, Staging
 from mapreduce.plan import Split
 from mapreduce.readers import bad_records
 from mapreduce.specs.bundling import bundle
@@ -97,7 +103,7 @@ class Slot:
 
 
 class ClusterExecutor:
-    """Runs orders on Dask or Ray, within a `connected` block.
+    """Runs orders on Dask, Ray or Spark, within a `connected` block.
 
     Args:
         on: see `mapreduce.backends.backend.resolve`.
@@ -107,7 +113,7 @@ class ClusterExecutor:
         inline: must be False.
 
     Attributes:
-        name: "dask" or "ray".
+        name: "dask", "ray" or "spark".
         local_temp_dir: where the driver keeps its own temporary files.
 
     Raises:
@@ -137,13 +143,16 @@ class ClusterExecutor:
         self.failure: BaseException | None = None
         self.cpu_s = 0.0
         self.peak_memory_bytes = 0
-        self._finished: queue.SimpleQueue[Slot] = queue.SimpleQueue()
+        self._finished: queue.SimpleQueue[Slot | None] = queue.SimpleQueue()
         self._resources = ExitStack()
         self._step = self._setup = self._kind = self._call_to_stop = ""
+        self._staging: Staging | None = None
+        self._merges: MergeStep | None = None
         self._order_s = inf
         self._next_status_at = 0.0
         self._cores = 0
         self._had_workers = True
+        self._has_probed = False
         self._unanswered: tuple[ClusterUnavailable, ...] = ()
 
     @contextmanager
@@ -154,6 +163,7 @@ class ClusterExecutor:
         sources: Sequence[Source],
         side_files: Mapping[str, str],
         tell: Callable[[str], None],
+        target: Output | None = None,
     ) -> Iterator[None]:
         """Connect, check the workers and store what they need; undo all that after the block.
 
@@ -164,6 +174,7 @@ class ClusterExecutor:
         assert code is not None, "workers need the job's code"
         files = bundle(code)
         self._tell = tell
+        self._output = target
         self._bad_records = Path(work_dir, bad_records.FOLDER)
         with self._resources as resources:
             self._backend = backend = connect(self.name, self._target)
@@ -171,7 +182,8 @@ class ClusterExecutor:
             self._store = store = preparation.create_store(self._url, work_dir)
             resources.callback(self._clean_up, store.destroy)
             cores = preparation.await_workers(backend, tell)
-            facts = preparation.check_workers(backend, store, sources)
+            inputs = preparation.local_inputs(sources)
+            facts = preparation.check_workers(backend, store, inputs)
             self._cores = sum(cores.values())
             self._memory_bytes = self._memory_bytes or preparation.task_memory_bytes(facts, cores)
             copies = preparation.copy_missing_inputs(store, facts, tell)
@@ -188,6 +200,8 @@ class ClusterExecutor:
                 is_fresh=self._job.fresh,
                 lists_bad_records=self._bad_records.is_dir(),
                 archives=stored_archives(store, files.environment, facts, work_dir),
+                inputs={path: stamp for path, stamp in inputs.items() if path not in copies},
+                checked_hosts=frozenset(found.host for found in facts.values()),
             )
             self._manifest = store.add_blob(pickle.dumps(manifest))
             resources.callback(self._end_sessions)
@@ -202,6 +216,12 @@ class ClusterExecutor:
         setup = replace(setup, memory_bytes=self._memory_bytes, asks_for_locks=True)
         self._step, self._kind = setup.step, ""
         self._setup = self._store.add_blob(pickle.dumps(setup))
+        if self._output is not None and setup.out_format is not None and not self._has_probed:
+            self._has_probed = True  # a step that samples begins twice
+            self._staging = preparation.direct_staging(self._backend, self._output, self._tell)
+        for path in self._merges.paths() if self._merges else ():
+            self._store.remove(path)
+        self._merges = MergeStep(self._backend, self._store, self._tell, lambda: self._finished.put(None))
 
     def child_with_room(self, waiting: int, among: Sequence[Slot] | None = None) -> Slot | None:
         """Return the slot that should get the next order, or None if all are full."""
@@ -224,19 +244,22 @@ class ClusterExecutor:
         """Send the collected orders, and yield what happens."""
         if len(errors := self._unanswered) >= MAX_UNANSWERED:
             raise errors[-1]
-        for slot in self.children:
-            if slot.orders and slot.future is None:
-                self._send(slot)
+        assert self._merges is not None, "a step has begun"
+        if self._kind != "reduce" or self._merges.advance(self._workers or max(1, self._cores)):
+            for slot in self.children:
+                if slot.orders and slot.future is None:
+                    self._send(slot, self._merges)
         if self._had_workers and not self._cores:
             self._tell(f"the {self._backend.name} cluster has no workers left; waiting for one")
         self._had_workers = self._cores > 0
         yield from self._read_statuses()
         try:
-            slot = self._finished.get(timeout=timeout_s)
+            ended = self._finished.get(timeout=timeout_s)
         except queue.Empty:
             return
-        for event in self._events_of_call(slot):
-            yield slot, event
+        if ended is not None:  # else it was a merge
+            for event in self._events_of_call(ended):
+                yield ended, event
 
     def discard(self, path: str) -> None:
         """Remove an output that no later task reads."""
@@ -249,9 +272,11 @@ class ClusterExecutor:
 
     # -- calls -----------------------------------------------------------------------------------------
 
-    def _send(self, slot: Slot) -> None:
+    def _send(self, slot: Slot, merges: MergeStep) -> None:
         orders = tuple(
-            order if isinstance(order, ReduceOrder) else replace(order, split=self._visible(order.split))
+            merges.relocated(order)
+            if isinstance(order, ReduceOrder)
+            else replace(order, split=self._visible(order.split))
             for order in slot.orders
         )
         slot.call_id, slot.name, slot.shown = unique_name(), "", {}
@@ -261,6 +286,7 @@ class ClusterExecutor:
             manifest=self._manifest,
             setup=self._setup,
             orders=orders,
+            staging=self._staging if self._writes_output(orders[0]) else None,
             task_timeout_s=self._job.steps[self._step].task_timeout_s,
         )
         slot.future = calls.submit(self._backend, f"ringreduce-{self._kind}-{call.id}", "execute", call)
@@ -301,20 +327,28 @@ class ClusterExecutor:
             if isinstance(ending, TaskDone):
                 self.cpu_s += ending.cpu_s
                 ending.measures = _shifted(ending.measures, clock_offset_s)
-                yield self._delivered(order, ending)
+                if isinstance(order, MapOrder) and self._merges is not None:
+                    self._merges.mapped(ending)
+                yield self._delivered(order, ending, outcome.staged.get(order.task))
             else:
                 yield ending
 
-    def _delivered(self, order: Order, done: TaskDone) -> TaskDone | TaskError:
-        """Move a part of the job's output to where the engine expects it."""
+    def _writes_output(self, order: Order) -> bool:
         writes_part = MapOrder if self._job.steps[self._step].map_only else ReduceOrder
-        if self._step != self._job.last_step or not isinstance(order, writes_part):
+        return self._step == self._job.last_step and isinstance(order, writes_part)
+
+    def _delivered(self, order: Order, done: TaskDone, staged: StagedPart | None) -> TaskDone | TaskError:
+        """Hand a part of the job's output over, or move it to where the engine expects it."""
+        if not self._writes_output(order):
             return done
         assert isinstance(order, MapOrder | ReduceOrder)
         try:
-            self._store.move_out(done.path, order.out_path)
-            if _digest_of(order.out_path) != done.digest:
-                raise EnvironmentFailed("its output was damaged in --temp-dir")
+            if staged is not None and self._output is not None:
+                self._output.adopt(done.task, done.attempt, staged)
+            else:
+                self._store.move_out(done.path, order.out_path)
+                if _digest_of(order.out_path) != done.digest:
+                    raise EnvironmentFailed("its output was damaged in --temp-dir")
         except EnvironmentFailed as error:
             kind = type(error).__name__
             return TaskError(task=done.task, attempt=done.attempt, kind=kind, message=str(error))
@@ -362,6 +396,7 @@ class ClusterExecutor:
         with suppress(JobError):  # sessions that this does not reach notice the missing heartbeat
             calls.broadcast(self._backend, "end", self._store.root, timeout_s=CLEAN_UP_TIMEOUT_S)
         running = [slot.future for slot in self.children if slot.future is not None]
+        running += self._merges.running if self._merges else ()
         for future in futures.wait(running, CLEAN_UP_TIMEOUT_S).not_done:
             future.cancel()
 

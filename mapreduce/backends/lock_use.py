@@ -1,4 +1,4 @@
-"""Finds calls of `task.lock` in a job before it runs, because Dask and Ray cannot provide it.
+"""Finds calls of `task.lock` in a job before it runs, because other engines cannot provide it.
 
 The search follows what the job's functions refer to, within the user's own modules.  It misses calls that
 are put together at run time; those fail when they happen, with the same message.
@@ -21,7 +21,7 @@ from mapreduce.errors import UsageError
 from mapreduce.job import Job
 from mapreduce.loading.code import MAIN, is_users_module
 
-NO_LOCKS = "task.lock is not available on Dask or Ray; run the job without --on, or submit it to a swarm"
+NO_LOCKS = "task.lock is not available on Dask, Ray or Spark; leave out --on, or submit the job to a swarm"
 
 
 def refuse_locks(job: Job) -> None:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from mapreduce.outputs.staging import StagedPart, Staging
     from mapreduce.specs.spec import JobCode
     from mapreduce.tasks.orders import Order, TaskDone, TaskError
     from mapreduce.tasks.pool import ChildDied
@@ -45,6 +46,8 @@ class Manifest:
         directory: the driver's working directory, also for workers that see it.
         side_files: {name: (path in the store, original file name)}.
         archives: of the job's packages: (platform, path in the store).
+        inputs: the fingerprints of the local files that are read in place.
+        checked_hosts: those that have compared them before the job.
     """
 
     code: JobCode
@@ -56,6 +59,8 @@ class Manifest:
     is_fresh: bool
     lists_bad_records: bool
     archives: tuple[tuple[str, str], ...] = ()
+    inputs: dict[str, tuple[int, ...] | None]
+    checked_hosts: frozenset[str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +71,7 @@ class Call:
         store: the store's root.
         manifest, setup: digests of the pickled `Manifest` and `StepSetup` in the store.
         task_timeout_s: the step's own limit; None: the manifest's.
+        staging: where the orders' parts go, if they are the job's output and workers can write there.
     """
 
     id: str
@@ -74,6 +80,7 @@ class Call:
     setup: str
     orders: tuple[Order, ...]
     task_timeout_s: float | None = None
+    staging: Staging | None = None
 
 
 @dataclass(slots=True, kw_only=True)
@@ -98,11 +105,13 @@ class Outcome:
     Attributes:
         endings: how each of its first orders ended, and the seconds it took. The others were not started.
         bad_records: {file name: content}, see `mapreduce.readers.bad_records`.
+        staged: by task, if the call has a `staging`.
         ended_at: by the worker's monotonic clock.
     """
 
     status: Status
     endings: list[tuple[TaskDone | TaskError | ChildDied, float]] = field(default_factory=list)
     bad_records: dict[str, bytes] = field(default_factory=dict)
+    staged: dict[int, StagedPart] = field(default_factory=dict)
     peak_memory_bytes: int = 0
     ended_at: float = 0.0

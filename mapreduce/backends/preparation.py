@@ -14,13 +14,15 @@ from collections.abc import Callable, Mapping, Sequence
 from mapreduce.backends import calls
 from mapreduce.backends.backend import Backend, ClusterUnavailable
 from mapreduce.backends.messages import HEARTBEAT, WorkerFacts
+from mapreduce.backends.session import fingerprint
 from mapreduce.backends.store import Store, open_store, unique_name
-from mapreduce.backends.worker import fingerprint
 from mapreduce.errors import EnvironmentFailed, UsageError
 from mapreduce.inputs.identities import local_file
 from mapreduce.inputs.names import shown
 from mapreduce.inputs.planning import Source
 from mapreduce.loading.code import Code, is_installed
+from mapreduce.outputs.publishing import Output
+from mapreduce.outputs.staging import Staging
 from mapreduce.system.machine import MIN_MEMORY_BYTES
 
 FIRST_WORKER_TIMEOUT_S = 60.0
@@ -65,14 +67,20 @@ def working_directory() -> str:
         return ""
 
 
-def check_workers(backend: Backend, store: Store, sources: Sequence[Source]) -> dict[str, WorkerFacts]:
-    """Ask every worker what it sees.
+def local_inputs(sources: Sequence[Source]) -> dict[str, tuple[int, ...] | None]:
+    """Return the fingerprint of each file of this machine that the job reads."""
+    files = {local_file(source.path)[1] for source in sources} - {""}
+    return {path: fingerprint(path) for path in files}
+
+
+def check_workers(
+    backend: Backend, store: Store, inputs: Mapping[str, tuple[int, ...] | None]
+) -> dict[str, WorkerFacts]:
+    """Ask every worker what it sees of the store and of the `local_inputs`.
 
     Raises:
         UsageError: a worker has another release, or cannot use the store.
     """
-    files = {local_file(source.path)[1] for source in sources} - {""}
-    inputs = {path: fingerprint(path) for path in files}
     facts: dict[str, WorkerFacts] = calls.broadcast(backend, "inspect", store.root, inputs)
     for worker, found in facts.items():
         if found.store_problem:
@@ -83,11 +91,26 @@ def check_workers(backend: Backend, store: Store, sources: Sequence[Source]) -> 
     return facts
 
 
+def direct_staging(backend: Backend, target: Output, tell: Callable[[str], None]) -> Staging | None:
+    """Return where workers put the output's parts; None if these have to pass through the driver."""
+    if (staging := target.staging()) is None:
+        return None
+    problems: dict[str, str] = calls.broadcast(backend, "probe", staging)
+    for worker, problem in problems.items():
+        if problem:
+            tell(
+                f"{backend.name} worker {worker} cannot write to {shown(target.path)}, so the output passes "
+                f"through this machine ({problem})"
+            )
+            return None
+    return staging
+
+
 def task_memory_bytes(facts: Mapping[str, WorkerFacts], cores: Mapping[str, int]) -> int:
     """Return the memory that a task can have on any host while all its cores are busy."""
     host_cores: Counter[str] = Counter()
     for worker, found in facts.items():
-        host_cores[found.host] += cores.get(worker, 1)
+        host_cores[found.host] += cores.get(worker) or max(cores.values())  # Spark's answers name none
     shares = [found.memory_bytes // host_cores[found.host] for found in facts.values()]
     return max(MIN_MEMORY_BYTES, min(shares, default=0))
 

@@ -1,6 +1,6 @@
-"""What a Dask or Ray worker process keeps between the calls of one run: files and idle child processes.
+"""What a worker process of another engine keeps between the calls of one run: files and idle child processes.
 
-Neither engine stops a running thread, or tells a worker that a client is gone.  So a session watches the
+No engine stops a running thread, or tells a worker that a client is gone.  So a session watches the
 driver's heartbeat file.  When that disappears or stops changing, running tasks are killed and everything is
 removed.
 
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 import pickle
+import socket
 import sys
 import threading
 import time
@@ -25,6 +26,7 @@ from mapreduce.backends.messages import HEARTBEAT, Call, Manifest
 from mapreduce.backends.packages import packages_on_worker
 from mapreduce.backends.store import UrlStore, open_store, unique_name
 from mapreduce.errors import EnvironmentFailed
+from mapreduce.inputs.names import shown
 from mapreduce.loading.code import Code
 from mapreduce.loading.pickles import opened
 from mapreduce.readers import bad_records
@@ -75,6 +77,26 @@ def end_session(root: str) -> None:
         session.end()
 
 
+def fingerprint(path: str) -> tuple[int, ...] | None:
+    """Return what tells a file from a copy of it, or None if it cannot be read."""
+    try:
+        found = os.stat(path)
+    except OSError:
+        return None
+    stamp = found.st_size, found.st_ino, found.st_mtime_ns, found.st_ctime_ns
+    return stamp if os.access(path, os.R_OK) else None
+
+
+def _check_inputs(manifest: Manifest) -> None:
+    """On a host that was not asked before the job, refuse to read other files than the driver's."""
+    if socket.gethostname() not in manifest.checked_hosts:
+        for path, expected in manifest.inputs.items():
+            if fingerprint(path) != expected:
+                raise EnvironmentFailed(
+                    f"{shown(path)} is missing or another file here; all workers must see the inputs"
+                )
+
+
 class Session:
     """One run in one worker process.
 
@@ -87,6 +109,7 @@ class Session:
     def __init__(self, call: Call) -> None:
         self.store = open_store(call.store)
         self.manifest: Manifest = opened(self.store.blob(call.manifest))
+        _check_inputs(self.manifest)
         self.heartbeat: bytes | None = b""
         self.ended = threading.Event()
         self.users = 0

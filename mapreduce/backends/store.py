@@ -171,6 +171,8 @@ class UrlStore(Store):
         for offset in range(start, end, CHUNK_BYTES):
             with self._service(path) as (system, inner):
                 data = system.cat_file(inner, start=offset, end=min(end, offset + CHUNK_BYTES))
+            if len(data) != min(CHUNK_BYTES, end - offset):
+                raise EnvironmentFailed(f"{shown(path)}: is cut short")
             target.write(data)
 
     @contextmanager

@@ -1,4 +1,4 @@
-"""The functions that run in a Dask or Ray worker.
+"""The functions that run in a worker of Dask, Ray or Spark.
 
 User code runs in a child process, as everywhere else.  So limits, crash reports and printed output are the
 same, and a job cannot crash a worker that other people use.
@@ -21,9 +21,11 @@ from typing import Any
 
 import msgspec
 
+from mapreduce.backends.direct_parts import part_directory, stage_part, why_not_writable
 from mapreduce.backends.lock_use import NO_LOCKS
+from mapreduce.backends.merging import merge
 from mapreduce.backends.messages import HEARTBEAT, Call, Outcome, Status, WorkerFacts, status_name
-from mapreduce.backends.session import Runner, Session, end_session, session_for
+from mapreduce.backends.session import Runner, Session, end_session, fingerprint, session_for
 from mapreduce.backends.store import UrlStore, open_store, unique_name
 from mapreduce.backends.transfers import download_inputs, publish_output
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError, describe_os_error
@@ -50,19 +52,15 @@ MAX_CALL_S = 1.0
 
 def serve(request: bytes) -> bytes:
     """Run the function that `mapreduce.backends.calls` asks for."""
-    functions: dict[str, Callable[..., Any]] = {"inspect": inspect, "execute": execute, "end": end_session}
+    functions: dict[str, Callable[..., Any]] = {
+        "inspect": inspect,
+        "probe": why_not_writable,
+        "execute": execute,
+        "merge": merge,
+        "end": end_session,
+    }
     name, arguments = opened(request)
     return pickle.dumps(functions[name](*arguments))
-
-
-def fingerprint(path: str) -> tuple[int, ...] | None:
-    """Return what tells a file from a copy of it, or None if it cannot be read."""
-    try:
-        found = os.stat(path)
-    except OSError:
-        return None
-    stamp = found.st_size, found.st_ino, found.st_mtime_ns, found.st_ctime_ns
-    return stamp if os.access(path, os.R_OK) else None
 
 
 def inspect(root: str, inputs: Mapping[str, tuple[int, ...] | None]) -> WorkerFacts:
@@ -131,7 +129,8 @@ class _Execution:
 
     def _run_order(self, order: Order) -> TaskDone | TaskError | ChildDied:
         if not isinstance(order, SampleOrder):
-            order = replace(order, out_path=os.path.join(self._runner.directory, unique_name()))
+            directory = part_directory(self._call.staging, self._runner.directory)
+            order = replace(order, out_path=os.path.join(directory, unique_name()))
         with ExitStack() as stack:
             if isinstance(self._store, UrlStore):
                 downloads = stack.enter_context(TemporaryDirectory(dir=self._runner.directory))
@@ -139,6 +138,9 @@ class _Execution:
             ending = self._run_in_child(order)
         original = self._session.with_original_paths
         match ending:
+            case TaskDone() if self._call.staging is not None:
+                self._outcome.staged[ending.task] = stage_part(self._call.staging, ending.path)
+                return ending
             case TaskDone():
                 return publish_output(self._store, ending)
             case TaskError():

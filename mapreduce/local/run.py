@@ -49,7 +49,7 @@ _T = TypeVar("_T")
 
 
 def run(job: Job, inputs: Sequence[str] = (), **given: Unpack[RunOptions]) -> Result:
-    """Run a job in child processes on this machine, or on Dask or Ray.
+    """Run a job in child processes on this machine, or on Dask, Ray or Spark.
 
     Args:
         job: what to run.
@@ -194,7 +194,9 @@ def _run_in(
 
             stack.enter_context(listing(work.path, options["bad_records"]))
         if cluster is not None:
-            stack.enter_context(cluster.connected(options["code"], work.path, sources, side_files, tell))
+            stack.enter_context(
+                cluster.connected(options["code"], work.path, sources, side_files, tell, target)
+            )
         try:
             report, parts = engine.run(sources)
         finally:

@@ -183,8 +183,8 @@ class RunOptions(SubmitOptions, total=False):
         "size", "--memory", "Limit of each task, at least 256MiB; beyond it, spill.  [default: a fair share "
         "of what is free]")]
     on: Annotated[object, Option(
-        "any", "--on", "Run the tasks on dask://HOST:PORT, ray://HOST:PORT or ray; in Python also on a Dask "
-        "client, a Swarm or a LocalSwarm.", metavar="ENGINE")]
+        "any", "--on", "Run the tasks on dask://HOST:PORT, ray://HOST:PORT, spark://HOST:PORT, ray or "
+        "spark; in Python also on a Dask client, a Spark session or a swarm.", metavar="ENGINE")]
     temp_dir: Annotated[FilePath, Option(
         "path", "--temp-dir", "For intermediate files; on Dask or Ray, a directory or URL that all workers "
         "see.", metavar="DIR")]

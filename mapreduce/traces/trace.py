@@ -193,7 +193,7 @@ class JobSummary(Struct, frozen=True, kw_only=True):
 
     Attributes:
         state: "RUNNING", "COMMITTED", "FAILED" or "CANCELLED".
-        engine: "swarm", "embedded", "dask" or "ray".
+        engine: "swarm", "embedded", "dask", "ray" or "spark".
         wall_s: from its start to its end, or to the moment when the trace was taken.
     """
 

@@ -1,1 +1,1 @@
-"""Checks `--on` against real local Dask and Ray clusters: `python -m tools.engines dask ray`."""
+"""Checks `--on` against real local clusters: `python -m tools.engines dask ray spark`."""

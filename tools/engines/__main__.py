@@ -10,29 +10,39 @@ from tools.engines.clusters import CLUSTERS, ENGINE_VARIABLE
 from tools.release.environments import ROOT, environment, lowest, requirements, run
 
 TESTS = "tests/mapreduce/backends/test_jobs_on_engines.py"
+SHORT = "wordcount or top_words or traceback or interrupt or on_s3 or killed_spark"
 EXTRAS = ("arrow", "warc")
+MEASUREMENTS = {
+    "overhead": ("MB", "measure overhead on this much input instead"),
+    "requests": ("N", "count the S3 requests of N maps and N partitions instead"),
+    "driver": ("MB", "measure the driver's traffic and memory for this much output instead"),
+    "rdd": ("MB", "compare a word count of this much input with PySpark's RDDs instead"),
+}
 
 
 def main() -> None:
     """Check the engines named on the command line; exit with 1 at the first failure."""
     parser = argparse.ArgumentParser(prog="python -m tools.engines", description=__doc__)
     parser.add_argument("engines", nargs="+", choices=CLUSTERS)
-    parser.add_argument(
-        "--overhead", type=int, metavar="MB", help="measure overhead on this much input instead"
-    )
+    for name, (metavar, text) in MEASUREMENTS.items():
+        parser.add_argument(f"--{name}", type=int, metavar=metavar, help=text)
+    parser.add_argument("--short", action="store_true", help="run only a few of the tests")
     parser.add_argument("--minimum", action="store_true", help="install the lowest supported versions")
     arguments = parser.parse_args()
+    sizes = {name: str(size) for name in MEASUREMENTS if (size := getattr(arguments, name))}
     for engine in arguments.engines:
         needed = requirements(engine, *EXTRAS)
         sources = os.pathsep.join((str(ROOT), str(ROOT / "p2p" / "public")))
         variables = {**os.environ, ENGINE_VARIABLE: engine, "PYTHONPATH": sources}
         with environment(
-            sys.executable, "pytest", *(lowest(needed) if arguments.minimum else needed)
+            sys.executable, "pytest", "s3fs", *(lowest(needed) if arguments.minimum else needed)
         ) as python:
-            if arguments.overhead:
-                run(python, "-m", "tools.engines.overhead", engine, str(arguments.overhead), env=variables)
-            else:  # the engines' own warnings are not errors of ours
-                run(python, "-m", "pytest", "-q", "-o", "filterwarnings=ignore", TESTS, env=variables)
+            for name, size in sizes.items():
+                module = ("overhead", engine) if name == "overhead" else ("scale", engine, name)
+                run(python, "-m", f"tools.engines.{module[0]}", *module[1:], size, env=variables)
+            if not sizes:  # the engines' own warnings are not errors of ours
+                options = ("-q", "-o", "filterwarnings=ignore", "-k", SHORT if arguments.short else "")
+                run(python, "-m", "pytest", *options, TESTS, env=variables)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Local Dask and Ray clusters of two single-core workers, which use loopback only."""
+"""Local Dask, Ray and Spark clusters of two single-core workers, which use loopback only."""
 
 from __future__ import annotations
 
@@ -13,10 +13,13 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+from tools.engines.spark_cluster import standalone_spark
+
 ENGINE_VARIABLE = "RINGREDUCE_TEST_ENGINE"
 WORKERS = 2
 HOST = "127.0.0.1"
-_BELOW_EPHEMERAL_PORTS = range(27900, 28000)
+_FIRST_PORT = int(os.environ.get("RINGREDUCE_TEST_PORT", "27900"))
+_BELOW_EPHEMERAL_PORTS = range(_FIRST_PORT, _FIRST_PORT + 100)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,8 +91,35 @@ def ray_cluster(store_bytes: int = 150 << 20, *, serves_clients: bool = True) ->
             cluster.shutdown()
 
 
+@contextmanager
+def spark_cluster() -> Iterator[RunningCluster]:
+    """Run a Spark master, its workers, and a session."""
+    port = _free_port()
+    with standalone_spark(HOST, port, WORKERS) as (session, await_workers):
+        yield RunningCluster(on=session, address=f"spark://{HOST}:{port}", await_workers=await_workers)
+
+
+@contextmanager
+def local_s3() -> Iterator[Any]:
+    """Run an S3 server with the bucket `bkt`, the only one that clusters started in the block know."""
+    from tests.mapreduce.inputs.s3_server import Store, s3_server
+
+    with s3_server(Store(objects={"bkt": b""})) as store:
+        variables = {
+            "AWS_ENDPOINT_URL": store.url,
+            "AWS_ACCESS_KEY_ID": "testing",
+            "AWS_SECRET_ACCESS_KEY": "testing",
+            "AWS_DEFAULT_REGION": "us-east-1",
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "AWS_CONFIG_FILE": os.devnull,
+            "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+        }
+        with patch.dict(os.environ, variables):
+            yield store
+
+
 def _free_port() -> int:
-    """Return a port that the kernel hands to nobody else during the seconds before Ray binds it."""
+    """Return a port that the kernel hands to nobody else during the seconds before an engine binds it."""
     for port in _BELOW_EPHEMERAL_PORTS:
         with suppress(OSError), socket.create_server((HOST, port)):
             return port
@@ -110,4 +140,4 @@ def _offline_ray(home: Path) -> dict[str, str]:
     }
 
 
-CLUSTERS: dict[str, Callable[[], Any]] = {"dask": dask_cluster, "ray": ray_cluster}
+CLUSTERS: dict[str, Callable[[], Any]] = {"dask": dask_cluster, "ray": ray_cluster, "spark": spark_cluster}

@@ -1,4 +1,4 @@
-"""The cluster that these tests run on: threads by default, Dask or Ray under `python -m tools.engines`."""
+"""The cluster that these tests run on: threads by default, a real one under `python -m tools.engines`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from mapreduce.backends import executor
-from tools.engines.clusters import CLUSTERS, ENGINE_VARIABLE, WORKERS, RunningCluster
+from tools.engines.clusters import CLUSTERS, ENGINE_VARIABLE, WORKERS, RunningCluster, local_s3
 
 ENGINE = os.environ.get(ENGINE_VARIABLE)
 
@@ -51,9 +51,16 @@ def threads(monkeypatch: pytest.MonkeyPatch) -> Iterator[Threads]:
 
 
 @pytest.fixture(scope="session")
-def cluster() -> Iterator[RunningCluster]:
+def s3() -> Iterator[Any]:
+    """The S3 server that the real cluster's workers know."""
     if not ENGINE:
         pytest.skip("needs a real cluster: python -m tools.engines dask")
+    with local_s3() as store:
+        yield store
+
+
+@pytest.fixture(scope="session")
+def cluster(s3: Any) -> Iterator[RunningCluster]:
     with CLUSTERS[ENGINE]() as running:
         yield running
 

@@ -25,13 +25,15 @@ from tests.mapreduce.conftest import COUNTS, TEXT, Place, once
 from tests.mapreduce.inputs.test_remote_kinds import bucket  # noqa: F401  # a fixture
 
 
-@pytest.mark.parametrize("address", ["", "dask", "dask://", "spark://h:1", "dask://h:x", "h:1", "ray://h/x"])
+@pytest.mark.parametrize("address", ["", "dask", "dask://", "flink://h:1", "dask://h:x", "h:1", "ray://h/x"])
 def test_a_malformed_address_is_refused(address: str) -> None:
     with pytest.raises(UsageError, match="expected dask://HOST:PORT"):
         backend.resolve(address)
 
 
-@pytest.mark.parametrize(("engine", "module"), [("dask", "distributed"), ("ray", "ray")])
+@pytest.mark.parametrize(
+    ("engine", "module"), [("dask", "distributed"), ("ray", "ray"), ("spark", "pyspark")]
+)
 def test_a_missing_engine_names_its_extra(engine: str, module: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, module, None)
     with pytest.raises(UsageError, match=rf"pip install 'ringreduce\[{engine}\]'"):
@@ -168,7 +170,7 @@ def test_a_damaged_part_is_computed_again(place: Place, threads: Threads) -> Non
         return answer
 
     threads.execute = damage_first_part
-    assert place.parts(wordcount, place.lines("a"), on=threads)["part-00000"] == b"a\t1\n"
+    assert place.run(wordcount, place.lines("a"), on=threads).pairs == [("a", 1)]
 
 
 def test_a_changed_blob_is_not_opened(tmp_path: Path) -> None:

@@ -16,6 +16,7 @@ from mapreduce import Csv, Job, steps, task
 from mapreduce.errors import RanTooLong, TaskFailed, UsageError
 from mapreduce.examples.wordcount import job as wordcount
 from mapreduce.loading import code, finding
+from tests.mapreduce.backends.conftest import ENGINE
 from tests.mapreduce.conftest import COUNTS, TEXT, Place, line_of, once, totals
 from tools.engines.clusters import WORKERS, RunningCluster
 from tools.engines.samples import KINDS, sample_input
@@ -106,7 +107,7 @@ def test_the_trace_names_the_engine_and_the_worker_of_each_attempt(on: Any) -> N
     job = Job(lambda line: [(task.task_id, f"{os.uname().nodename}:{os.getppid()}")])
     with job.run(lines=list("abcdefgh"), split_bytes=2, on=on) as result:
         assert {attempt.task: attempt.peer for attempt in result.trace().attempts} == dict(result)
-        assert result.trace().summary.engine in ("threads", "dask", "ray")
+        assert result.trace().summary.engine in ("threads", "dask", "ray", "spark")
 
 
 def test_an_error_shows_the_users_traceback(on: Any, place: Place) -> None:
@@ -227,6 +228,32 @@ def test_a_killed_worker_only_costs_time(cluster: RunningCluster, place: Place, 
 
 
 @pytest.mark.slow
+def test_a_killed_worker_leaves_no_trace_in_a_replaced_output_on_s3(
+    cluster: RunningCluster, s3: Any, place: Place
+) -> None:
+    killed = place.root / "killed"
+
+    def kill_worker_once() -> None:
+        if task.task_id == "reduce-00002" and not killed.exists():
+            killed.touch()
+            os.kill(os.getppid(), signal.SIGKILL)
+            signal.pause()
+
+    (step,) = wordcount.steps.values()
+    job, path = once(step.mapper, teardown=kill_worker_once, partitions=3), place.write("in", TEXT)
+    s3.objects.update({"bkt/out/_SUCCESS": b"", "bkt/out/part-00007": b"old"})
+    job.run(path, on=cluster.on, temp_dir="s3://bkt/temp", output="s3://bkt/out", overwrite=True)
+    assert killed.exists()
+    found = {name.removeprefix("bkt/out/"): data for name, data in s3.objects.items() if "/out/" in name}
+    assert found == place.parts(job, path)
+    assert not any(
+        request.startswith("GET /bkt/out/_temporary.") and "probe" not in request for request in s3.asked
+    )
+    cluster.await_workers()
+    place.mark = "unused"  # the replacement worker has inherited the mark
+
+
+@pytest.mark.slow
 def test_the_command_line_connects_by_address(cluster: RunningCluster, place: Place) -> None:
     report = place.root / "report.json"
     options = ["--on", cluster.address, "--temp-dir", place.temp.as_uri(), "--report", str(report), "-q"]
@@ -268,3 +295,28 @@ def test_a_dask_result_that_cannot_be_fetched_fails_its_attempt(
 
     monkeypatch.setattr(dask_client, "_gather", lose)
     assert "lost on the way" in str(place.failure(wordcount, place.lines("a"), on=dask_client))
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(ENGINE != "spark", reason="concerns Spark only")
+def test_a_killed_spark_worker_and_its_executor_only_cost_time(cluster: RunningCluster, place: Place) -> None:
+    """It comes last, as nothing starts that worker again."""
+    killed = place.root / "killed"
+
+    def kill_machine_once() -> None:
+        task.counters["tasks"] += 1
+        if task.task_id == "reduce-00001" and not killed.exists():
+            killed.touch()
+            chain = [os.getppid()]
+            while b"deploy.worker.Worker" not in Path(f"/proc/{chain[-1]}/cmdline").read_bytes():
+                chain.append(int(Path(f"/proc/{chain[-1]}/stat").read_text().rpartition(")")[2].split()[1]))
+            for pid in reversed(chain):
+                os.kill(pid, signal.SIGKILL)
+            signal.pause()
+
+    (step,) = wordcount.steps.values()
+    job = once(step.mapper, teardown=kill_machine_once, partitions=3)
+    outcome = place.run(job, place.write("in", TEXT), split_bytes=600, on=cluster.on, workers=None)
+    assert killed.exists()
+    assert sorted(outcome.pairs) == sorted(COUNTS.items())
+    assert outcome.counters == {"tasks": outcome.report["map_tasks"] + 3}

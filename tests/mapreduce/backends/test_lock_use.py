@@ -30,7 +30,7 @@ def job_of(source: str) -> Job:
     ],
 )
 def test_a_use_is_refused(source: str) -> None:
-    with pytest.raises(UsageError, match="not available on Dask or Ray"):
+    with pytest.raises(UsageError, match="not available on Dask, Ray or Spark"):
         refuse_locks(job_of(source))
 
 
