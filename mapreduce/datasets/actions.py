@@ -89,10 +89,14 @@ def _compiled(session: Session, node: Node) -> Iterator[tuple[Compiler, Flow]]:
 
 
 def _run(session: Session, compiler: Compiler, **options: Any) -> Result:
+    result = session.run(compiler.job(), **options)
     for node in compiler.new_keeps:
-        if node.keep.name is None:  # once no dataset leads to it, nothing can read it
-            weakref.finalize(node, session.kept.release, node.keep.id).atexit = False
-    return session.run(compiler.job(), **options)
+        if (lease := node.lease()) is None:
+            session.kept.release(node.keep.id)
+        else:
+            lease.before = ()
+            weakref.finalize(lease, session.kept.release, node.keep.id).atexit = False
+    return result
 
 
 def _rows(result: Result, flow: Flow) -> Iterator[Any]:
@@ -202,5 +206,5 @@ def _check_places(paths: Sequence[str], out_format: str, compress: str | None, o
     for at, (path, place) in enumerate(zip(paths, places, strict=True)):
         if any(place.startswith(other) for other in places[:at] + places[at + 1 :]):
             raise UsageError(f"{path} is, or lies in, another output; give each a directory of its own")
-        if not path.startswith("ring:"):
+        if len(paths) > 1 or not path.startswith("ring:"):  # only a job's own output can be on the ring
             place_of(path, style_of(out_format, compress), overwrite=overwrite).check()

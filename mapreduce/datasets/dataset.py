@@ -6,6 +6,7 @@ Shell: its actions run jobs.
 from __future__ import annotations
 
 import os
+import weakref
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -28,7 +29,7 @@ from mapreduce.datasets import actions
 from mapreduce.datasets.chains import Chain, Stage
 from mapreduce.datasets.compiling import Compiler
 from mapreduce.datasets.functions import Call, Definition, caller
-from mapreduce.datasets.nodes import Grouped, Joined, Kept, Mapped, Node, Read, Summary, United
+from mapreduce.datasets.nodes import Grouped, Joined, Kept, Lease, Mapped, Node, Read, Summary, United
 from mapreduce.datasets.sessions import current_session
 from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.inputs.planning import paths_of
@@ -81,12 +82,13 @@ class Dataset(Generic[T_co]):
     `counters` and `write`. A function of two or more arguments gets each row, a tuple, unpacked.
     """
 
-    __slots__ = ("_node",)
+    __slots__ = ("_leases", "_node")
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, leases: Iterable[Lease] = ()) -> None:
         if not isinstance(node, Node):
             raise TypeError("make a Dataset with ringreduce.read(paths) or ringreduce.items(values)")
         self._node = node
+        self._leases = tuple(dict.fromkeys(leases))
 
     @overload
     def map(self, f: type[_Model[T_co, U]], **options: Unpack[StepOptions]) -> Dataset[U]: ...
@@ -173,7 +175,10 @@ class Dataset(Generic[T_co]):
         if settings:
             check_step(call.method, Step(mapper=Chain(), **settings))
         definitions = (Definition(call.function, call.place),)
-        return Dataset(Mapped(parents=(self._node,), definitions=definitions, stage=stage, settings=settings))
+        return Dataset(
+            Mapped(parents=(self._node,), definitions=definitions, stage=stage, settings=settings),
+            self._leases,
+        )
 
     def group(
         self: Dataset[tuple[K, V]],
@@ -193,7 +198,7 @@ class Dataset(Generic[T_co]):
         check_step("group", step)
         place = f"group() at {caller()}"
         definitions = tuple(Definition(function, place) for function in (reducer, combiner, sort_values))
-        return Dataset(Grouped(parents=(self._node,), definitions=definitions, step=step))
+        return Dataset(Grouped(parents=(self._node,), definitions=definitions, step=step), self._leases)
 
     def join(
         self,
@@ -234,7 +239,8 @@ class Dataset(Generic[T_co]):
                 how=how,
                 broadcast=broadcast,
                 where=caller(),
-            )
+            ),
+            self._leases + other._leases,
         )
 
     def aggregate(self, results: Mapping[str, str | tuple[str, str]], by: Columns = ()) -> Dataset[Row]:
@@ -243,7 +249,8 @@ class Dataset(Generic[T_co]):
 
         steps.aggregate(results, by)  # checks the arguments
         return Dataset(
-            Summary(parents=(self._node,), make=partial(steps.aggregate, dict(results), names_of("by", by)))
+            Summary(parents=(self._node,), make=partial(steps.aggregate, dict(results), names_of("by", by))),
+            self._leases,
         )
 
     def top(self, n: int, column: str, by: Columns = (), *, smallest: bool = False) -> Dataset[Row]:
@@ -252,26 +259,28 @@ class Dataset(Generic[T_co]):
 
         make = partial(steps.top, n, column, names_of("by", by), smallest=smallest)
         make()  # checks the arguments
-        return Dataset(Summary(parents=(self._node,), make=make))
+        return Dataset(Summary(parents=(self._node,), make=make), self._leases)
 
     def union(self, *others: Dataset[U]) -> Dataset[T_co | U]:
         """Return these rows, and then those of the others. Equal rows all stay."""
         parents = (self._node, *(_node_of("union", other) for other in others))
-        return Dataset(United(parents=parents)) if others else self
+        leases = [lease for dataset in (self, *others) for lease in dataset._leases]
+        return Dataset(United(parents=parents), leases) if others else self
 
     def keep(self, name: str | None = None, *, version: str | int | None = None) -> Dataset[T_co]:
         """Store the rows when they are first computed. Later actions of the session read them in place.
 
         Args:
             name: also reuse tasks across programs, as long as their code and their input are unchanged.
-                Without a name, the rows are removed when the session ends.
+                Without a name, the rows are removed when the session ends, or no dataset can read them.
             version: stands for what reuse cannot see, such as a file that a function opens. Change it to
                 compute the rows again.
         """
         from mapreduce.job import Keep
 
         keep = Keep(name=name, version=version, id=os.urandom(16).hex())
-        return Dataset(Kept(parents=(self._node,), keep=keep))
+        lease = Lease(self._leases)
+        return Dataset(Kept(parents=(self._node,), keep=keep, lease=weakref.ref(lease)), [lease])
 
     def job(self) -> Job:
         """Return a job whose output is these rows, for a job file: `job = dataset.job()`.

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any
+from weakref import ref
 
 if TYPE_CHECKING:
     from mapreduce.datasets.chains import Stage
@@ -13,7 +14,19 @@ if TYPE_CHECKING:
     from mapreduce.job import Job, Keep, Step
     from mapreduce.specs.step_inputs import OwnInputs
 
-__all__ = ["Form", "Grouped", "Joined", "Kept", "Mapped", "Node", "Read", "Summary", "United", "in_order"]
+__all__ = [
+    "Form",
+    "Grouped",
+    "Joined",
+    "Kept",
+    "Lease",
+    "Mapped",
+    "Node",
+    "Read",
+    "Summary",
+    "United",
+    "in_order",
+]
 
 
 class Form(Enum):
@@ -80,11 +93,23 @@ class United(Node):
     """The rows of its parents, one after another."""
 
 
+@dataclass(eq=False, repr=False)
+class Lease:
+    """Lives as long as a dataset may read a kept step. Its node lives longer, as later ones lead to it.
+
+    Attributes:
+        before: the leases of the kept steps that this one reads, until it is computed.
+    """
+
+    before: tuple[Lease, ...]
+
+
 @dataclass(eq=False, repr=False, kw_only=True)
 class Kept(Node):
     """Rows that later jobs read in place. `form` is set when their step is compiled."""
 
     keep: Keep
+    lease: ref[Lease]
     form: Form = Form.ROWS
 
 
