@@ -13,14 +13,15 @@ import pickle
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain, islice
 from typing import Any, ClassVar
 
 from mapreduce.errors import InputError
-from mapreduce.inputs.planning import Source, open_source
-from mapreduce.job import Job
+from mapreduce.inputs.planning import SMALL_FILE_TASKS, Source, open_source
+from mapreduce.job import Job, batch_kind, identity
 from mapreduce.job_checks import takes_pairs
 from mapreduce.loading.code import packed_value, unpacked_value
-from mapreduce.plan import Split
+from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
 from mapreduce.readers.batches import ListBatch
 from mapreduce.stored_by_name import stored_by_name
 from mapreduce.values.sizes import next_chunk
@@ -30,6 +31,9 @@ __all__ = ["Records", "from_memory", "written_items"]
 # Before each group: its length in bytes, and the number of its first record.
 _HEAD = struct.Struct("<QQ")
 GROUP_RECORDS = 1_000
+# A list of at most so many small records is cut into about `SPREAD_TASKS` by count.
+MAX_SPREAD_RECORDS = 100_000
+SPREAD_TASKS = 16
 
 
 def from_memory(
@@ -69,7 +73,18 @@ def from_memory(
         for name, step in job.steps.items()
     }
     pack = pickle.dumps if here else packed_value
-    return replace(job, steps=steps), list(_written_records(records, directory, split_bytes, pack))
+    left = iter(records)
+    first = list(next_chunk(left, MAX_SPREAD_RECORDS))
+    takes_batches = any(step.uses_tables or batch_kind(step.mapper or identity) for step in steps.values())
+    group_records = GROUP_RECORDS
+    if split_bytes == 1:
+        group_records = -(-len(first) // SMALL_FILE_TASKS) or 1
+    elif len(first) >= 2 * SPREAD_TASKS and split_bytes == DEFAULT_SPLIT_BYTES and not takes_batches:
+        if not (more := list(islice(left, 1))):  # few bytes may be much work, as in a sweep
+            group_records, split_bytes = -(-len(first) // SPREAD_TASKS), 1
+        first += more
+    files = _written_records(chain(first, left), directory, split_bytes, group_records, pack)
+    return replace(job, steps=steps), list(files)
 
 
 def _encoding_of(job: Job) -> str:
@@ -89,17 +104,17 @@ def _written_lines(lines: Iterable[str], path: str, encoding: str) -> Source:
 
 
 def _written_records(
-    records: Iterable[Any], directory: str, split_bytes: int, pack: Callable[[Any], bytes]
+    records: Iterable[Any], directory: str, split_bytes: int, group_records: int, pack: Callable[[Any], bytes]
 ) -> Iterator[Source]:
     left, count = iter(records), 0
-    group = list(next_chunk(left, GROUP_RECORDS))
+    group = list(next_chunk(left, group_records))
     for number in range(1 << 30):
         path = os.path.join(directory, f"records-{number:05d}")
         with open(path, "wb") as file:
             while group and file.tell() < split_bytes:
                 file.write(_framed(group, count, pack))
                 count += len(group)
-                group = list(next_chunk(left, GROUP_RECORDS))
+                group = list(next_chunk(left, group_records))
         yield Source(path=path, name="records", size_bytes=os.path.getsize(path), splittable=False)
         if not group:
             return

@@ -40,6 +40,14 @@ def test_a_step_without_inputs_reads_only_the_jobs(given: dict[str, Any]) -> Non
     ]
 
 
+@pytest.mark.parametrize(
+    ("count", "options", "tasks"), [(5, {}, 1), (400, {}, 16), (5, {"split_bytes": 1}, 5)]
+)
+def test_records_are_cut_by_count(count: int, options: dict[str, Any], tasks: int) -> None:
+    result = Job(lambda n: [(n, None)]).run(records=iter(range(count)), inline=True, **options)
+    assert ([n for n, _ in result], result.report()["map_tasks"]) == (list(range(count)), tasks)
+
+
 def test_a_step_without_inputs_needs_the_jobs() -> None:
     with pytest.raises(InputError, match="at least one input"):
         both(tagged("a", "one"), tagged("b")).run(inline=True)
