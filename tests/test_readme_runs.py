@@ -19,8 +19,9 @@ BLOCKS = re.findall(r"^```(\w*)\n(.*?)^```$", (ROOT / "README.md").read_text("ut
 NOT_IN_A_CLONE = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "*.so", "build", "dist", "out")
 
 
-def test_every_block_is_for_the_shell():
-    assert {kind for kind, _ in BLOCKS} == {"sh"}
+def test_every_block_is_for_the_shell_but_the_one_that_needs_other_machines():
+    others = [re.findall(r"(?m)^\$ ringreduce (\w+)", text) for kind, text in BLOCKS if kind != "sh"]
+    assert others == [["up", "submit"]]  # tests/p2p/end_to_end/test_up_over_ssh.py runs these
 
 
 @pytest.mark.slow
@@ -37,7 +38,7 @@ def test_the_blocks_run_in_order(tmp_path):
         "PIP_NO_BUILD_ISOLATION": "0",  # pip reads 0 as "no isolation"
         "PYTEST_ADDOPTS": "tests/test_readme.py",  # instead of all quick tests once more
     }
-    script = "".join(text for _, text in BLOCKS) + "wait\n"
+    script = "".join(text for kind, text in BLOCKS if kind == "sh") + "wait\n"
     with subprocess.Popen(
         ["bash", "-e", "-o", "pipefail"],
         cwd=clone,

@@ -42,7 +42,7 @@ ENGINE_VALUES = (
     *("--split-size", "--task-timeout", "--temp-dir", "--timeout", "--token", "--ttl", "--workers", "-j"),
     *("--via", "--env"),
 )
-ENGINE_FLAGS = ("--hidden", "--overwrite", "--strict-replicas")
+ENGINE_FLAGS = ("--hidden", "--local", "--overwrite", "--strict-replicas")
 
 
 class _Refused(argparse.Action):

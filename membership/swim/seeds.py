@@ -43,6 +43,11 @@ class Seeds:
     def __len__(self) -> int:
         return len(self._seeds)
 
+    def add(self, address: str) -> None:
+        """Take a further seed."""
+        if all(seed.address != address for seed in self._seeds):
+            self._seeds.append(Seed(address))
+
     def answered(self, number: int, node: NodeId) -> None:
         """Note that `node` answered the request with this number, if it went to a seed."""
         for seed in self._seeds:

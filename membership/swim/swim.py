@@ -152,6 +152,13 @@ class Swim:
         self._schedule(now)
         return out
 
+    def add_seed(self, address: str, now: float) -> None:
+        """Take a further address to join through; it is tried like a seed that has been silent."""
+        if address != self.me.address and not self.stopped:
+            self._seeds.add(address)
+            self._reconnect_at = min(self._reconnect_at, now)
+            self._deadline = min(self._deadline, now)
+
     def receive(self, message: Message, sender: NodeId, now: float) -> list[Effect]:
         """Handle a message.
 

@@ -35,6 +35,7 @@ __all__ = [
     "peer_options",
     "print_json",
     "print_table",
+    "ring_of_up",
     "same_swarm",
     "some_peer",
     "split_addresses",
@@ -84,6 +85,22 @@ def _choose_route(ctx: click.Context, _parameter: click.Parameter, value: str | 
         tunnel.choose(check_host(host))
         ctx.meta[_VIA] = host
         ctx.find_root().call_on_close(lambda: tunnel.choose(""))
+
+
+def ring_of_up(given: Mapping[str, Any]) -> str | None:
+    """Return the peers that `up` has started, for a command that otherwise runs its job on this machine."""
+    import os
+
+    from p2p.transport import saved_ring
+
+    if named := os.environ.get("RINGREDUCE_PEER"):
+        return named if named == os.environ.get(saved_ring.SLURM_RING) else None
+    source = key_source(given["keys"], given["cluster"], given["token"])
+    ring = saved_ring.load(source.path) if source.token is None else saved_ring.SavedRing()
+    ctx = click.get_current_context()
+    if ring.addresses and ring.via and _VIA not in ctx.meta:
+        _choose_route(ctx, via_parameter(), ring.via)
+    return ",".join(ring.addresses) or None
 
 
 def via_parameter() -> click.Option:

@@ -13,6 +13,7 @@ import click
 
 from mapreduce.cli.console import FAILED, Command, Size, interruptible
 from mapreduce.errors import UsageError
+from mapreduce.system.machine import MIN_MEMORY_BYTES
 from mapreduce.system.plain_text import plain
 from p2p.cli.options import key_options, key_source
 
@@ -69,6 +70,8 @@ def up(hosts: Sequence[str], keys: Path | None, cluster: str | None, quiet: bool
     from p2p.errors import NoPeerReached
     from p2p.transport.ssh import check_host
 
+    if given["memory"] is not None and given["memory"] < MIN_MEMORY_BYTES:
+        raise UsageError(f"--memory: a task needs at least {MIN_MEMORY_BYTES >> 20} MiB")
     if given["slurm"]:
         return _run_on_slurm(hosts, given, quiet)
     named = dict(map(_name_and_ip, hosts))
@@ -79,6 +82,8 @@ def up(hosts: Sequence[str], keys: Path | None, cluster: str | None, quiet: bool
         packages = dict.fromkeys([*ring.saved.packages, *given["packages"]])
         ring.saved.packages = [name for name in packages if name not in given["without"]]
         running = ring.up(wanted, given["remote_dir"] or "", given["via"] or "")
+    if stopped := [host.name for host in ring.saved.hosts if not host.is_up and host not in wanted]:
+        _warn(f"still stopped: {', '.join(stopped)}; 'ringreduce up {' '.join(stopped)}' starts them")
     if not running:
         raise NoPeerReached("no host is ready")
     for variable in ("RINGREDUCE_PEER", "RINGREDUCE_TOKEN"):
@@ -184,6 +189,10 @@ def _name_and_ip(text: str) -> tuple[str, str]:
 
     name, has_ip, ip = text.partition("=")
     check_host(name)
+    if name.count(":") == 1 and not name.startswith("ssh://"):
+        raise UsageError(
+            f"{name!r}: write the port of sshd as ssh://{name}, and that of the peer with --port"
+        )
     try:
         if has_ip and ipaddress.ip_address(ip).is_unspecified:
             raise ValueError(ip)

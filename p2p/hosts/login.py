@@ -47,7 +47,7 @@ def _remote_command(python: str, source_bytes: int, is_any_version: bool) -> str
         else f"sys.version_info[:2] not in [{sys.version_info[:2]}]"
     )
     script = (
-        f'for p in "$@" {"" if python else _PYTHONS.format(PYTHON)}; do'
+        f'for p in "$@" {"" if python and not is_any_version else _PYTHONS.format(PYTHON)}; do'
         f' "$p" -ISc "import sys; sys.exit({wanted})" </dev/null 2>/dev/null &&'
         f' exec "$p" -Ic "import sys; exec(sys.stdin.buffer.read({source_bytes}))";'
         f' done; "${{1:-python3}}" -V >&2; exit {_NO_PYTHON}'

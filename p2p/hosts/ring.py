@@ -10,16 +10,17 @@ Theory
    started.
 4. Start the peers that do not run. If none runs, one starts first, so that all others join one ring.
 5. Restart the outdated peers one at a time, each after all peers have seen the one before. The first failure
-   ends this step, so a broken release stops one peer at most.
+   ends this step, and a peer that did not start is started as it was before.
 6. Wait until every peer sees all others.
 
-A host that fails is left out of the later steps. A host is saved before its peer starts, so `down` finds
-every peer even if `up` was interrupted.
+A host that fails is left out of the later steps, and keeps the settings that it had. A host is saved before
+its peer starts, so `down` finds every peer even if `up` was interrupted.
 """
 
 from __future__ import annotations
 
 import contextlib
+import copy
 import fcntl
 import sys
 import tempfile
@@ -56,6 +57,7 @@ class _Host:
     Attributes:
         facts: what `Agent.open` has returned.
         digest: names the environment that its peer should run.
+        has_started: this command has started its peer as wanted.
     """
 
     saved: SavedHost
@@ -64,6 +66,8 @@ class _Host:
     ip: str = ""
     digest: str = ""
     is_running: bool = False
+    has_started: bool = False
+    may_prompt: bool = False
     failure: str = ""
 
     def call(self, method: str, **arguments: Any) -> Any:
@@ -111,6 +115,7 @@ class Ring:
                 raise BadConfig("another 'ringreduce up' or 'down' is working on this ring") from None
             self.saved = saved_ring.load(directory)
             self._stack = stack.pop_all()
+        self._before = {host.name: host for host in copy.deepcopy(self.saved.hosts)}
 
     def __enter__(self) -> Self:
         return self
@@ -150,6 +155,9 @@ class Ring:
         for host, reason in self._await_ring().items():
             self._fail(host, reason)
         ready = [host.saved for host in self._working]
+        for host in self._hosts:
+            if host.failure and not host.has_started:
+                self._restore_settings(host.saved)
         self.saved.hosts.sort(key=lambda saved: saved not in ready)  # clients try them in this order
         self.store()
         return ready
@@ -181,10 +189,9 @@ class Ring:
 
     def _log_in(self, hosts: Sequence[SavedHost], parent: str, *, is_any_version: bool) -> None:
         ring = blake2b(self._keys.ring.public.encode(), digest_size=4).hexdigest()
-        prompting: list[_Host] = []
 
         def log_in(host: _Host) -> None:
-            may_prompt = host in prompting
+            may_prompt = host.may_prompt
             host.login = Login(host.saved, may_prompt=may_prompt, is_any_version=is_any_version)
             self._stack.callback(host.login.close)
             place = {"directory": host.saved.directory, "parent": parent, "cluster": self._keys.cluster}
@@ -194,14 +201,16 @@ class Ring:
                 can_ask = not may_prompt and sys.stdin is not None and sys.stdin.isatty()
                 if not can_ask or not any(text in str(error) for text in _NEEDS_PROMPT):
                     raise
-                prompting.append(host)
+                host.may_prompt = True
                 return
+            if parent and host.saved.directory and parent.strip("~/") not in host.saved.directory:
+                self._warn(f"warning: {host.saved.name}: --remote-dir applies only to new hosts")
             host.saved.directory = host.facts["directory"]
             host.is_running = host.facts["started"] is not None
 
         self._hosts = [_Host(saved) for saved in hosts]
         self._each(log_in, self._hosts)
-        for host in prompting:  # one at a time, because they share the terminal
+        for host in [one for one in self._hosts if one.may_prompt]:  # in turn: they share the terminal
             self._each(log_in, [host])
 
     def _choose_addresses(self) -> None:
@@ -279,7 +288,7 @@ class Ring:
     def _start(self, hosts: Sequence[_Host]) -> None:
         def start(host: _Host) -> None:
             host.call("start", **host.wanted, join=[one for one in seeds if one != host.address])
-            host.is_running = True
+            host.is_running = host.has_started = True
             self._tell(f"{host.saved.name}: started at {host.address}")
 
         running = [host.address for host in self._working if host.is_running]
@@ -320,12 +329,37 @@ class Ring:
             self._each(stop, [host])
             if not host.failure:
                 self._start([host])
+                if host.failure:
+                    self._roll_back(host)
             if not host.failure and (problems := self._await_ring()):
                 self._fail(host, problems.get(host) or "the ring is incomplete after its restart")
             if host.failure:
                 for other in outdated[number + 1 :]:
                     self._fail(other, f"it runs unchanged, because the restart of {host.saved.name} failed")
                 return
+
+    def _roll_back(self, host: _Host) -> None:
+        """Start a peer with the software and arguments that it had. The agent has ended with its failure."""
+        before, started = self._before.get(host.saved.name), host.facts["started"]
+        if before is None or not started:
+            return
+        host.login = Login(host.saved, may_prompt=host.may_prompt)
+        self._stack.callback(host.login.close)
+        try:
+            host.call("open", directory=before.directory, parent="", cluster="", ring="")
+            host.saved.address = before.address
+            host.call("start", **started, join=[one for one in self.saved.addresses if one != before.address])
+        except HostFailed as error:
+            self._warn(f"error: {before.name}: it does not start as before either: {error}")
+        else:
+            self._warn(f"{before.name}: started as before, at {before.address}")
+
+    def _restore_settings(self, saved: SavedHost) -> None:
+        """A mistyped option must not be remembered: it would make every later command fail."""
+        if (before := self._before.get(saved.name)) is not None:
+            saved.jump, saved.python, saved.fixed_ip = before.jump, before.python, before.fixed_ip
+            saved.port, saved.options = before.port, before.options
+            saved.address = before.address or saved.address
 
     def _await_ring(self) -> dict[_Host, str]:
         """Wait until every peer sees all others alive; return what is wrong with those that do not."""

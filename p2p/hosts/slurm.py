@@ -24,6 +24,7 @@ from p2p.errors import BadConfig, NoPeerReached
 from p2p.hosts.ring import MAX_HOSTS
 from p2p.transport.addresses import HostPort, outbound_host, resolve
 from p2p.transport.keys import Token, generate
+from p2p.transport.saved_ring import SLURM_RING
 from p2p.transport.ssh import last_words
 from p2p.transport.zmq_transport import new_key_pair
 
@@ -69,7 +70,11 @@ def slurm_ring(options: dict[str, str], tell: Callable[[str], None]) -> Iterator
                 addresses.append(_await_ready(name, peer))
                 tell(f"{name}: started at {addresses[-1]}")
         kept = {name: text for name, text in os.environ.items() if name not in _REPLACED}
-        yield kept | {"RINGREDUCE_TOKEN": token, "RINGREDUCE_PEER": ",".join(addresses)}
+        yield (
+            kept
+            | {"RINGREDUCE_TOKEN": token}
+            | dict.fromkeys(("RINGREDUCE_PEER", SLURM_RING), ",".join(addresses))
+        )
     finally:
         _stop(peers)
 

@@ -53,8 +53,12 @@ class PeerConfig:
         metrics_token_file: holds the bearer token that scrapers must send; None: they need none.
         waits_when_alone: jobs wait when the other of two peers is lost, see `p2p.jobs.pair_rules`.
         is_restored: `data` comes from a backup, so its votes are discarded.
+<<<<<<< Updated upstream
         resources: what it has for steps with needs.
         unresolved: why names of --join are missing from `join`.
+=======
+        unresolved: the names of --join that are missing from `join`, as they have no address yet.
+>>>>>>> Stashed changes
     """
 
     listen: HostPort
@@ -212,7 +216,7 @@ def _resources(has: tuple[str, ...], slots: int, memory_bytes: int) -> Resources
 
 
 def _seeds(join: tuple[str, ...]) -> tuple[dict[str, HostPort], tuple[str, ...]]:
-    """Resolve the addresses to join through, and say why some do not resolve. One must."""
+    """Resolve the addresses to join through, and return those that do not resolve too. One must."""
     seeds, errors = {}, []
     for text in join:
         try:
@@ -221,7 +225,7 @@ def _seeds(join: tuple[str, ...]) -> tuple[dict[str, HostPort], tuple[str, ...]]
             errors.append(error)
     if errors and not seeds:
         raise errors[0]
-    return seeds, tuple(map(str, errors))
+    return seeds, tuple(text for text in join if text not in seeds)
 
 
 def _advertised(bound: HostPort, advertise: str | None, seeds: list[HostPort]) -> HostPort:

@@ -49,6 +49,7 @@ from p2p.process.config import SAFE, PeerConfig
 from p2p.process.deliveries import Deliveries
 from p2p.process.key_file import KeyFile
 from p2p.process.known_peers import KnownPeers, known_peers
+from p2p.process.late_seeds import LateSeeds
 from p2p.process.logs import peer_logger
 from p2p.process.system import (
     Wakeup,
@@ -119,8 +120,8 @@ def run_peer(
             transport.watch(lifeline)
         identity = directory.begin_life(time.time_ns() // 1_000_000)
         logger = peer_logger(identity.id[:8], config.log_format)
-        for reason in config.unresolved:
-            logger.warning(f"--join: {reason}; joining through the other addresses")
+        for name in config.unresolved:
+            logger.warning(f"--join: {name} does not resolve yet; joining through the other addresses")
         try:
             votes = _votes(config, directory, stack, logger)
             former = known_peers(directory.path)
@@ -143,6 +144,7 @@ def run_peer(
         services: list[Service] = [
             KnownPeers(directory.path, swim, logger.warning),
             ClockFile(directory.path, clock, logger.warning),
+            LateSeeds(config.unresolved, swim.add_seed, logger.info),
         ]
         deliveries = Deliveries(lambda: sockets.keys, transport.address, logger.warning)
         stack.callback(deliveries.close)

@@ -15,11 +15,12 @@ from mapreduce.system.durable import write_durably
 from p2p.errors import BadConfig, NewerFormat
 from p2p.transport.key_source import KeySource
 
-__all__ = ["DEFAULT_PEER", "SavedHost", "SavedRing", "default_ring", "load", "store"]
+__all__ = ["DEFAULT_PEER", "SLURM_RING", "SavedHost", "SavedRing", "default_ring", "load", "store"]
 
 FILE = "ring.json"
 FORMAT = 1
 DEFAULT_PEER = "127.0.0.1:7700"
+SLURM_RING = "RINGREDUCE_SLURM_RING"  # a variable with the peers of `up --slurm`, which saves no file
 
 
 class SavedHost(Struct, kw_only=True):

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.cli.console import Command
-from p2p.cli.jobs.streaming import engine_options, run_job
+from p2p.cli.jobs.streaming import chosen_peers, engine_options, run_job
 
 if TYPE_CHECKING:
     from argparse import Namespace
@@ -70,6 +70,8 @@ class _Launcher:
         settings["quiet"] = settings["quiet"] or bool(options.quiet)
         settings["workers"] = options.num_cores or settings["workers"]
         settings["temp_dir"] = options.local_tmp_dir or settings["temp_dir"]
+        settings["local"] = settings["local"] or options.runner is not None
+        settings["peer"] = chosen_peers(settings)
         return settings
 
 

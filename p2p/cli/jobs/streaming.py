@@ -14,8 +14,9 @@ import click
 
 from mapreduce.cli.console import Command
 from p2p.cli.jobs.submit import follow_options, run_on_swarm, submit
+from p2p.cli.options import ring_of_up
 
-__all__ = ["engine_options", "run_job", "streaming"]
+__all__ = ["chosen_peers", "engine_options", "run_job", "streaming"]
 
 # Options of `submit` and `run` that say where and how a job runs, not what it does.
 _ENGINE_OPTIONS = (
@@ -43,9 +44,22 @@ def engine_options() -> list[click.Parameter]:
 
     known = {parameter.name: parameter for parameter in (*submit.params, *run.params)}
     return [
-        _ExplicitOption(["--peer"], metavar="ADDR[,ADDR…]", help="Run the job on this peer's swarm."),
+        _ExplicitOption(
+            ["--peer"],
+            metavar="ADDR[,ADDR…]",
+            help="Run the job on this peer's swarm [default: the ring of 'up', else this machine].",
+        ),
+        click.Option(
+            ["--local"], is_flag=True, help="Run the job on this machine, even if 'up' has started a ring."
+        ),
         *(known[name] for name in _ENGINE_OPTIONS),
     ]
+
+
+def chosen_peers(given: Mapping[str, Any]) -> str | None:
+    """Return the peers that `engine_options` choose; None for this machine."""
+    peers: str | None = given["peer"]
+    return peers if peers is not None or given["local"] else ring_of_up(given)
 
 
 def run_job(
@@ -123,6 +137,7 @@ class _Streaming(Command):
 def _streaming(command_line: Any, **given: Any) -> int:
     from mapreduce.system.work_directory import WorkDirectory
 
+    given["peer"] = chosen_peers(given)
     with WorkDirectory(given["temp_dir"]) as downloads:
         return _plan_and_run(command_line, given, downloads)
 

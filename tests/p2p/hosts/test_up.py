@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from argparse import Namespace
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,6 +12,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from p2p.cli import cli
+from p2p.cli.jobs import streaming
+from p2p.cli.jobs.mrjob import _Launcher, mrjob
 from p2p.cli.jobs.submit import submit
 from p2p.cli.ring import members
 from p2p.client.swarm import Swarm
@@ -102,6 +105,24 @@ def test_commands_use_the_ring_between_up_and_down(world: World) -> None:
     assert world.steps == ["start m1", "start m2"]
 
 
+def test_streaming_and_mrjob_use_the_ring_unless_told_to_stay_here(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    chosen: list[str | None] = []
+    monkeypatch.setattr(streaming, "run_job", lambda _job, _inputs, given, **_: chosen.append(given["peer"]))
+    Path("in.txt").write_text("a\n")
+    words = ("streaming", "-input", "in.txt", "-mapper", "cat")
+    world.run(*words)
+    world.run("up", "m1")
+    world.run(*words)
+    world.run(*words, "--local")
+    assert chosen == [None, "10.0.0.1:7700", None]
+    with mrjob.make_context("mrjob", ["FILE"]) as ctx:
+        given = {"engine_args": [], "quiet": None, "num_cores": None, "local_tmp_dir": None}
+        places = [_Launcher(ctx.params).is_remote(Namespace(runner=one, **given)) for one in (None, "local")]
+    assert places == [True, False]
+
+
 def test_settings_win_over_the_saved_ring(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.run("up", "m1")
     world.run("up", "m2", "--cluster", "other")
@@ -144,6 +165,35 @@ def test_an_upgrade_stops_one_peer_at_a_time_and_ends_at_the_first_failure(world
     assert world.run("up").exit_code == 1
     assert world.steps[3:] == ["stop m1", "start m1", "stop m2"]
     assert world.running["m3"]["digest"] == "first"
+
+
+def test_a_mistyped_option_leaves_the_peer_running_as_before_and_is_not_remembered(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.run("up", "m1")
+    before, answer = world.running["m1"], world.answer
+
+    def refusing(name: str, method: str, **given: Any) -> Any:
+        if method == "start" and "--bulk-port=81" in given["arguments"]:
+            raise HostFailed("permission denied")
+        return answer(name, method, **given)
+
+    monkeypatch.setattr(world, "answer", refusing)
+    assert "started as before" in world.run("up", "--port=80").output
+    assert (world.running["m1"]["arguments"], peers_of()) == (before["arguments"], "10.0.0.1:7700")
+    assert (world.run("up").exit_code, world.steps) == (0, [])
+
+
+def test_up_names_the_hosts_that_it_leaves_stopped(world: World) -> None:
+    world.run("up", "m1", "m2")
+    world.run("down", "m2")
+    assert "'ringreduce up m2' starts them" in world.run("up").output
+
+
+@pytest.mark.parametrize(("word", "complaint"), [("m1:22", "ssh://m1:22"), ("--memory=1k", "256 MiB")])
+def test_an_obvious_mistake_is_refused_before_any_login(world: World, word: str, complaint: str) -> None:
+    assert complaint in world.run("up", "m2", word).output
+    assert not world.running
 
 
 def test_options_apply_to_the_named_hosts_and_are_remembered(world: World) -> None:
