@@ -53,12 +53,9 @@ class PeerConfig:
         metrics_token_file: holds the bearer token that scrapers must send; None: they need none.
         waits_when_alone: jobs wait when the other of two peers is lost, see `p2p.jobs.pair_rules`.
         is_restored: `data` comes from a backup, so its votes are discarded.
-<<<<<<< Updated upstream
         resources: what it has for steps with needs.
         unresolved: why names of --join are missing from `join`.
-=======
         unresolved: the names of --join that are missing from `join`, as they have no address yet.
->>>>>>> Stashed changes
     """
 
     listen: HostPort
