@@ -54,7 +54,6 @@ class PeerConfig:
         waits_when_alone: jobs wait when the other of two peers is lost, see `p2p.jobs.pair_rules`.
         is_restored: `data` comes from a backup, so its votes are discarded.
         resources: what it has for steps with needs.
-        unresolved: why names of --join are missing from `join`.
         unresolved: the names of --join that are missing from `join`, as they have no address yet.
     """
 
