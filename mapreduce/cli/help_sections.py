@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 COMMAND_SECTIONS = {
     "Run jobs": ("run", "submit", "streaming", "mrjob", "new", "demo"),
     "Manage jobs": ("jobs", "status", "attach", "result", "cancel", "restart"),
-    "Inspect jobs": ("logs", "tasks", "history", "report", "dashboard"),
+    "Inspect jobs": ("logs", "tasks", "profile", "history", "report", "dashboard"),
     "Files": ("put", "get", "ls", "rm", "forget-absent"),
     "Ring": ("up", "down", "peer", "swarm", "members", "health", "drain", "where", "why", "monitor", "scrub"),
     "Keys": ("init", "token", "keys"),

@@ -23,7 +23,8 @@ __all__ = ["LeaderCounts", "note_chosen"]
 class LeaderCounts:
     """What a leadership counts: its ballot, its attempts, and what the record does not know yet.
 
-    `moves` grows with each task that is granted for the first time, and with each winner that is written.
+    `moves` grows with each task that is granted for the first time, with each winner that is written, and
+    with each report of an attempt that has advanced.
     """
 
     job: str
@@ -69,7 +70,7 @@ def note_chosen(journal: Journal, proposal: Proposal, plan: JobPlan, record: Job
     """Write into a leadership's journal that a proposal was chosen; `record` is the one right after it."""
     if proposal.number == 1:  # the takeover
         reads = {step.name: [plan.steps[before].name for before in step.after] for step in plan.steps}
-        journal.began(proposal.leader, reads)
+        journal.began(proposal.leader, reads, record.totals.leader_changes)
         # The leader before may have died between a commit and its row.
         journal.committed([one.attempt for stage in record.stages for one in stage.winners if one])
     for change in proposal.changes:

@@ -79,6 +79,7 @@ from mapreduce.protocol.messages import (
     DropOutputs,
     Failed,
     Finished,
+    HeldAttempt,
     Inventory,
     Missing,
     Returned,
@@ -354,6 +355,12 @@ class Leader:
         return "" if self._stage.run is None else self._stage.run.status
 
     @property
+    def running(self) -> list[tuple[NodeId, HeldAttempt]]:
+        """The attempts that have reported figures, with their peers."""
+        run = self._stage.run
+        return [] if run is None else run.running.shown(run.pool.attempts)
+
+    @property
     def waiting_for(self) -> str:
         """What the job waits for, in words."""
         return waiting_for(
@@ -593,6 +600,7 @@ class Leader:
         self._ending = Ending(self._plan, self.record, self._config, now)
         for effect in self._ending.tick(self._view, now):
             self._out.add(effect)
+        self.journal.write_stacks()
         self._out.add(Announce(event=JobEnded(job=self._job, status=self.record.status)))
 
     # -- orders ----------------------------------------------------------------------------------------------

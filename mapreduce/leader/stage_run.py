@@ -23,6 +23,7 @@ from mapreduce.copies.eligibility import Eligibility
 from mapreduce.copies.keeper import Keeper
 from mapreduce.leader.counts import LeaderCounts
 from mapreduce.leader.missing_inputs import MissingInputs
+from mapreduce.leader.running_attempts import RunningAttempts
 from mapreduce.leader.stragglers import Stragglers
 from mapreduce.leader.workers import PeerState, PeerStates
 from mapreduce.plan import task_name
@@ -96,6 +97,7 @@ class StageRun:
         self.ready: dict[int, Commit] = {}
         self.samples: dict[int, PackedColumn] = {}
         self.status = ""
+        self.running = RunningAttempts()
         self.suspects: tuple[int, ...] = ()  # see `mapreduce.leader.peer_deaths`
         self.eligible = eligible
         self._missing = MissingInputs()
@@ -230,7 +232,7 @@ class StageRun:
             tried = self.pool.grant(task, attempt, peer.node, number, now)
             self.pool.attempts[attempt].is_isolated = bool(self.suspects)
             peer.attempts[attempt] = None
-            self._journal.granted(attempt, task, peer.node)
+            self._journal.granted(attempt, task, peer.node, self._inputs[task].name if self._inputs else "")
             self._counts.moves += tried == 1
             items.append(GrantItem(task=task, attempt=attempt, number=tried, piece=self._piece(task)))
         return peer.node, Grant(
@@ -266,6 +268,8 @@ class StageRun:
                 attempt.begun_at = now
                 self._journal.running(one.attempt)
         self.status = report.status or self.status
+        self._counts.moves += self.running.reported(peer.node, report.held)
+        self._journal.sampled(report.stacks)
         peer.is_stuck = bool(report.held) and all(one.phase is Phase.QUEUED for one in report.held)
         for number in [number for number in peer.attempts if number not in held]:
             attempt = self.pool.attempts.get(number)
@@ -297,6 +301,9 @@ class StageRun:
                 settled.append(item.attempt)
             elif self.pool.states[item.task] is not TaskState.FINISHED:
                 self._take_finished(worker, report.version, item, now)
+        self._journal.sampled(report.stacks)
+        if self.is_finished:
+            self._journal.write_stacks()
         return [self.settled(worker, settled)] if settled else []
 
     def _take_finished(self, worker: NodeId, version: int, item: Done, now: float) -> None:

@@ -382,7 +382,9 @@ class Engine:
 
     def _tell_progress(self, stage: LocalStage) -> None:
         running = sum(1 for child in self._executor.children if child.orders)
-        self._on_progress(stage.progress(running, self._totals.failed_attempts))
+        self._on_progress(self.recorder.completed(stage.progress(running, self._totals.failed_attempts)))
+        if self.recorder.is_snapshot_due:
+            self.recorder.snapshot(self._name, self._report(0.0), self._options, self.params.values())
 
     def _hand_out(self, stage: LocalStage) -> None:
         while stage.may_begin_another:
@@ -390,7 +392,7 @@ class Engine:
             if child is None:
                 return
             task, attempt = stage.begin(child.pid)
-            self.recorder.granted(task, attempt, child)
+            self.recorder.granted(task, attempt, child, stage.orders[task])
             out_path = self._out_path(stage.setup, task, attempt)
             self._executor.submit(child, stage.order(task, attempt, out_path))
 
@@ -402,6 +404,7 @@ class Engine:
                 if stage.done(event):
                     self.recorder.done(event)
             case TaskProgress():
+                self.recorder.progress(event)
                 if event.status is not None:
                     stage.status = event.status
                 stage.bytes_of[event.task] = event.bytes_read

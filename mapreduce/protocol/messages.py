@@ -55,6 +55,7 @@ from mapreduce.specs.bounds import (
     Stage,
 )
 from mapreduce.specs.spec import PackedColumn
+from mapreduce.traces.stack_times import MAX_PACKED_BYTES
 from membership.bounds import Few, Finite, Many, MaybeNode, Most, Text, UInt
 
 __all__ = [
@@ -96,6 +97,8 @@ ATTEMPTS_PER_BALLOT = 1 << 24
 # Ranges that one transfer lists, of attempts times partitions: the list has to fit into one message,
 # and peers make and read it within one turn.
 MAX_TRANSFER_ROWS = 16_384
+
+Stacks = Annotated[bytes, Meta(max_length=MAX_PACKED_BYTES)]
 
 
 class Piece(Struct, frozen=True, kw_only=True, array_like=True):
@@ -281,17 +284,19 @@ class Claim(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class HeldAttempt(Struct, frozen=True, kw_only=True, array_like=True):
-    """An attempt that a worker holds."""
+    """An attempt that a worker holds; `live` are its packed figures (`mapreduce.traces.live`), if any."""
 
     task: Index
     attempt: UInt
     phase: Phase
+    live: Measures = b""
 
 
 class Working(Struct, frozen=True, kw_only=True, array_like=True):
     """All of the worker's attempts of the job; `seen` and `session` as in `Claim`.
 
-    `stage` is that of the attempts. `status` is the latest that user code has set.
+    `stage` is that of the attempts. `status` is the latest that user code has set. `stacks` were sampled
+    since the worker's last `Working` or `Finished`, and are not repeated (`mapreduce.traces.stack_times`).
     """
 
     job: JobId
@@ -301,6 +306,7 @@ class Working(Struct, frozen=True, kw_only=True, array_like=True):
     seen: UInt
     held: Annotated[tuple[HeldAttempt, ...], Meta(max_length=8_192)]
     status: Text = ""
+    stacks: Stacks = b""
 
 
 class AttemptResult(Struct, frozen=True, kw_only=True, array_like=True):
@@ -354,6 +360,7 @@ class Finished(Struct, frozen=True, kw_only=True, array_like=True):
     stage: Stage
     version: UInt
     items: Many[Done]
+    stacks: Stacks = b""
 
 
 class Failed(Struct, frozen=True, kw_only=True, array_like=True):

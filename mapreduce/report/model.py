@@ -14,6 +14,7 @@ from mapreduce.traces.trace import AttemptRecord, JobTrace, StageTrace
 
 __all__ = ["page_data"]
 
+MAX_HOT_LINES = 200
 _LEAST_STAGE_S = 1e-6  # a stage without a duration would fall off the end of the longest path
 
 
@@ -29,6 +30,7 @@ def page_data(trace: JobTrace) -> dict[str, Any]:
     until_s = trace.summary.started_at_s + trace.summary.wall_s
     for stage, shown in zip(trace.stages, data["stages"], strict=True):
         shown |= {"name": stage.name, "duration_s": _duration_s(stage, until_s)}
+    data["profile"]["lines"] = data["profile"]["lines"][:MAX_HOT_LINES]
     return data | {
         "critical_path": _critical_path(trace.stages, until_s),
         "counters": [[name, f"{value:,}"] for name, value in sorted(trace.counters.items())],

@@ -22,7 +22,9 @@ from mapreduce.traces.trace import JobTrace
 __all__ = ["document", "report_html"]
 
 _ASSETS = Path(__file__).with_name("assets")
-_SHARED_SCRIPTS = [_ASSETS / f"{name}.js" for name in ("dom", "widgets", "stream", "stages", "job")]
+_SHARED_SCRIPTS = [
+    _ASSETS / f"{name}.js" for name in ("dom", "widgets", "stream", "stages", "profile", "job")
+]
 
 
 def report_html(trace: JobTrace) -> str:

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TextIO
+from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
-from mapreduce.system.plain_text import plain, plain_lines, size_text
+from mapreduce.system.plain_text import counted, plain, plain_lines, size_text
+from mapreduce.traces.live import Live
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -24,6 +25,16 @@ if TYPE_CHECKING:
 
 BAR_AFTER_S = 0.3
 LINE_EVERY_S = 1.0
+TASKS_SHOWN = 4  # below the bar
+SHOWN_AFTER_S = 1.0  # shorter tasks would only flicker
+
+
+class RunningTask(NamedTuple):
+    """A running attempt: its task such as "map-00012", its peer ("" in an embedded run), and its figures."""
+
+    task: str
+    peer: str
+    live: Live
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,6 +51,10 @@ class Progress:
         records: records that this stage has read, as far as its finished tasks have told.
         status: the last line that user code gave to `task.status`, or "".
         unit: what `done` and `total` count.
+        stage_number, stages: which stage of how many, from 1; 0 where there are no stages.
+        job_fraction: the share of the whole job that is done, 0 to 1.
+        left_s: an estimate of the seconds until the job ends; None while there is none.
+        tasks: the attempts that have run for half a second or more.
     """
 
     stage: str
@@ -53,13 +68,53 @@ class Progress:
     records: int = 0
     status: str = ""
     unit: str = "tasks"
+    stage_number: int = 0
+    stages: int = 0
+    job_fraction: float = 0.0
+    left_s: float | None = None
+    tasks: tuple[RunningTask, ...] = ()
 
     @property
     def fraction(self) -> float:
         """The share that is done, 0 to 1: of the bytes where they are known, else of the tasks."""
         if self.bytes_total > 0:
             return min(1.0, self.bytes_done / self.bytes_total)
-        return self.done / self.total if self.total else 1.0
+        shares = ((one.task, one.live.share_done) for one in self.tasks)
+        return min(1.0, (self.done + sum(dict(sorted(shares)).values())) / self.total) if self.total else 1.0
+
+
+def left_text(seconds: float) -> str:
+    """Return an estimate of the time left, no more exact than it is."""
+    if seconds < 57.5:
+        return f"about {max(1, round(seconds)) if seconds < 15 else 5 * round(seconds / 5)} s left"
+    return f"about {seconds / 60:.0f} min left" if seconds < 5400 else f"about {seconds / 3600:.1f} h left"
+
+
+def task_line(one: RunningTask) -> str:
+    """Return the figures of a running task as one line of text."""
+    live = one.live
+    facts = (
+        f"{live.share_done:.0%}",
+        counted(live.records, "key" if one.task.startswith("reduce") else "record"),
+        f"{size_text(live.memory_bytes)} of {size_text(live.memory_limit_bytes)}",
+        f"CPU {live.cpu_share:.0%}",
+    )
+    name = " ".join(
+        filter(None, (one.task, one.peer and f"on {one.peer[:8]}", live.input.rpartition("/")[2]))
+    )
+    return plain(f"{name}: {', '.join(facts)}" + (f" [{live.status}]" if live.status else ""))
+
+
+def _longest_first(progress: Progress) -> list[RunningTask]:
+    shown = (one for one in progress.tasks if one.live.running_s >= SHOWN_AFTER_S)
+    return sorted(shown, key=lambda one: -round(one.live.running_s))
+
+
+def _job_facts(progress: Progress) -> list[str]:
+    facts = []
+    if progress.stages > 1:
+        facts += [f"stage {progress.stage_number} of {progress.stages}", f"job {progress.job_fraction:.0%}"]
+    return facts if progress.left_s is None else [*facts, left_text(progress.left_s)]
 
 
 def line(progress: Progress, elapsed_s: float) -> str:
@@ -74,11 +129,11 @@ def line(progress: Progress, elapsed_s: float) -> str:
     if progress.failed_attempts:
         parts.append(f"{progress.failed_attempts} failed attempts")
     parts.append(f"{elapsed_s:.0f} s")
-    return (
-        f"{progress.stage} {progress.step}: "
-        + ", ".join(parts)
-        + (f" [{plain(progress.status)}]" if progress.status else "")
-    )
+    text = f"{progress.stage} {progress.step}: {', '.join([*parts, *_job_facts(progress)])}"
+    longest = _longest_first(progress)[:1]
+    if progress.status and not any(one.live.status for one in longest):
+        text += f" [{plain(progress.status)}]"
+    return "; ".join([text, *map(task_line, longest)])
 
 
 class Reporter:
@@ -150,9 +205,18 @@ class _Bar:
         from rich.console import Console
         from rich.progress import BarColumn, TextColumn
         from rich.progress import Progress as RichBar
+        from rich.text import Text
 
+        below: list[str] = []
+
+        class BarWithLines(RichBar):
+            def get_renderables(self) -> Iterable[Any]:
+                yield from super().get_renderables()
+                yield from (Text(f"  {text}", "dim", no_wrap=True, overflow="ellipsis") for text in below)
+
+        self._below = below
         self._console: Console = Console(file=stream, highlight=False)
-        self._bar: RichBar = RichBar(
+        self._bar: RichBar = BarWithLines(
             TextColumn("{task.description}", markup=False),
             BarColumn(),
             TextColumn("{task.percentage:>3.0f}%"),
@@ -175,8 +239,13 @@ class _Bar:
         if progress.failed_attempts:
             facts.append(f"{progress.failed_attempts} failed attempts")
         facts.append(f"{elapsed_s:.0f} s")
-        if progress.status:
+        tasks = _longest_first(progress)
+        if progress.status and not any(one.live.status for one in tasks[:TASKS_SHOWN]):
             facts.append(plain(progress.status))
+        job = ", ".join(_job_facts(progress))
+        self._below[:] = [*([job] if job else []), *map(task_line, tasks[:TASKS_SHOWN])]
+        if len(tasks) > TASKS_SHOWN:
+            self._below.append(f"and {counted(len(tasks) - TASKS_SHOWN, 'more task')}")
         stage = f"{progress.stage} {progress.step}"
         # A bar of its own for each stage, so that none runs backwards.
         if self._task is None or self._stage != stage:

@@ -300,6 +300,7 @@ def _run(
             tell=tell,
             ask_lock=partial(orders.lock, order),
             cores=cores,
+            is_sampled=place.imports is not None,
         )
         return _refusal(order) or report  # a file may have changed while it was read
     finally:

@@ -23,6 +23,7 @@ from contextlib import suppress
 from typing import NoReturn
 
 from mapreduce.tasks import task_files
+from mapreduce.traces.sampler import own_threads
 
 __all__ = ["CopyEnded", "can_be_copied", "end_as", "flush_streams", "run_in_copy"]
 
@@ -45,7 +46,7 @@ def can_be_copied() -> bool:
     if threading is not None and threading.active_count() > 1:
         return False
     try:
-        threads = os.listdir("/proc/self/task")
+        threads = list(set(os.listdir("/proc/self/task")).difference(own_threads()))
     except OSError:
         return sys.platform == "linux"  # elsewhere system libraries themselves may not work in a copy
     return len(threads) == 1 or _are_of_openblas(threads)

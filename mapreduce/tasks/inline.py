@@ -25,6 +25,7 @@ from mapreduce.tasks.child_process import how_it_ended
 from mapreduce.tasks.fresh_globals import CopyEnded, run_in_copy
 from mapreduce.tasks.orders import Order, Report, StepSetup, TaskError, unpack_report
 from mapreduce.tasks.task_files import SharedRuns
+from mapreduce.traces.sampler import stop_sampler
 
 __all__ = ["InlineExecutor", "InlineWorker"]
 
@@ -95,6 +96,7 @@ class InlineExecutor:
 
     def close(self) -> None:
         """Leave `mapreduce.task` as it was."""
+        stop_sampler()
         leave_step()
         self._close_shared()
         for name, value in self._context.items():
@@ -106,7 +108,13 @@ class InlineExecutor:
 
         def run() -> bytes:
             return run_order(
-                self._job, setup, order, shared=self._shared_runs, tell=told.append, on_error=self._look_at
+                self._job,
+                setup,
+                order,
+                shared=self._shared_runs,
+                tell=told.append,
+                on_error=self._look_at,
+                is_sampled=True,
             )
 
         if not self._job.fresh:

@@ -227,6 +227,7 @@ class TaskProgress:
         asks_for_cores: the pool answers with the number of cores that the attempt may use now.
         copy_pid: with that question, the forked copy that the attempt waits for; 0 for none.
         imports: installed modules that its process has imported since it last reported any.
+        live, stacks: packed, see `mapreduce.traces.live` and `mapreduce.traces.stack_times`.
     """
 
     task: int
@@ -236,6 +237,8 @@ class TaskProgress:
     asks_for_cores: bool = False
     copy_pid: int = 0
     imports: list[str] = field(default_factory=list)
+    live: bytes = b""
+    stacks: bytes = b""
 
 
 @dataclass(slots=True)

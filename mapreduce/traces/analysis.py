@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from itertools import groupby, zip_longest
+from itertools import groupby, pairwise, zip_longest
 from math import ceil
 from operator import attrgetter
 from typing import Any
@@ -13,6 +13,8 @@ import msgspec
 
 from mapreduce.traces.head import HEAD, Head, Parts, unpack_head
 from mapreduce.traces.journal import partitions_per_column
+from mapreduce.traces.live import Outlook, outlook, stage_share, unpack_live
+from mapreduce.traces.profile import profile_of
 from mapreduce.traces.replay import Replay
 from mapreduce.traces.skew import find_skew
 from mapreduce.traces.trace import (
@@ -71,6 +73,14 @@ def build_trace(parts: Parts, head: Head | None = None) -> JobTrace:
         if stage.started_at_s is not None and stage.ended_at_s is None:
             stage.ended_at_s = summary.ended_at_s
     _drop_minor_skew(stages, winners)
+    share_done = left_s = None
+    if summary.ended_at_s is None:
+        _add_live(attempts, dict(head.get("running", ())), now_s)
+        share_done, left_s = _outlook(stages, attempts, summary) or (None, None)
+    else:
+        for stage, following in pairwise(stages):
+            if following.started_at_s is None:  # the job has failed before skew could matter
+                stage.skew = None
     return JobTrace(
         summary=summary,
         stages=tuple(stages),
@@ -81,6 +91,38 @@ def build_trace(parts: Parts, head: Head | None = None) -> JobTrace:
         versions=head["versions"],
         traceback=head.get("traceback", ""),
         is_complete=not replay.is_cut and all(len(winners.get(s.index, ())) >= s.done for s in stages),
+        profile=profile_of(replay.stacks),
+        share_done=share_done,
+        left_s=left_s,
+    )
+
+
+def _add_live(attempts: Sequence[AttemptRecord], running: Mapping[int, bytes], now_s: float) -> None:
+    for one in attempts:
+        if one.state in ("queued", "running") and (live := unpack_live(running.get(one.attempt_id, b""))):
+            one.state, one.input, one.status = "running", live.input or one.input, live.status
+            one.records_in, one.bytes_in, one.share_done = live.records, live.bytes_read, live.share_done
+            one.memory_bytes, one.memory_limit_bytes = live.memory_bytes, live.memory_limit_bytes
+            one.cpu_s, one.cpu_share = round(live.cpu_s, 6), live.cpu_share
+            if one.started_at_s is None:
+                one.started_at_s, one.duration_s = now_s - live.running_s, live.running_s
+
+
+def _outlook(
+    stages: Sequence[StageTrace], attempts: Sequence[AttemptRecord], job: JobSummary
+) -> Outlook | None:
+    stage = next((one for one in stages if one.tasks < 0 or one.done < one.tasks), None)
+    if stage is None:
+        return None
+    running = [(one.index, one.share_done, one.duration_s) for one in attempts if one.share_done is not None]
+    now_s = job.started_at_s + job.wall_s
+    return outlook(
+        [one.kind for one in stages],
+        stage.index,
+        stage_share(stage.done, stage.tasks, [one[:2] for one in running]),
+        max(0.0, now_s - (stage.started_at_s or now_s)),
+        job.wall_s,
+        running,
     )
 
 

@@ -81,7 +81,9 @@ class Archive:
         for part in parts.values():
             checksum = zlib.crc32(part, checksum)
         pieces = [_FRAME.pack(len(index), zlib.crc32(index), checksum), index, *parts.values()]
-        name = f"{_stamp(summary['ended_at_s'])}{summary['job_id']}-{sum(map(len, pieces))}{SUFFIX}"
+        if (at_s := summary["ended_at_s"]) is None:  # it still runs
+            at_s = summary["started_at_s"] + summary["wall_s"]
+        name = f"{_stamp(at_s)}{summary['job_id']}-{sum(map(len, pieces))}{SUFFIX}"
         path = os.path.join(self.path, name)
         os.makedirs(self.path, mode=0o700, exist_ok=True)
         try:

@@ -20,6 +20,7 @@ Parts = Mapping[int, bytes | bytearray]
 
 class _Optional(TypedDict, total=False):
     traceback: str
+    running: list[tuple[int, bytes]]
 
 
 class Head(_Optional):
@@ -30,6 +31,7 @@ class Head(_Optional):
         stages: (kind, step, tasks done, tasks or -1).
         events: (time, kind, peer, text).
         traceback: of a failed job, its last `MAX_TRACEBACK_CHARS` characters; missing before 0.3.
+        running: of a running job: attempt ids with their packed `mapreduce.traces.live.Live`.
     """
 
     summary: dict[str, Any]

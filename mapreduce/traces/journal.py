@@ -7,8 +7,12 @@ to a byte array, peers copy that array without decoding it, and whoever wants a 
 (`mapreduce.traces.replay`).  Each row is a tag, the time, and the fields of the method that writes it.
 Readers skip unknown tags and ignore further fields.
 
-A journal has a bound.  From half of it on, heavy keys and partition sizes are left out.  At the bound only
-failures and stages are still written, within a reserve.
+A journal has a bound.  From half of it on, inputs, heavy keys and partition sizes are left out.  At the
+bound only failures and stages are still written, within a reserve.
+
+Sampled stacks have a bound of their own, `MAX_PROFILE_BYTES` for all leaderships of a job.  They are summed
+up and written at pauses that grow with the job's age, and each row may take a fixed share of the room that is
+left.  So the last hour of a long job counts as much as its first.
 """
 
 from __future__ import annotations
@@ -18,6 +22,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 import msgpack
+
+from mapreduce.traces.live import input_name
+from mapreduce.traces.stack_times import MAX_PACKED_BYTES, StackTimes
 
 __all__ = ["MAX_JOURNAL_BYTES", "MEASURES", "Journal", "partitions_per_column", "rows"]
 
@@ -31,6 +38,7 @@ FAILED: Final = 6
 LOST: Final = 7
 RETURNED: Final = 8
 FULL: Final = 9
+STACKS: Final = 10
 
 MEASURES: Final = struct.Struct("<dfff5Q")
 """Start by the worker's monotonic clock; seconds until read, until done, of CPU; records in and out; bytes in
@@ -40,6 +48,11 @@ MAX_JOURNAL_BYTES: Final = 12 << 20
 RESERVE_BYTES: Final = 1 << 20
 MAX_FAILURE_CHARS: Final = 500
 MAX_COLUMNS: Final = 64
+MAX_PROFILE_BYTES: Final = 1_000_000
+STACKS_PAUSE_S: Final = 1.0
+STACKS_PAUSE_SHARE: Final = 0.05  # of the journal's age
+STACKS_ROW_SHARE: Final = 1 / 48  # of the room that is left
+LEAST_STACKS_BYTES: Final = 256
 
 
 def partitions_per_column(partitions: int) -> int:
@@ -84,18 +97,46 @@ class Journal:
         self._max_bytes = max_bytes
         self._is_full = False
         self._pack = msgpack.Packer(unicode_errors="backslashreplace").pack
+        self._stacks = StackTimes()
+        self._stacks_room_bytes = 0
+        self._began_at_s = self._stacks_due_at_s = 0.0
 
-    def began(self, leader: str, steps: Mapping[str, Sequence[str]]) -> None:
+    def began(self, leader: str, steps: Mapping[str, Sequence[str]], takeovers: int = 0) -> None:
         """A leader has taken over ("" in an embedded run); `steps` names the steps that each step reads."""
+        self._began_at_s = self.at_s
+        self._stacks_room_bytes = MAX_PROFILE_BYTES // (
+            (takeovers + 1) * (takeovers + 2)
+        )  # 1/2 + 1/6 + … = 1
         self._add_important((BEGAN, self.at_s, leader, steps))
 
     def stage(self, index: int, partitions: int) -> None:
         """The following rows are about this stage."""
+        self.write_stacks()
         self._add_important((STAGE, self.at_s, index, partitions))
 
-    def granted(self, attempt: int, task: int, peer: str) -> None:
-        """An attempt was given to a peer, or was found there after a takeover."""
-        self._add((GRANTED, self.at_s, attempt, task, peer))
+    def granted(self, attempt: int, task: int, peer: str, reads: str = "") -> None:
+        """An attempt was given to a peer, or was found there after a takeover; `reads` names its input."""
+        is_named = reads and 2 * len(self.data) <= self._max_bytes
+        self._add((GRANTED, self.at_s, attempt, task, peer, *([input_name(reads)] if is_named else ())))
+
+    def sampled(self, stacks: bytes) -> None:
+        """Attempts of the running stage have sampled these packed stacks."""
+        if stacks:
+            self._stacks.add_packed(stacks)
+            if self.at_s >= self._stacks_due_at_s:
+                self.write_stacks()
+
+    def write_stacks(self) -> None:
+        """Write the stacks that are not yet written."""
+        room_bytes = max(
+            LEAST_STACKS_BYTES, min(MAX_PACKED_BYTES, self._stacks_room_bytes * STACKS_ROW_SHARE)
+        )
+        if stacks := self._stacks.take(room_bytes):
+            pause_s = max(STACKS_PAUSE_S, STACKS_PAUSE_SHARE * (self.at_s - self._began_at_s))
+            self._stacks_due_at_s = self.at_s + pause_s
+            if len(row := self._pack((STACKS, self.at_s, stacks))) <= self._stacks_room_bytes:
+                self._stacks_room_bytes -= len(row)
+                self.data += row
 
     def running(self, attempt: int) -> None:
         """An attempt was seen to run."""

@@ -1,5 +1,8 @@
 """The history of embedded runs, in `$XDG_STATE_HOME/ringreduce/history`.
 
+A run that takes longer than a moment also keeps a `Snapshot` of its trace in `running` beside that directory,
+so that other commands can look into it.  The snapshot of a killed run expires after `SNAPSHOT_KEPT_S`.
+
 Shell: reads the environment and the clock, reads and writes files.
 """
 
@@ -8,6 +11,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from mapreduce.errors import UsageError
@@ -17,9 +21,11 @@ from mapreduce.traces.head import Parts
 if TYPE_CHECKING:
     from mapreduce.traces.trace import JobSummary, JobTrace
 
-__all__ = ["find", "is_enabled", "record", "summaries"]
+__all__ = ["Snapshot", "find", "is_enabled", "record", "running", "summaries"]
 
 MIN_ID_CHARS = 4
+SNAPSHOT_KEPT_S = 120.0
+READ_TRIES = 3
 _OFF = frozenset({"0", "false", "f", "no", "n", "off"})  # as click reads a flag
 
 
@@ -45,6 +51,37 @@ def record(parts: Parts, warn: Callable[[str], None]) -> None:
     archive.prune(time.time())
 
 
+class Snapshot:
+    """The trace of a run so far. If it cannot be written, the run only stays invisible."""
+
+    def __init__(self) -> None:
+        self._archive, self._name = _snapshots(), ""
+
+    def save(self, parts: Parts) -> None:
+        """Replace it."""
+        if os.path.isabs(self._archive.path) and not _archive().is_off:
+            with suppress(OSError):
+                before, self._name = self._name, self._archive.save(parts)
+                if not before:
+                    self._archive.prune(time.time())
+                elif before != self._name:
+                    self._archive.remove(before)
+
+    def remove(self) -> None:
+        """The run is over."""
+        if self._name:
+            self._archive.remove(self._name)
+
+
+def running() -> list[JobSummary]:
+    """Return the runs that have not ended, as of their snapshots."""
+    from mapreduce.traces.analysis import summary_of
+
+    archive = _snapshots()
+    indexes = filter(None, map(archive.index, reversed(archive.names(time.time()))))
+    return list({summary["job_id"]: summary_of(summary) for summary, _ in indexes}.values())
+
+
 def summaries() -> list[JobSummary]:
     """Return the recorded runs, newest first."""
     from mapreduce.traces.analysis import summary_of
@@ -59,23 +96,35 @@ def find(prefix: str) -> JobTrace | None:
     Raises:
         UsageError: several ids begin so, or the run's file is damaged.
     """
-    archive = _archive()
-    names = archive.names(time.time(), prefix) if len(prefix) >= MIN_ID_CHARS else []
-    if not names:
-        return None
-    if len(names) > 1:
-        first, second = (job_in(name)[:12] for name in names[:2])
-        raise UsageError(f"{prefix!r} may be {first} or {second}: give more characters")
-    parts = archive.load(names[0])
-    if parts is None:
-        raise UsageError(f"{os.path.join(archive.path, names[0])} is damaged or cannot be read")
-    from mapreduce.traces.analysis import build_trace
+    for _ in range(READ_TRIES):  # a snapshot may be replaced between the listing and the reading
+        files = {
+            job_in(name): (archive, name)
+            for archive in (_snapshots(), _archive())
+            for name in reversed(archive.names(time.time(), prefix) if len(prefix) >= MIN_ID_CHARS else [])
+        }
+        if not files:
+            return None
+        if len(files) > 1:
+            first, second = (job[:12] for job in list(files)[:-3:-1])
+            raise UsageError(f"{prefix!r} may be {first} or {second}: give more characters")
+        ((archive, name),) = files.values()
+        if (parts := archive.load(name)) is not None:
+            from mapreduce.traces.analysis import build_trace
 
-    return build_trace(parts)
+            return build_trace(parts)
+    raise UsageError(f"{os.path.join(archive.path, name)} is damaged or cannot be read")
 
 
 def _archive(warn: Callable[[str], None] = lambda _: None) -> Archive:
+    return Archive.configured(_directory("history"), warn)
+
+
+def _snapshots() -> Archive:
+    return Archive(_directory("running"), max_days=SNAPSHOT_KEPT_S / 86_400)
+
+
+def _directory(name: str) -> str:
     state = os.environ.get("XDG_STATE_HOME", "")
     if not os.path.isabs(state):
         state = os.path.expanduser("~/.local/state")
-    return Archive.configured(os.path.join(state, "ringreduce", "history"), warn)
+    return os.path.join(state, "ringreduce", name)

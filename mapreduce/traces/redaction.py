@@ -16,6 +16,7 @@ import msgpack
 
 from mapreduce.traces import journal
 from mapreduce.traces.head import HEAD, Parts, pack_head, unpack_head
+from mapreduce.traces.live import Live, unpack_live
 
 __all__ = ["Mask", "redacted"]
 
@@ -79,6 +80,11 @@ def redacted(parts: Parts, values: Iterable[Any]) -> Parts:
     if failure := head["summary"]["failure"]:
         head["summary"]["failure"] = mask(failure)
     head["traceback"] = mask(head.get("traceback", ""))
+    if running := [(attempt, unpack_live(live) or Live()) for attempt, live in head.get("running", ())]:
+        head["running"] = [
+            (attempt, live._replace(input=mask(live.input), status=mask(live.status)).packed())
+            for attempt, live in running
+        ]
 
     aliases: dict[str, str] = {}
 
@@ -88,6 +94,8 @@ def redacted(parts: Parts, values: Iterable[Any]) -> Parts:
 
     def masked(row: list[Any]) -> Any:
         match row:
+            case [journal.GRANTED, *fields, reads] if len(fields) == 4:
+                row = [journal.GRANTED, *fields, mask(reads)]
             case [journal.FAILED, at_s, attempt, task, peer, text, measures]:
                 row = [journal.FAILED, at_s, attempt, task, peer, mask(text), measures]
             case [journal.FINISHED, at_s, attempt, measures, *times] if len(measures) > journal.MEASURES.size:

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from mapreduce.traces import journal
 from mapreduce.traces.journal import MEASURES
+from mapreduce.traces.stack_times import StackTimes
 from mapreduce.traces.trace import AttemptRecord, AttemptState, Leadership, StageTrace
 
 __all__ = ["Replay"]
@@ -38,6 +39,7 @@ class Replay:
 
     Attributes:
         details: by attempt id: the packed keys and partition sizes of a map attempt.
+        stacks: what was sampled, by stage.
         steps: the steps that each step reads.
         is_cut: a journal reached its bound or cannot be read to its end.
     """
@@ -45,6 +47,7 @@ class Replay:
     def __init__(self, stages: Sequence[StageTrace]) -> None:
         self.leaders: list[Leadership] = []
         self.details: dict[int, bytes] = {}
+        self.stacks: defaultdict[int, StackTimes] = defaultdict(StackTimes)
         self.steps: Mapping[str, Sequence[str]] = {}
         self.is_cut = False
         self._stages = stages
@@ -109,8 +112,11 @@ class Replay:
 
     def _take(self, tag: int, at_s: float, fields: list[Any]) -> None:
         match tag, fields:
-            case journal.GRANTED, [attempt, task, peer, *_]:
-                self._granted(attempt, task, peer, at_s)
+            case journal.GRANTED, [attempt, task, peer, *more]:
+                granted = self._granted(attempt, task, peer, at_s)
+                granted.input = str(more[0]) if more else granted.input
+            case journal.STACKS, [stacks, *_]:
+                self.stacks[self._stage].add_packed(stacks)
             case journal.FINISHED, [attempt, measures, pushed_at, reported_at, *_]:
                 if one := self._attempts.get(attempt):
                     self._finished(one, measures, pushed_at, reported_at, at_s)
@@ -193,6 +199,7 @@ class Replay:
         started_at, read_s, took_s, cpu_s, *numbers = MEASURES.unpack_from(measures)
         one.records_in, one.records_out, one.bytes_in, one.bytes_out, one.peak_memory_bytes = numbers
         one.duration_s, one.cpu_s = round(took_s, 6), round(cpu_s, 6)
+        one.cpu_share = round(cpu_s / took_s, 3) if took_s > 0 else None
         start_s = at_s - one.duration_s
         # Workers of other engines measure by clocks that we know nothing about.
         earliest_s = (self._stages[one.stage].started_at_s or 0.0) - MAX_DELAY_S

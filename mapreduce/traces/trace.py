@@ -15,11 +15,14 @@ __all__ = [
     "AttemptRecord",
     "AttemptState",
     "HeavyKey",
+    "HotLine",
     "JobSummary",
     "JobTrace",
     "Leadership",
     "LogLine",
+    "Profile",
     "Quantiles",
+    "SampledStack",
     "ShuffleMatrix",
     "Skew",
     "StageTrace",
@@ -51,6 +54,11 @@ class AttemptRecord(Struct, kw_only=True):
         peak_memory_bytes: the most resident memory of its process.
         failure: one line; None unless it failed or was lost.
         attempt_id: unique within the job.
+        input: what a map task reads; while it runs, the file that it reads now.
+        cpu_share: processor time per second, 1 for a whole core; while it runs, of its last half second.
+        share_done, memory_bytes, memory_limit_bytes, status: only while it runs, from its first half second
+            on: how much of its input it has taken, its resident memory and its limit, and the last text that
+            it gave to `task.status`.  `records_in`, `bytes_in` and `cpu_s` are then the figures so far.
     """
 
     task: str
@@ -77,6 +85,12 @@ class AttemptRecord(Struct, kw_only=True):
     peak_memory_bytes: int = 0
     failure: str | None = None
     attempt_id: int = 0
+    input: str = ""
+    cpu_share: float | None = None
+    share_done: float | None = None
+    memory_bytes: int = 0
+    memory_limit_bytes: int = 0
+    status: str = ""
 
 
 class Quantiles(Struct, frozen=True, kw_only=True):
@@ -218,6 +232,54 @@ class JobSummary(Struct, frozen=True, kw_only=True):
     failure: str | None = None
 
 
+class HotLine(Struct, frozen=True, kw_only=True):
+    """A line of the user's code, with the time of the libraries that it calls.
+
+    Attributes:
+        share: of all sampled time, 0 to 1.
+        waiting_s: the part of `seconds` in which it did not compute.
+    """
+
+    file: str
+    line: int
+    function: str
+    share: float
+    seconds: float
+    waiting_s: float
+
+
+class SampledStack(Struct, frozen=True, kw_only=True):
+    """The time of one call stack in one stage.
+
+    Attributes:
+        part: as in `Profile.parts_s`, but never "waiting": `waiting_s` is a part of `seconds`.
+        frames: indexes into `Profile.frames`, outermost first; only user code has any.
+    """
+
+    stage: int
+    part: str
+    frames: tuple[int, ...]
+    seconds: float
+    waiting_s: float
+
+
+class Profile(Struct, frozen=True, kw_only=True):
+    """Where a job's attempts spent their time, from samples of their stacks.
+
+    Attributes:
+        sampled_s: summed over all attempts, failed and running ones included.
+        parts_s: that time divided into "user", "reading", "shuffle", "writing", "other" and "waiting".
+        lines: the hottest first.
+        frames: file, line, function, and whether that is the user's own code rather than a library.
+    """
+
+    sampled_s: float = 0.0
+    parts_s: dict[str, float] = field(default_factory=dict)
+    lines: tuple[HotLine, ...] = ()
+    frames: tuple[tuple[str, int, str, bool], ...] = ()
+    stacks: tuple[SampledStack, ...] = ()
+
+
 class JobTrace(Struct, frozen=True, kw_only=True):
     """All that was recorded of a job, running or finished.
 
@@ -227,6 +289,8 @@ class JobTrace(Struct, frozen=True, kw_only=True):
         versions: {"ringreduce": …, "python": …} of the process that ran or led it.
         is_complete: False if records are missing: there were too many, or their peers are gone.
         traceback: of a failed job: the frames of user code, and the last that the task printed.
+        share_done, left_s: of a running job, over all stages: how much is done, 0 to 1, and an estimate of
+            the seconds left; None where that cannot be told.
     """
 
     summary: JobSummary
@@ -238,6 +302,9 @@ class JobTrace(Struct, frozen=True, kw_only=True):
     versions: dict[str, str] = field(default_factory=dict)
     is_complete: bool = True
     traceback: str = ""
+    profile: Profile = field(default_factory=Profile)
+    share_done: float | None = None
+    left_s: float | None = None
 
 
 class LogLine(Struct, frozen=True, kw_only=True):

@@ -380,6 +380,10 @@ class WorkerJob:
         """What user code says it does."""
         self._status = plain(text, MAX_STATUS_CHARS)
 
+    def note_progress(self, attempt: int, live: bytes, stacks: bytes) -> None:
+        """See `Reports.progress`."""
+        self._reports.progress(attempt, live, stacks)
+
     # -- pushing -------------------------------------------------------------------------------------------
 
     def _owe(self, held: Held, now: float) -> None:
@@ -511,6 +515,7 @@ class WorkerJob:
                     seen=self.claiming.seen,
                     held=held,
                     status=self._status,
+                    stacks=self._reports.stacks.take(),
                 )
             )
             for failed in self._reports.again(self.ballot, now):
@@ -518,7 +523,12 @@ class WorkerJob:
         for version, items in self._reports.done(now):
             self._say(
                 Finished(
-                    job=self.job, ballot=self.ballot, stage=self._stage.index, version=version, items=items
+                    job=self.job,
+                    ballot=self.ballot,
+                    stage=self._stage.index,
+                    version=version,
+                    items=items,
+                    stacks=self._reports.stacks.take(),
                 )
             )
 

@@ -16,10 +16,12 @@ from msgspec.structs import replace
 from mapreduce.protocol.config import JobsConfig
 from mapreduce.protocol.messages import Done, Failed, HeldAttempt, HeldGroup, Phase
 from mapreduce.protocol.report_limits import MAX_DONE_IN_MESSAGE, in_messages
+from mapreduce.traces.stack_times import StackTimes
 from mapreduce.worker.held import Held, HeldAttempts
 
 __all__ = ["Reports", "inventory_parts"]
 
+MAX_LIVE = 128  # attempts whose figures go into one message
 MAX_INVENTORY_TASKS = 8_192
 MAX_INVENTORY_GROUPS = 2_048
 
@@ -30,12 +32,17 @@ class Reports:
     Args:
         hands: what the job has in hand here.
         config: see there.
+
+    Attributes:
+        stacks: what attempts have sampled since the last message.
     """
 
     def __init__(self, hands: HeldAttempts, config: JobsConfig) -> None:
         self._hands = hands
         self._config = config
         self._failed: dict[int, tuple[Failed, float]] = {}
+        self._live: dict[int, bytes] = {}
+        self.stacks = StackTimes()
         self._unreported: list[int] = []
         self._done_at = inf
         self._all_at = inf
@@ -53,8 +60,18 @@ class Reports:
     def clear(self) -> None:
         """The stage is over, and its results with it."""
         self._failed.clear()
+        self._live.clear()
+        self.stacks = StackTimes()
         self._unreported.clear()
         self._done_at = inf
+
+    def progress(self, attempt: int, live: bytes, stacks: bytes) -> None:
+        """An attempt has reported packed figures or stacks, which go with the next message."""
+        if attempt in self._hands.attempts:
+            if live and (attempt in self._live or len(self._live) < MAX_LIVE):
+                self._live[attempt] = live
+            if stacks:
+                self.stacks.add_packed(stacks)
 
     # -- results -------------------------------------------------------------------------------------------
 
@@ -107,9 +124,16 @@ class Reports:
         if now < self._all_at:
             return None
         self._all_said_at, self._all_at = now, now + self._config.beat_s
+        running = {held.attempt for held in self._hands.attempts.values() if held.phase is Phase.RUNNING}
+        self._live = {attempt: live for attempt, live in self._live.items() if attempt in running}
         return tuple(
             [
-                HeldAttempt(task=held.task, attempt=held.attempt, phase=held.phase)
+                HeldAttempt(
+                    task=held.task,
+                    attempt=held.attempt,
+                    phase=held.phase,
+                    live=self._live.get(held.attempt, b""),
+                )
                 for held in self._hands.attempts.values()
             ]
         )

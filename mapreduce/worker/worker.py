@@ -301,6 +301,11 @@ class Worker:
         if known is not None:
             known.note_status(text)
 
+    def on_task_progress(self, job: str, attempt: int, live: bytes, stacks: bytes) -> None:
+        """An attempt has reported figures or stacks; the leader hears of them with the next report."""
+        if (known := self._jobs.get(job)) is not None:
+            known.note_progress(attempt, live, stacks)
+
     def on_pushed(self, job: str, number: int, now: float, *, sent_bytes: int = 0) -> list[WorkerEffect]:
         """`Push` is acknowledged: the outputs are stored and verified at the target.
 

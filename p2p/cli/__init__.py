@@ -36,6 +36,7 @@ COMMANDS = {
     "restart": ("p2p.cli.jobs.restart:restart", "Restart a job whose record keepers are lost."),
     "logs": ("p2p.cli.jobs.logs:logs", "Show what a job's functions printed."),
     "tasks": ("p2p.cli.jobs.traces:tasks", "List the attempts of a job's tasks."),
+    "profile": ("p2p.cli.jobs.profile:profile", "Show the lines that take a job's time."),
     "history": ("p2p.cli.jobs.traces:history", "List finished jobs."),
     "report": ("p2p.cli.dashboard:report", "Write a job's report as one HTML file."),
     "dashboard": ("p2p.cli.dashboard:dashboard", "Serve a web dashboard and Prometheus metrics."),

@@ -29,6 +29,7 @@ from mapreduce.report.progress import Progress
 from mapreduce.specs.spec import unique_prefix
 from membership.view import NodeId
 from p2p.client.connection import MAX_PEERS, PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
+from p2p.client.progress import progress_of
 from p2p.client.results import PartClient, ResultGone, SwarmResult
 from p2p.errors import NoPeerReached, PeerError
 from p2p.messages import jobs as q
@@ -102,11 +103,7 @@ class JobEvent:
         """How far the running stage was, as `Job.run` tells `on_progress`; None if no stage was running."""
         if self.view is None or (number := _running_stage(self.view)) is None:
             return None
-        stage = self.view.stages[number]
-        kind, _, step = stage.name.partition(" ")
-        return Progress(
-            stage=kind, step=step, done=stage.done, total=max(stage.total, 0), status=self.view.task_status
-        )
+        return progress_of(self.view, number)
 
     def __str__(self) -> str:
         return f"{self.kind}: {self.text}" if self.kind != "progress" else self.text
@@ -205,7 +202,7 @@ class JobHandle:
                     waiting = news.waiting_for
                     yield JobEvent(kind="waiting", text=waiting or "it makes progress again", view=news)
                 now_line = progress_line(news)
-                if now_line != line or news.task_status:  # repeated, as displays skip early events
+                if now_line != line or news.task_status or news.running:  # displays skip early events
                     line = now_line
                     yield JobEvent(kind="progress", text=line, at_s=time.time(), view=news)
                 if news.state.is_final:

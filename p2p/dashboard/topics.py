@@ -40,6 +40,7 @@ SELDOM_S = 2.0
 FINISHED_S = 5.0
 PAUSE_PER_PEER_S = 0.01  # the least pause of topics whose cost grows with the ring
 RING_SECTORS = 1_440
+PEER_FIGURES = ("tasks", "cpu_permille", "memory_bytes", "memory_free_bytes")
 MAX_FILES = 10_000
 MAX_LOG_LINES = 20_000
 MAX_JOBS_WITH_METRICS = 50
@@ -103,7 +104,8 @@ class Topic:
 
     def _peers(self) -> object:
         return {
-            peer.me: {"stored_bytes": peer.counters.get("bytes_held"), "tasks": peer.counters.get("tasks")}
+            peer.me: {"stored_bytes": peer.counters.get("bytes_held")}
+            | {name: peer.counters.get(name) for name in PEER_FIGURES}
             for peer in self._ask_each(self._members())
         }
 
@@ -132,7 +134,7 @@ class Topic:
         return self._client.jobs().jobs
 
     def _history(self) -> object:
-        summaries = [*self._traces.history(), *local_history.summaries()]
+        summaries = [*self._traces.history(), *local_history.running(), *local_history.summaries()]
         return sorted(summaries, key=lambda summary: -summary.started_at_s)
 
     def _trace(self) -> JobTrace:

@@ -221,7 +221,15 @@ class JobKnowledge:
             elif waits == MOVES and self._table.stalled.get(job):
                 waits = Condition.STALLED, self._table.stalled[job]
             plan, status = self._table.plan(job), leader.task_status
-            return view_of(leader.record, plan, members=members, epoch=epoch, waits=waits, task_status=status)
+            return view_of(
+                leader.record,
+                plan,
+                members=members,
+                epoch=epoch,
+                waits=waits,
+                task_status=status,
+                running=leader.running,
+            )
         final = self._finals.get(job)
         if final is not None:
             return view_of(final, self._table.plan(job), members=members, epoch=epoch)

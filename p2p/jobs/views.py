@@ -9,11 +9,12 @@ from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from mapreduce.protocol.messages import HeldAttempt
 from mapreduce.protocol.record import JobRecord, JobStatus
 from mapreduce.protocol.stages import StageGraph
 from mapreduce.specs.spec import JobPlan
 from membership.view import NodeId
-from p2p.messages.jobs import ROWS_AT_A_TIME, JobRow, JobView, PartRow, StageView
+from p2p.messages.jobs import ROWS_AT_A_TIME, JobRow, JobView, PartRow, RunningView, StageView
 from p2p.reasons import Condition
 
 __all__ = ["MOVES", "Waits", "age_s", "parts_of", "quorum_lost", "row_of", "view_of"]
@@ -45,6 +46,7 @@ def view_of(
     waits: Waits = MOVES,
     is_fresh: bool = True,
     task_status: str = "",
+    running: Sequence[tuple[NodeId, HeldAttempt]] = (),
 ) -> JobView:
     """Return what is shown of a job.
 
@@ -77,6 +79,10 @@ def view_of(
         condition=Condition.NONE if record.status.is_final else waits[0],
         left_out=_left_out(record) if record.status.is_final else (),
         task_status="" if record.status.is_final else task_status,
+        running=tuple(
+            RunningView(task=one.task, attempt=one.attempt, peer=peer, live=one.live)
+            for peer, one in (() if record.status.is_final else running)
+        ),
     )
 
 

@@ -26,7 +26,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from mapreduce.protocol.outcome import EventRecord, Failure, JobStatus, Totals
-from mapreduce.specs.bounds import Counters, Hex, LongText, OutputDigest
+from mapreduce.specs.bounds import Counters, Hex, LongText, Measures, OutputDigest
 from membership.bounds import Few, Finite, Many, MaybeNode, Text, UInt
 from membership.consensus.acceptor_id import AcceptorId
 from p2p.bounds import MAX_PATH_BYTES, Addresses, AnyStage, Chunk, CountOrNone, Paths
@@ -55,6 +55,7 @@ __all__ = [
     "PartRow",
     "PartsAre",
     "ReadPart",
+    "RunningView",
     "StageView",
     "Submit",
     "Submitted",
@@ -77,6 +78,15 @@ class StageView(Struct, frozen=True, kw_only=True, array_like=True):
     total: CountOrNone
 
 
+class RunningView(Struct, frozen=True, kw_only=True, array_like=True):
+    """A running attempt, with its packed figures (`mapreduce.traces.live`)."""
+
+    task: UInt
+    attempt: UInt
+    peer: MaybeNode
+    live: Measures
+
+
 class JobView(Struct, frozen=True, kw_only=True, array_like=True):
     """A job as a peer knows it.
 
@@ -91,6 +101,7 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
         left_out: of a job that has ended: the first records that it has left out, each its place, a tab, and
             the reason; `counters["bad_records"]` says how many there were.
         task_status: the last line that a task of the running stage gave to `task.status`.
+        running: the oldest attempts of that stage, if the leader says so.
     """
 
     job: Hex
@@ -115,6 +126,7 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
     condition: Condition = Condition.NONE
     left_out: Many[Text] = ()
     task_status: Text = ""
+    running: Many[RunningView] = ()
 
 
 class JobRow(Struct, frozen=True, kw_only=True, array_like=True):

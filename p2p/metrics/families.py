@@ -14,6 +14,7 @@ from prometheus_client.metrics_core import Metric
 
 from mapreduce.copies.placement import DRAINING, FAILING, FULL
 from mapreduce.protocol.outcome import JobStatus
+from mapreduce.system.plain_text import plain_lines
 from membership.features import release_of
 from membership.view import Member, Status
 from p2p.messages.files import FileRow
@@ -38,6 +39,9 @@ HELP: Mapping[str, str] = {
     "peer_cut_off": "1 if the peer cannot talk to its ring.",
     "peer_health_score": "Lifeguard's score; 0 is healthy, more means that the peer is slow.",
     "peer_stored_bytes": "Size of the blocks, outputs and results on the peer.",
+    "peer_cpu_ratio": "Busy share of all cores of the peer's machine, since it was last asked.",
+    "peer_memory_bytes": "Memory of the peer's machine.",
+    "peer_free_memory_bytes": "Memory that the peer's tasks can still get.",
     "peer_links": "Connections to other peers.",
     "peer_longest_turn_seconds": "Longest turn of the peer's event loop.",
     "peer_last_turn_timestamp_seconds": "When the peer's event loop last updated these metrics.",
@@ -94,7 +98,9 @@ class Samples:
         if name not in self._families:
             kind = "counter" if name.endswith("_total") else "gauge"
             self._families[name] = Metric(PREFIX + name.removesuffix("_total"), HELP[name], kind)
-        self._families[name].add_sample(PREFIX + name, labels, value)
+        self._families[name].add_sample(
+            PREFIX + name, {key: plain_lines(labels[key]) for key in labels}, value
+        )
 
     def add_ring(self, members: Sequence[Member]) -> None:
         """Add one peer's view of the ring."""
@@ -114,6 +120,10 @@ class Samples:
         self.add("peer_cut_off", bool(answer.cut_off), peer=peer)
         self.add("peer_health_score", answer.health, peer=peer)
         self.add("peer_longest_turn_seconds", answer.counters.get("longest_turn_ms", 0) / 1000, peer=peer)
+        if "cpu_permille" in answer.counters:
+            self.add("peer_cpu_ratio", answer.counters["cpu_permille"] / 1000, peer=peer)
+            self.add("peer_memory_bytes", answer.counters.get("memory_bytes", 0), peer=peer)
+            self.add("peer_free_memory_bytes", answer.counters.get("memory_free_bytes", 0), peer=peer)
         for counter, name in _PEER_COUNTERS.items():
             self.add(name, answer.counters.get(counter, 0), peer=peer)
         for reason, count in sorted(answer.refused.items()):

@@ -316,6 +316,8 @@ class PeerEngine:
                 parts.ring_inputs.lacks(task, offset, now)
             case t.Status(job=job, text=text):
                 parts.worker.on_task_status(job, text[:1024])
+            case t.Sampled():
+                parts.worker.on_task_progress(event.job, event.attempt, event.live, event.stacks)
             case t.Checked(job=job, error=error):
                 parts.vetting.checked(job, error)
             case _:

@@ -95,6 +95,7 @@ class Peer:
         warn: the same, for what somebody should look at; None: `log`.
         services: further machines for the loop.
         engine: the machine that runs jobs; without it bulk messages are dropped.
+        machine: returns the load of the peer's machine, as counters.
     """
 
     def __init__(
@@ -109,6 +110,7 @@ class Peer:
         warn: Callable[[str], None] | None = None,
         services: Sequence[Service] = (),
         engine: Engine | None = None,
+        machine: Callable[[], Mapping[str, int]] = dict,
     ) -> None:
         self.cluster = cluster
         self.swim = swim
@@ -128,6 +130,7 @@ class Peer:
         self._decides_at = -inf
         self.answers = RingQueries(cluster, swim, lambda: self._refusals.counts, self.counters, self.cut_off)
         self._engine = engine
+        self._machine = machine
         self._draining = Draining(swim, engine)
         self._services: tuple[Service, ...] = (
             self._membership,
@@ -287,7 +290,8 @@ class Peer:
     def counters(self) -> Mapping[str, int]:
         """What the loop, the transport and the engine have counted."""
         engine = self._engine.counters() if self._engine is not None else {}
-        return {**self._counters, **self._turns.counters(), **self._transport.counters(), **engine}
+        own = {**self._counters, **self._turns.counters(), **self._transport.counters()}
+        return {**own, **self._machine(), **engine}
 
     # ---- what arrives --------------------------------------------------------------------------------------
 

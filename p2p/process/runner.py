@@ -51,6 +51,7 @@ from p2p.process.key_file import KeyFile
 from p2p.process.known_peers import KnownPeers, known_peers
 from p2p.process.late_seeds import LateSeeds
 from p2p.process.logs import peer_logger
+from p2p.process.machine_load import MachineLoad
 from p2p.process.system import (
     Wakeup,
     keep_freed_memory,
@@ -159,6 +160,7 @@ def run_peer(
             wire=wire_format(),
             services=services,
             engine=jobs,
+            machine=MachineLoad().counters,
             persist=lambda incarnation, session: _remember(
                 directory, Identity(identity.id, incarnation, session), logger
             ),

@@ -22,15 +22,34 @@ from mapreduce.errors import error_named
 from mapreduce.inputs.pieces import BlockDamaged, BlockNotHere
 from mapreduce.protocol.outcome import FailureKind
 from mapreduce.shuffle.run_table import NO_RUNS, RunTable
-from mapreduce.tasks.orders import Report, TaskError
+from mapreduce.tasks.orders import Report, TaskError, TaskProgress
+from mapreduce.traces.live import unpack_live
+from mapreduce.traces.stack_times import StackTimes
 from p2p.blocks import RingPath
 
 if TYPE_CHECKING:
     from mapreduce.protocol.effects import RunTask
+    from p2p.storage.job_files import OpenedJob
 
-__all__ = ["fault_in", "with_known_kind"]
+__all__ = ["Sampled", "fault_in", "sampled", "with_known_kind"]
 
 _BY_THE_PEER = (FailureKind.USER_CODE, FailureKind.DIED)
+
+
+class Sampled(msgspec.Struct, frozen=True):
+    """The packed figures and stacks of a running attempt; either may be empty."""
+
+    job: str
+    attempt: int
+    live: bytes
+    stacks: bytes
+
+
+def sampled(job: str, report: TaskProgress, opened: OpenedJob | None) -> Sampled:
+    """Return a report's figures and stacks within their bounds, with the user's paths for the job's files."""
+    live, stacks = unpack_live(report.live), StackTimes()
+    stacks.add_packed(report.stacks, str if opened is None else opened.as_users)
+    return Sampled(job, report.attempt, live.packed() if live else b"", stacks.take())
 
 
 def fault_in(report: Report) -> str:

@@ -72,7 +72,7 @@ from membership.view import Member, NodeId
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.segments import Source
 from p2p.storage.store import Store
-from p2p.tasks.child_reports import fault_in, with_known_kind
+from p2p.tasks.child_reports import Sampled, fault_in, sampled, with_known_kind
 from p2p.tasks.damage_checks import CHECK_PAUSE_S, DamageChecks
 from p2p.tasks.job_logs import JobLogs
 from p2p.tasks.orders import CannotBegin, TaskOrders, position
@@ -84,6 +84,7 @@ __all__ = [
     "InputLacks",
     "LockAsked",
     "RunnerEvent",
+    "Sampled",
     "Status",
     "TaskFailed",
     "TaskFinished",
@@ -148,7 +149,7 @@ class LockAsked(Struct, frozen=True):
     is_wanted: bool
 
 
-RunnerEvent = TaskFinished | TaskFailed | InputLacks | Status | Checked | LockAsked
+RunnerEvent = TaskFinished | TaskFailed | InputLacks | Status | Sampled | Checked | LockAsked
 
 
 @dataclass(slots=True)
@@ -496,6 +497,8 @@ class TaskRunner:
                 run = self._under_way.get(id(child.orders[0])) if child.orders else None
                 if run is not None and event.status is not None:
                     self._events.append(Status(run.job, event.status))
+                if run is not None and (event.live or event.stacks):
+                    self._events.append(sampled(run.job, event, self._files.get(run.job)))
             case TaskLock():
                 run = self._under_way.get(id(child.orders[0])) if child.orders else None
                 if run is not None and not run.is_cancelled:

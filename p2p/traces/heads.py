@@ -32,7 +32,7 @@ def head_of(view: JobView) -> Head:
         "failure": view.failure.message[:MAX_FAILURE_CHARS] if view.failure is not None else None,
         **{name: getattr(view.totals, name) for name in _TOTALS},
     }
-    return Head(
+    head = Head(
         summary=summary,
         stages=[(*stage.name.partition(" ")[::2], stage.done, stage.total) for stage in view.stages],
         events=[(event.at_s, event.kind, event.node, event.text) for event in view.events],
@@ -40,3 +40,6 @@ def head_of(view: JobView) -> Head:
         versions={"ringreduce": RELEASE, "python": sys.version.split()[0]},
         traceback=view.failure.details[-MAX_TRACEBACK_CHARS:] if view.failure is not None else "",
     )
+    if view.running:
+        head["running"] = [(one.attempt, one.live) for one in view.running]
+    return head

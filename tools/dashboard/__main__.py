@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import statistics
 import tempfile
 from pathlib import Path
@@ -139,6 +140,19 @@ def screenshots(work: Path, directory: Path) -> None:
             page.locator("#peers", has_text="KiB").wait_for()
             page.screenshot(path=directory / "dashboard-ring.png", full_page=True)
             running.cancel()
+        (work / "slow").write_text("in_python\nwithout_the_gil\nin_an_operator\nin_an_operator\n" * 500)
+        job = (Path(__file__).with_name("five_functions.py"), work / "slow", "--split-size", "4K", "--detach")
+        with (
+            swarm.job(run_on(swarm, "submit", *job).strip()) as slow,
+            checked_page(browser, f"{dashboard.url}#/jobs/{slow.id}", viewport=size) as page,
+        ):
+            page.locator("#running-tasks .meter", has_text=re.compile(r"^[3-9]\d%")).first.wait_for()
+            page.screenshot(
+                path=directory / "dashboard-running.png",
+                full_page=True,
+                clip={"x": 0, "y": 0, "width": size["width"], "height": 1740},
+            )
+            slow.cancel()
 
 
 if __name__ == "__main__":

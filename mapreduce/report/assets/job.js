@@ -71,18 +71,50 @@ function jobHead({ summary, leaders }, action) {
   );
 }
 
-function jobTiles({ summary, stages, leaders }) {
+function jobTiles({ summary, stages, leaders, share_done: share, left_s: leftS }) {
   const tasks = sum(stages.map((stage) => Math.max(0, stage.tasks)));
+  const done = count(sum(stages.map((stage) => stage.done)));
+  const running = stages.findIndex((stage) => stage.tasks < 0 || stage.done < stage.tasks);
   return figures("tiles", [
     ["Duration", duration(summary.wall_s)],
-    ["Tasks done", `${count(sum(stages.map(({ done }) => done)))} / ${count(tasks)}`],
+    share != null && [`Job, at stage ${running + 1}/${stages.length}`, meter(share, `${Math.floor(100 * share)}%`)],
+    share != null && ["Time left", leftS == null ? NONE : roughly(leftS)],
+    ["Tasks done", stages.every((stage) => stage.tasks >= 0) ? `${done} / ${count(tasks)}` : done],
     ["Input", bytes(summary.input_bytes)],
     ["Shuffle", bytes(summary.shuffle_bytes)],
-    ["Output", bytes(summary.output_bytes)],
+    share == null && ["Output", bytes(summary.output_bytes)],
     ["Failed attempts", count(summary.failed_attempts)],
     leaders.length && ["Peers lost", count(summary.peers_lost)],
-    leaders.length && ["Maps run again", count(summary.maps_run_again)],
+    share == null && leaders.length && ["Maps run again", count(summary.maps_run_again)],
   ]);
+}
+
+function inputName(input) {
+  return input ? h("code", { title: input }, clipped(input.split("/").at(-1) || input, 32)) : NONE;
+}
+
+const cpuShare = (share) => (share == null ? NONE : `${Math.round(100 * share)}%`);
+
+function runningCard({ attempts, summary }) {
+  if (summary.state !== "RUNNING") return null;
+  const running = attempts.filter(({ state }) => state === "running");
+  const ifLive = (show) => (value, row) => (row.share_done == null ? NONE : show(value, row));
+  const memory = (used, { memory_limit_bytes: limit }) =>
+    meter(used / limit, `${bytes(used)} of ${bytes(limit)}`, used > 0.8 * limit ? "warn" : "busy");
+  const columns = [
+    column("Task", "task", (task, { tone }) => swatch(tone, task)),
+    column("Peer", "peer", (peer) => h("code", { title: peer }, shortPeer(peer))),
+    column("Input", "input", inputName),
+    numeric("Time", "duration_s", duration),
+    column("Done", "share_done", ifLive((share, { kind }) => meter(share, `${Math.floor(100 * share)}%`, kind))),
+    numeric("Records", "records_in", ifLive(count)),
+    column("Memory", "memory_bytes", ifLive(memory)),
+    numeric("CPU", "cpu_share", cpuShare),
+    column("Status", "status", (text) => text || NONE, "text"),
+  ];
+  return card("Running tasks", "Figures appear after a task's first second.", running.length
+    ? table("running tasks", columns, running, { pageSize: 10, key: "id" })
+    : empty("No task is running."));
 }
 
 function attemptsCard({ attempts }) {
@@ -94,7 +126,9 @@ function attemptsCard({ attempts }) {
     numeric("Attempt", "attempt"),
     column("State", "state", badge),
     column("Peer", "peer", (peer) => h("code", { title: peer }, shortPeer(peer))),
+    column("Input", "input", inputName),
     ...Object.entries(MEASURES).map(([field, [title, show]]) => numeric(title, field, ifMeasured(show))),
+    numeric("CPU", "cpu_share", cpuShare),
     ...failures,
   ], attempts, { sortBy: "duration_s", pageSize: 10, key: "id" }));
 }
@@ -120,8 +154,10 @@ function jobPage(job, { status, action, logs } = {}) {
     jobHead(job, action),
     findings(job, status),
     jobTiles(job),
+    runningCard(job),
     taskStream(job),
     stagesCard(job),
+    profileCards(job),
     shuffleCards(job),
     graphCard(job),
     attemptsCard(job),

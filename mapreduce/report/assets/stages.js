@@ -60,7 +60,7 @@ function heavyKeys({ heavy_keys: keys, skew }) {
   return table("keys", [
     column("Key", "key", code, "text"),
     column("Share of pairs", "share", share),
-    numeric("Pairs", "pairs"),
+    numeric("Pairs", "pairs", (pairs) => `≈ ${count(+pairs.toPrecision(2))}`),
     numeric("Partition", "partition", String),
   ], keys, { pageSize: 10 });
 }
@@ -107,7 +107,7 @@ function shuffleCards({ stages }) {
   ));
   return h(
     "div.pair",
-    card("Heavy keys", "Estimated from the mappers' output, before combining.", chooser, heavyKeys(stage)),
+    card("Heavy keys", "Estimated from the mappers' output, before combining. Light keys are undercounted.", chooser, heavyKeys(stage)),
     card("Shuffle matrix", "Bytes from each peer to each partition.", chooser, shuffleMatrix(stage)),
   );
 }

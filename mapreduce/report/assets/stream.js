@@ -128,6 +128,8 @@ function attemptDetails(attempt) {
       after("Committed", attempt.committed_at_s),
       attempt.mapped_at_s && ["In", `${count(attempt.records_in)} (${bytes(attempt.bytes_in)})`],
       attempt.mapped_at_s && ["Out", `${count(attempt.records_out)} (${bytes(attempt.bytes_out)})`],
+      attempt.cpu_share != null && ["CPU", cpuShare(attempt.cpu_share)],
+      attempt.input && ["Input", code(attempt.input)],
       attempt.peak_memory_bytes && ["Memory", bytes(attempt.peak_memory_bytes)],
     ]),
   ];

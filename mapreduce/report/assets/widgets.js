@@ -33,6 +33,12 @@ function duration(seconds) {
   return `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
 }
 
+/** An estimate of a duration, no more exact than it is. */
+function roughly(seconds) {
+  if (seconds < 57.5) return `≈ ${seconds < 15 ? Math.max(1, Math.round(seconds)) : 5 * Math.round(seconds / 5)} s`;
+  return seconds < 5400 ? `≈ ${Math.round(seconds / 60)} min` : `≈ ${(seconds / 3600).toFixed(1)} h`;
+}
+
 /** A moment in the viewer's time zone; `cut` selects from "2026-01-31 12:00:00.000". */
 function moment(at_s, ...cut) {
   if (!at_s) return NONE;

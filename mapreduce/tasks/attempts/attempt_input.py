@@ -74,7 +74,7 @@ class AttemptInput:
         self._keys: list[Any] = []
         self._bytes_read = 0
         self._told_at = time.monotonic()
-        self._records_read = 0
+        self._records_read = self._batch_records = 0
         self._meter = Meter()
 
     @property
@@ -125,7 +125,8 @@ class AttemptInput:
 
     def _counted(self, records: Any) -> Any:
         """Count what goes to the mapper; a block of text or bytes is one record."""
-        self._records_read += 1 if isinstance(records, str | bytes) else len(records)
+        self._batch_records = 1 if isinstance(records, str | bytes) else len(records)
+        self._records_read += self._batch_records
         return records
 
     def _entered(self, batches: Iterator[Batch]) -> Iterator[Iterator[Any]]:

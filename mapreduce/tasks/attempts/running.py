@@ -14,10 +14,12 @@ from mapreduce.instances import InstanceCall, enter_step, is_mapper_class
 from mapreduce.job import Job, batch_kind
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.attempts.task_errors import describe
+from mapreduce.tasks.attempts.watching import AttemptWatch
 from mapreduce.tasks.orders import Order, ReduceOrder, StepSetup, TaskProgress, pack_report
 from mapreduce.tasks.ranges.reducing import Cores
 from mapreduce.tasks.starting.process import use_memory_reserve
 from mapreduce.tasks.task_files import SharedRuns, stay_one
+from mapreduce.traces.sampler import sampler
 
 __all__ = ["run_order"]
 
@@ -32,6 +34,7 @@ def run_order(
     ask_lock: Callable[[str], AbstractContextManager[int]] | None = None,
     on_error: Callable[[BaseException], None] | None = None,
     cores: Cores | None = None,
+    is_sampled: bool = False,
 ) -> bytes:
     """Run an order; gives the report, packed.
 
@@ -40,7 +43,13 @@ def run_order(
         shared: gives the file for small outputs of map tasks.
         tell, ask_lock, cores: as of `Attempt`.
         on_error: looks at what was raised, where the task has the user's terminal; it may raise it again.
+        is_sampled: `tell` also gets live figures and stacks, from another thread. That thread stays for the
+            next order, until `mapreduce.traces.sampler.stop_sampler`.
     """
+    watch = None
+    if is_sampled and (found := sampler()) is not None:
+        watch = AttemptWatch(found, order, tell)
+        tell = watch.tell
     attempt: Attempt | None = None
     first = None
     try:
@@ -57,6 +66,8 @@ def run_order(
 
             kind = attempt_class(job, setup.step)
         attempt = kind(job, setup, order, shared(), tell, ask_lock, cores)
+        if watch is not None:
+            watch.begin(attempt)
         with reading_split(None if isinstance(order, ReduceOrder) else order.split):
             done = attempt.run()
         if first is not None:
@@ -72,6 +83,9 @@ def run_order(
         if attempt is not None:
             report.measures = attempt.measures()
         return pack_report(report)
+    finally:
+        if watch is not None:
+            watch.end()
 
 
 def _with_instance(job: Job, name: str) -> Job:

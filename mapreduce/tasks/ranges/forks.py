@@ -34,6 +34,7 @@ from mapreduce.tasks.orders import STACK_SIGNAL
 from mapreduce.tasks.ranges.guards import CHANGED_STATE, FAILED, REASONS, Guards
 from mapreduce.tasks.ranges.reducing import Ranges
 from mapreduce.tasks.ranges.state import State
+from mapreduce.traces.sampler import add_from_copy, sample_copy
 from mapreduce.values.columns import pack_column, unpack_column
 
 __all__ = ["RangeFork"]
@@ -106,6 +107,7 @@ class RangeFork:
             while not isinstance(record := _read(file), dict):
                 yield record if isinstance(record, list) else _from_columns(*record)
         task.counters.update(record["counters"])
+        add_from_copy(record["stacks"])
         if record["status"] is not None:
             task.status(record["status"])
 
@@ -146,10 +148,12 @@ class RangeFork:
             os.dup2(printed, 1)
             os.dup2(printed, 2)
             with open(self._pairs_path, "wb") as file:
+                stacks = sample_copy()
                 guards = Guards()
                 for chunk in ranges.reduce(self._start, self.stop):
                     _write(file, _packed(chunk))
-                _write(file, pickle.dumps({"counters": guards.counted(), "status": guards.status}))
+                last = {"counters": guards.counted(), "status": guards.status, "stacks": stacks()}
+                _write(file, pickle.dumps(last))
             flush_streams()
             code = 0 if state.is_unchanged() else CHANGED_STATE
         finally:

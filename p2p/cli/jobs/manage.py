@@ -66,11 +66,11 @@ def status(job: str, watch: bool, format: str, **where_to: Any) -> int:
     Any peer can answer. JOB may also be one that 'ringreduce history' lists.
     """
     from mapreduce.traces import local_history
-    from p2p.cli.jobs.status import show_status, snapshots
+    from p2p.cli.jobs.status import local_snapshots, show_status, snapshots
     from p2p.cli.jobs.traces import trace_client
 
     if (trace := local_history.find(job)) is not None:
-        return show_status(iter([(None, trace)]), format, watch=watch)
+        return show_status(local_snapshots(trace, watch=watch), format, watch=watch)
     with trace_client(**where_to) as client:
         return show_status(snapshots(client, client.find(job), watch=watch), format, watch=watch)
 

@@ -16,7 +16,10 @@ import click
 from msgspec import to_builtins
 
 from mapreduce.protocol.changes import ROUTINE_KINDS
+from mapreduce.report.progress import TASKS_SHOWN, RunningTask, left_text, task_line
 from mapreduce.system.plain_text import plain, size_text
+from mapreduce.traces import local_history
+from mapreduce.traces.live import Live
 from mapreduce.traces.trace import JobTrace, StageTrace, TraceEvent
 from p2p.reasons import Condition
 
@@ -24,7 +27,7 @@ if TYPE_CHECKING:
     from p2p.client.traces import TraceClient
     from p2p.messages.jobs import JobView
 
-__all__ = ["seconds_text", "show_status", "snapshots"]
+__all__ = ["local_snapshots", "seconds_text", "show_status", "snapshots"]
 
 Snapshot = tuple["JobView | None", JobTrace]
 
@@ -50,6 +53,16 @@ def snapshots(client: TraceClient, job: str, *, watch: bool) -> Iterator[Snapsho
         if not watch or view is None or view.state.is_final:
             return
         time.sleep(WATCH_INTERVAL_S)
+
+
+def local_snapshots(trace: JobTrace | None, *, watch: bool) -> Iterator[Snapshot]:
+    """As `snapshots`, for an embedded run; a run that was killed ends when its snapshot expires."""
+    while trace is not None:
+        yield None, trace
+        if not watch or trace.summary.ended_at_s is not None:
+            return
+        time.sleep(WATCH_INTERVAL_S)
+        trace = local_history.find(trace.summary.job_id)
 
 
 def show_status(states: Iterator[Snapshot], format: str, *, watch: bool) -> int:
@@ -101,6 +114,8 @@ def _fields(view: JobView | None, trace: JobTrace) -> dict[str, Any]:
         "condition": (view.condition if view else Condition.NONE).value,
         "waiting_for": view.waiting_for if view else "",
         "task_status": view.task_status if view else "",
+        "share_done": trace.share_done,
+        "left_s": trace.left_s,
         "is_fresh": view.is_fresh if view else True,
         "failure": failure,
         "born": job.started_at_s,
@@ -123,7 +138,9 @@ def _leader(view: JobView | None, trace: JobTrace) -> str:
 def _lines(view: JobView | None, trace: JobTrace, *, watch: bool) -> Iterator[str]:
     job = trace.summary
     yield f"job      {job.job_id}  {job.name}"
-    if view is None:
+    if view is None and job.ended_at_s is None:
+        yield f"state    {job.state}  (on this machine, for {seconds_text(job.wall_s)})"
+    elif view is None:
         yield f"state    {job.state}  (from the history; it took {seconds_text(job.wall_s)})"
     elif view.condition is Condition.QUEUED:
         yield f"state    {Condition.QUEUED.value}"
@@ -137,8 +154,13 @@ def _lines(view: JobView | None, trace: JobTrace, *, watch: bool) -> Iterator[st
             yield f"waits    {view.waiting_for}"
         if view.task_status:
             yield f"task     {view.task_status}"
+    if trace.share_done is not None:
+        yield f"done     {trace.share_done:.0%}" + (
+            "" if trace.left_s is None else f", {left_text(trace.left_s)}"
+        )
     for stage in trace.stages:
         yield from _stage_lines(stage)
+    yield from _running_lines(trace)
     for name, count in trace.counters.items():
         yield f"counter  {name} = {count:,}"
     if view is not None and view.failure is not None:
@@ -149,6 +171,21 @@ def _lines(view: JobView | None, trace: JobTrace, *, watch: bool) -> Iterator[st
     for event in _events(trace, watch=watch):
         stamp = time.strftime("%H:%M:%S", time.localtime(event.at_s))
         yield f"event    {stamp} {event.kind}: {event.peer} {event.text}"
+
+
+def _running_lines(trace: JobTrace) -> Iterator[str]:
+    running = [one for one in trace.attempts if one.share_done is not None]
+    for one in sorted(running, key=lambda one: -one.duration_s)[:TASKS_SHOWN]:
+        live = Live(
+            input=one.input,
+            records=one.records_in,
+            share_done=one.share_done or 0.0,
+            memory_bytes=one.memory_bytes,
+            memory_limit_bytes=one.memory_limit_bytes,
+            cpu_share=one.cpu_share or 0.0,
+            status=one.status,
+        )
+        yield f"running  {task_line(RunningTask(one.task, one.peer, live))}"
 
 
 def _events(trace: JobTrace, *, watch: bool) -> Sequence[TraceEvent]:

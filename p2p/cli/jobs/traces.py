@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -27,8 +28,9 @@ __all__ = ["find_trace", "history", "tasks", "trace_client"]
 SLOWEST = 10
 _TASK_COLUMNS = (
     *("step", "task", "attempt", "peer", "state", "start", "time"),
-    *("records_in", "records_out", "bytes_in", "bytes_out", "memory"),
+    *("records_in", "records_out", "bytes_in", "bytes_out", "memory", "cpu"),
 )
+_IF_ANY = ("done", "input", "status", "failure")
 _JOB_COLUMNS = ("id", "name", "state", "engine", "ended", "time", "input", "tasks", "failed", "takeovers")
 
 
@@ -84,9 +86,10 @@ class _TasksCommand(Command):
     help=f"Only the N slowest attempts, the slowest first.  [default N: {SLOWEST}]",
 )
 @click.option("--failed", is_flag=True, help="Only attempts that failed or were lost with their peer.")
+@click.option("--running", is_flag=True, help="Only attempts that run now.")
 @peer_options
-def tasks(job: str, slowest: int | None, failed: bool, format: str, **where_to: Any) -> None:
-    """List every attempt of JOB with its peer, times, sizes and failure.
+def tasks(job: str, slowest: int | None, failed: bool, running: bool, format: str, **where_to: Any) -> None:
+    """List every attempt of JOB with its peer, times, input, sizes and failure, and how far running ones are.
 
     JOB is an id or id prefix from 'ringreduce jobs' or 'ringreduce history'.
     """
@@ -94,13 +97,14 @@ def tasks(job: str, slowest: int | None, failed: bool, format: str, **where_to: 
 
     trace = find_trace(job, **where_to)
     attempts = [one for one in trace.attempts if not failed or one.state in ("failed", "lost")]
+    attempts = [one for one in attempts if not running or one.state == "running"]
     if slowest is not None:
         attempts = sorted(attempts, key=lambda one: -one.duration_s)[:slowest]
     if format == "json":
         print_json(to_builtins(attempts))
     else:
-        columns = (*_TASK_COLUMNS, "failure") if any(one.failure for one in attempts) else _TASK_COLUMNS
-        print_table([_task_row(one, trace.summary) for one in attempts], columns)
+        rows = [_task_row(one, trace.summary) for one in attempts]
+        print_table(rows, (*_TASK_COLUMNS, *(name for name in _IF_ANY if any(row[name] for row in rows))))
     if not trace.is_complete:
         click.echo("warning: some attempts are missing: too many, or their records were lost", err=True)
 
@@ -112,8 +116,8 @@ def tasks(job: str, slowest: int | None, failed: bool, format: str, **where_to: 
 def history(local: bool, last: int | None, format: str, **where_to: Any) -> None:
     """List finished jobs, newest first, even after their results have expired.
 
-    With --peer, list the jobs of that swarm. Without it, list your runs on this machine, and the jobs of the
-    default swarm if it answers.
+    With --peer, list the jobs of that swarm. Without it, list your runs on this machine, running ones
+    included, and the jobs of the default swarm if it answers.
     """
     from msgspec import to_builtins
 
@@ -123,7 +127,7 @@ def history(local: bool, last: int | None, format: str, **where_to: Any) -> None
     is_swarm_only = _peer_source() is ParameterSource.COMMANDLINE
     if local and is_swarm_only:
         raise UsageError("--local and --peer exclude each other")
-    jobs = [] if is_swarm_only else local_history.summaries()
+    jobs = [] if is_swarm_only else [*local_history.running(), *local_history.summaries()]
     if not local:
         try:
             with trace_client(**where_to) as client:
@@ -135,7 +139,7 @@ def history(local: bool, last: int | None, format: str, **where_to: Any) -> None
                 raise
             if _peer_source() is not ParameterSource.DEFAULT:
                 click.echo(f"warning: only runs on this machine are listed: {error}", err=True)
-    jobs = sorted(jobs, key=lambda one: -(one.ended_at_s or 0.0))[:last]
+    jobs = sorted(jobs, key=lambda one: -(one.ended_at_s or inf))[:last]
     if format == "json":
         print_json([{"id": row.pop("job_id"), **row} for row in to_builtins(jobs)])
     else:
@@ -158,7 +162,13 @@ def _task_row(one: AttemptRecord, job: JobSummary) -> dict[str, Any]:
         row.update(records_in=f"{one.records_in:,}", records_out=f"{one.records_out:,}")
         row.update(bytes_in=size_text(one.bytes_in), bytes_out=size_text(one.bytes_out))
         row.update(memory=size_text(one.peak_memory_bytes))
-    return {**row, "failure": one.failure or ""}
+    if one.share_done is not None:  # it runs
+        row.update(records_in=f"{one.records_in:,}", bytes_in=size_text(one.bytes_in))
+        row.update(memory=f"{size_text(one.memory_bytes)} of {size_text(one.memory_limit_bytes)}")
+    if one.cpu_share is not None:
+        row.update(cpu=f"{one.cpu_share:.0%}")
+    done = "" if one.share_done is None else f"{one.share_done:.0%}"
+    return {**row, "done": done, "input": one.input, "status": one.status, "failure": one.failure or ""}
 
 
 def _job_row(job: JobSummary) -> dict[str, Any]:
@@ -170,7 +180,9 @@ def _job_row(job: JobSummary) -> dict[str, Any]:
         "name": job.name,
         "state": job.state,
         "engine": job.engine,
-        "ended": time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(job.ended_at_s)),
+        "ended": time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(job.ended_at_s))
+        if job.ended_at_s
+        else "-",
         "time": seconds_text(job.wall_s),
         "input": size_text(job.input_bytes),
         "tasks": job.map_tasks + job.reduce_tasks,

@@ -88,6 +88,9 @@ function ringPage({ ring, jobs = [], peers = {}, files }) {
         numeric("Owns", "share", percent),
         numeric("Slots", "slots"),
         numeric("Tasks", "tasks", ifKnown(count)),
+        numeric("CPU", "cpu_permille", ifKnown((permille) => cpuShare(permille / 1000))),
+        numeric("Memory", "memory_bytes", (total, { memory_free_bytes: free }) =>
+          total == null ? NONE : [`${bytes(free)} free`, h("p.muted", `of ${bytes(total)}`)]),
         numeric("Stored", "stored_bytes", ifKnown(bytes)),
         column("Version", "version"),
       ], members, { key: "id", pageSize: 12 })),

@@ -195,3 +195,16 @@ def test_commands_find_an_embedded_run_without_any_peer() -> None:
     assert len(json.loads(output("tasks", "--slowest", row["id"], "--format", "json"))) == 2
     assert len(json.loads(output("tasks", row["id"], "--slowest", "1", "--format", "json"))) == 1
     assert json.loads(output("tasks", row["id"], "--failed", "--format", "json")) == []
+
+
+def test_a_job_that_fails_before_its_reduce_stage_has_no_skew(tmp_path: Path) -> None:
+    def pairs(line: str) -> Any:
+        yield from [("one key", int(line))] * 200
+
+    (tmp_path / "numbers").write_text("1\n" * 1_000 + "x\n")
+    traces: list[JobTrace] = []
+    with pytest.raises(JobError):
+        Job(pairs, reducer).run(
+            [tmp_path / "numbers"], split_bytes=1_024, inline=True, on_trace=traces.append
+        )
+    assert (traces[0].stages[0].heavy_keys[0].key, traces[0].stages[0].skew) == ("'one key'", None)

@@ -1,0 +1,115 @@
+"""Reports the figures and stacks of a running attempt, from the sampler's thread.
+
+Counting each record would slow the task.  So the figures are read from what the attempt keeps anyway: how
+many records it has given out, and how much is left of the iterator over the current batch.
+
+Shell: reads clocks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from operator import length_hint
+from time import monotonic, process_time
+
+from mapreduce.context import task as context
+from mapreduce.tasks.attempts.attempt_input import AttemptInput
+from mapreduce.tasks.orders import Order, ReduceOrder, TaskProgress
+from mapreduce.traces.live import Live
+from mapreduce.traces.sampler import Sampler
+
+__all__ = ["AttemptWatch"]
+
+PATIENCE = 2.0  # times the longest pause between two advances
+MAX_SHARE = 0.99  # the size of a compressed input is an estimate, and the output is still to be written
+
+
+class AttemptWatch:
+    """Watches one attempt, which must send its progress through `tell`."""
+
+    def __init__(self, sampler: Sampler, order: Order, tell: Callable[[TaskProgress], None]) -> None:
+        self._sampler, self._order, self._tell = sampler, order, tell
+        self._began = self._last = monotonic(), process_time()
+        self._status = ""
+        self._records = self._bytes_read = self._advances = 0
+        self._seen: object = None
+        self._seen_at, self._longest_pause_s = self._began[0], 0.0
+
+    def begin(self, attempt: AttemptInput) -> None:
+        """Sample from now on."""
+        self._sampler.begin(lambda: self.report(attempt))
+
+    def end(self) -> None:
+        """Send the last samples."""
+        if stacks := self._sampler.end():
+            self.tell(TaskProgress(self._order.task, self._order.attempt, stacks=stacks))
+
+    def tell(self, progress: TaskProgress) -> None:
+        """Send progress, which never goes back."""
+        if progress.status is not None:
+            self._status = progress.status
+        progress.bytes_read = self._bytes_read = max(self._bytes_read, progress.bytes_read)
+        self._tell(progress)
+
+    def report(self, attempt: AttemptInput) -> None:
+        """Send the attempt's figures, and the stacks that were sampled since the last report."""
+        order = self._order
+        if isinstance(order, ReduceOrder):
+            size_bytes = sum(run.length for run in order.runs)
+            records, bytes_read = _reduced(attempt, order, size_bytes)
+        else:
+            size_bytes = order.split.size_bytes
+            records, bytes_read = _mapped(attempt)
+        self._records, bytes_read = max(self._records, records), max(self._bytes_read, bytes_read)
+        left = length_hint(attempt._inside or ())
+        seen = records, bytes_read, left, attempt._done.records_out, self._status, dict(context.counters)
+        (then, cpu_then_s), self._last = self._last, (monotonic(), process_time())
+        now, cpu_s = self._last
+        self._note(seen, now)
+        live = Live(
+            input=context.input_path,
+            records=self._records,
+            bytes_read=bytes_read,
+            share_done=min(MAX_SHARE, bytes_read / size_bytes) if size_bytes > 0 else 0.0,
+            memory_bytes=self._sampler.resident_bytes(),
+            memory_limit_bytes=attempt._setup.memory_bytes,
+            cpu_share=round((cpu_s - cpu_then_s) / max(now - then, 1e-3), 3),
+            cpu_s=cpu_s - self._began[1],
+            running_s=now - self._began[0],
+            status=self._status,
+            advances=self._advances,
+        )
+        stacks = self._sampler.stacks.take()
+        self.tell(TaskProgress(order.task, order.attempt, bytes_read, live=live.packed(), stacks=stacks))
+
+    def _note(self, seen: object, now: float) -> None:
+        """Count an advance. A task whose records take a minute each is not stuck between two of them."""
+        if seen != self._seen:
+            if self._seen is not None:
+                self._longest_pause_s = max(self._longest_pause_s, now - self._seen_at)
+            self._seen, self._seen_at = seen, now
+        self._advances += now - self._seen_at <= PATIENCE * self._longest_pause_s
+
+
+def _mapped(attempt: AttemptInput) -> tuple[int, int]:
+    """Return the records and bytes that the mapper has taken."""
+    batch, inside, records = attempt._batch, attempt._inside, attempt._records_read
+    if batch is not None and inside is not None:
+        left = length_hint(inside)
+        finished = 1 - (left + 1) / max(1, attempt._batch_records)
+        return records - left, attempt._bytes_read + int(batch.size_bytes * max(0.0, finished))
+    if batch is not None and attempt._step.skip_limit:
+        return records + attempt._index + 1, attempt._bytes_read
+    # While a combiner runs, the mapper's place in its batch is not known.
+    return (records if inside is None else 0), attempt._bytes_read
+
+
+def _reduced(attempt: AttemptInput, order: ReduceOrder, size_bytes: int) -> tuple[int, int]:
+    """Return the keys that the reducer has taken, and the bytes that they stand for."""
+    keys = attempt._done.records_in
+    if not attempt._meter.has_read_input:  # it is streamed, and the number of keys is known only at most
+        return keys, size_bytes * keys // max(1, sum(run.keys for run in order.runs))
+    if attempt._bytes_read or attempt._inside is None or len(attempt._keys) < keys:  # reduced in ranges
+        return round(keys * attempt._bytes_read / max(1, size_bytes)), attempt._bytes_read
+    taken = keys - length_hint(attempt._inside)
+    return taken, size_bytes * max(0, taken - 1) // max(1, keys)

@@ -1,0 +1,117 @@
+"""The figures of a running attempt, and how far a whole job is."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+import msgpack
+
+__all__ = ["MAX_TEXT_CHARS", "Live", "Outlook", "input_name", "outlook", "stage_share", "unpack_live"]
+
+MAX_TEXT_CHARS: Final = 256
+# What stages usually take, relative to each other.
+STAGE_WEIGHTS: Final = {"sample": 0.05, "map": 1.0, "reduce": 0.2}
+LEAST_ELAPSED_S: Final = 2.0
+LEAST_SHARE: Final = 0.01
+LEAST_TASK_SHARE: Final = 0.1  # before that, a task's pace is mostly its setup
+
+
+class Live(NamedTuple):
+    """What a running attempt reports about twice a second.  New fields go last.
+
+    Attributes:
+        input: the file that it reads now; "" in a reduce task.
+        records: given to the mapper so far; keys in a reduce task.
+        share_done: of its input, 0 to 1.
+        memory_bytes: resident now.
+        cpu_share: processor time per second since its last report; 1 is a whole core.
+        status: the last text that it gave to `task.status`.
+        advances: grows while it takes records, yields pairs, counts, or changes its status at its usual pace.
+    """
+
+    input: str = ""
+    records: int = 0
+    bytes_read: int = 0
+    share_done: float = 0.0
+    memory_bytes: int = 0
+    memory_limit_bytes: int = 0
+    cpu_share: float = 0.0
+    cpu_s: float = 0.0
+    running_s: float = 0.0
+    status: str = ""
+    advances: int = 0
+
+    def packed(self) -> bytes:
+        """Return it as bytes, which peers pass on."""
+        short = self._replace(input=input_name(self.input), status=self.status[:MAX_TEXT_CHARS])
+        packed: bytes = msgpack.packb(short, unicode_errors="backslashreplace")
+        return packed
+
+
+def unpack_live(data: bytes) -> Live | None:
+    """Decode what `Live.packed` made; None for other bytes."""
+    try:
+        live = Live(*msgpack.unpackb(data)[: len(Live._fields)])
+    except (ValueError, TypeError, LookupError):
+        return None
+    is_typed = list(map(type, live)) == list(map(type, Live()))
+    return live if is_typed and all(isinstance(one, str) or 0 <= one < 2**63 for one in live) else None
+
+
+def input_name(name: str) -> str:
+    """Return an input's name as traces keep it: short, and without a URL's password and query."""
+    scheme, slashes, rest = name.partition("://")
+    if slashes:
+        host, slash, path = rest.partition("?")[0].partition("/")
+        name = scheme + slashes + host.rpartition("@")[2] + slash + path
+    return name if len(name) <= MAX_TEXT_CHARS else "…" + name[1 - MAX_TEXT_CHARS :]
+
+
+class Outlook(NamedTuple):
+    """How far a job is over all its stages: a share from 0 to 1, and the seconds left if they can be told."""
+
+    share_done: float
+    left_s: float | None
+
+
+def stage_share(done: int, tasks: int, running: Iterable[tuple[int, float]]) -> float:
+    """Return how much of a stage is done; `running` has a task and its share for each running attempt."""
+    furthest = dict(sorted(running))  # a task may have a backup attempt
+    return min(1.0, (done + sum(furthest.values())) / tasks) if tasks > 0 else 0.0
+
+
+def outlook(
+    kinds: Sequence[str],
+    stage: int,
+    share: float,
+    stage_s: float,
+    job_s: float,
+    running: Iterable[tuple[int, float, float]] = (),
+) -> Outlook:
+    """Estimate the rest of a job: the running stage by its own pace, later ones by the stages so far.
+
+    Args:
+        kinds: of all stages.
+        stage: the index of the running one.
+        share: how much of that is done, 0 to 1.
+        stage_s, job_s: how long it and the job have been running.
+        running: of each running attempt its task, its share, and how long it has run. The stage lasts at
+            least as long as its slowest task.
+    """
+    weights = [STAGE_WEIGHTS.get(kind, 1.0) for kind in kinds]
+    share = min(1.0, share)
+    done = (sum(weights[:stage]) + share * weights[stage]) / sum(weights)
+    if job_s < LEAST_ELAPSED_S:
+        return Outlook(done, None)
+    usual_s = (job_s - stage_s) * weights[stage] / sum(weights[:stage]) if stage else 0.0
+    if share >= LEAST_SHARE:
+        stage_left_s = stage_s * (1 - share) / share
+    elif stage_s < usual_s:
+        stage_left_s = usual_s - stage_s
+    else:
+        return Outlook(done, None)
+    paces = [(task, took_s * (1 - part) / part) for task, part, took_s in running if part >= LEAST_TASK_SHARE]
+    stage_left_s = max([stage_left_s, *dict(sorted(paces, reverse=True)).values()])  # a task's faster attempt
+    later_s = (job_s + stage_left_s) * sum(weights[stage + 1 :]) / sum(weights[: stage + 1])
+    return Outlook(done, stage_left_s + later_s)

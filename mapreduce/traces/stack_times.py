@@ -1,0 +1,113 @@
+"""Time by stack: what tasks sample, peers pass on, and journals keep.
+
+All of them hold a `StackTimes` and hand it on in packed form, which has a size limit.  To fit, the lightest
+stacks lose their callers first, so that hot lines keep their time; then they lose their line too.  The time
+of each part is never lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+import msgpack
+
+__all__ = ["MAX_PACKED_BYTES", "PARTS", "Frame", "Stack", "StackTimes", "hot_frame"]
+
+PARTS: Final = ("user", "reading", "shuffle", "writing", "other")
+MAX_PACKED_BYTES: Final = 32 << 10
+MAX_STACKS: Final = 2_000
+MAX_FRAMES: Final = 64
+MAX_S: Final = 1e12
+
+Frame = tuple[str, int, str, bool]
+"""File, line, function, and whether that is the user's own code rather than a library."""
+Stack = tuple[str, tuple[Frame, ...]]
+"""One of `PARTS`, and for "user" the frames, outermost first."""
+_Times = dict[Stack, list[float]]
+
+
+def hot_frame(frames: tuple[Frame, ...]) -> Frame | None:
+    """Return the user's innermost frame."""
+    return next((frame for frame in reversed(frames) if frame[3]), None)
+
+
+class StackTimes:
+    """Seconds by stack, for at most `max_stacks` stacks.
+
+    Attributes:
+        times: for each stack [seconds of computing, seconds of waiting].
+    """
+
+    def __init__(self, max_stacks: float = MAX_STACKS) -> None:
+        self.times: _Times = {}
+        self._max_stacks = max_stacks
+
+    def add(self, stack: Stack, busy_s: float, waiting_s: float) -> None:
+        """Add time to a stack."""
+        _add(self.times, stack, (busy_s, waiting_s))
+        if len(self.times) > self._max_stacks:
+            self.times = _folded(self.times, len(self.times) // 4)
+
+    def add_packed(self, data: bytes, rename: Callable[[str], str] = str) -> None:
+        """Add what `take` returned, with other names for files.  Other bytes add nothing."""
+        try:
+            table, rows, *_ = msgpack.unpackb(data)
+            frames = [(rename(str(row[0])), int(row[1]) % 2**31, str(row[2]), bool(row[3])) for row in table]
+            found = [
+                ((PARTS[part], tuple(frames[at] for at in stack[:MAX_FRAMES])), busy / 1000, waiting / 1000)
+                for part, stack, busy, waiting, *_ in rows
+            ]
+        except (ValueError, TypeError, LookupError, OverflowError):
+            return
+        for stack, busy_s, waiting_s in found:
+            if 0 <= busy_s < MAX_S and 0 <= waiting_s < MAX_S:
+                self.add(stack, busy_s, waiting_s)
+
+    def take(self, max_bytes: float = MAX_PACKED_BYTES) -> bytes:
+        """Return all times packed, and forget them; b"" if there are none.  The parts alone always fit."""
+        times, self.times = self.times, {}
+        if not times:
+            return b""
+        kept = len(times)
+        while len(packed := _packed(times)) > max_bytes and kept:
+            kept //= 2
+            times = _folded(times, kept)
+        return packed
+
+
+def _add(times: _Times, stack: Stack, more: Iterable[float]) -> None:
+    times[stack] = [a + b for a, b in zip(times.get(stack, (0.0, 0.0)), more, strict=True)]
+
+
+def _folded(times: _Times, kept: int) -> _Times:
+    """Keep half so many stacks whole, and of the others so many lines."""
+    whole: _Times = {}
+    lines: _Times = {}
+    for rank, (stack, seconds) in enumerate(_heaviest_first(times)):
+        if rank < kept // 2:
+            whole[stack] = seconds
+        else:
+            frame = hot_frame(stack[1])
+            _add(lines, (stack[0], (frame,) if frame else ()), seconds)
+    for rank, (stack, seconds) in enumerate(_heaviest_first(lines)):
+        _add(whole, stack if rank < kept else (stack[0], ()), seconds)
+    return whole
+
+
+def _heaviest_first(times: _Times) -> list[tuple[Stack, list[float]]]:
+    return sorted(times.items(), key=lambda item: -sum(item[1]))
+
+
+def _packed(times: _Times) -> bytes:
+    numbers: dict[Frame, int] = {}
+    rows = [
+        (
+            PARTS.index(part),
+            [numbers.setdefault(frame, len(numbers)) for frame in frames],
+            *(round(1000 * one) for one in seconds),
+        )
+        for (part, frames), seconds in times.items()
+    ]
+    packed: bytes = msgpack.packb((list(numbers), rows), unicode_errors="backslashreplace")
+    return packed

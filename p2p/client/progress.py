@@ -1,0 +1,38 @@
+"""A job's progress, from a view of it."""
+
+from __future__ import annotations
+
+from mapreduce.plan import task_name
+from mapreduce.report.progress import Progress, RunningTask
+from mapreduce.traces.live import outlook, stage_share, unpack_live
+from p2p.messages.jobs import JobView
+
+__all__ = ["progress_of"]
+
+
+def progress_of(view: JobView, number: int) -> Progress:
+    """Return how far a job is whose running stage has this index."""
+    stage = view.stages[number]
+    kind, _, step = stage.name.partition(" ")
+    lives = [(one, live) for one in view.running if (live := unpack_live(one.live))]
+    share = stage_share(stage.done, stage.total, [(one.task, live.share_done) for one, live in lives])
+    job_s = max(0.0, view.age_s)
+    running = [(one.task, live.share_done, live.running_s) for one, live in lives]
+    # A stage's event enters the record with its first commit, and each new leader repeats it.
+    named = f"{kind} of step {step!r}:"
+    starts = [one.at_s for one in view.events if one.kind == "stage" and one.text.startswith(named)]
+    stage_s = view.born_at_s + job_s - min(starts) if starts else max([0.0, *(one[2] for one in running)])
+    kinds = [one.name.partition(" ")[0] for one in view.stages]
+    job = outlook(kinds, number, share, min(job_s, max(0.0, stage_s)), job_s, running)
+    return Progress(
+        stage=kind,
+        step=step,
+        done=stage.done,
+        total=max(stage.total, 0),
+        status=view.task_status,
+        stage_number=number + 1,
+        stages=len(view.stages),
+        job_fraction=job.share_done,
+        left_s=job.left_s,
+        tasks=tuple(RunningTask(task_name(kind, one.task), one.peer, live) for one, live in lives),
+    )
