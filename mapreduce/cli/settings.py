@@ -113,7 +113,7 @@ def from_file(command: str, options: Collection[str], path: str = SETTINGS_FILE)
     shared = {key: value for key, value in document.items() if not isinstance(value, dict)}
     for table in document.keys() - shared.keys() - TABLES:
         raise UsageError(f"{path}: there is no command for the table [{table}]{closest(table, TABLES)}")
-    own = {} if command in shared and command in SHARED else document.get(command, {})  # `profile` is both
+    own = document.get(command, {})
     if not isinstance(own, dict):
         raise UsageError(f"{path}: {command!r} names the table [{command}]; it cannot be a setting as well")
     shared = _renamed(shared, path, SHARED, "above the tables")

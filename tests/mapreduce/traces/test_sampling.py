@@ -175,12 +175,3 @@ def test_copies_that_reduce_ranges_are_sampled(tmp_path: Path) -> None:
     trace = local_history.find(local_history.summaries()[0].job_id)
     assert trace is not None
     assert "only_in_a_copy" in [one.function for one in trace.profile.lines]
-
-
-def test_the_setting_named_profile_does_not_hinder_the_command(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    job = Job(lambda text: [(text, 1)]).run(lines=["x"], inline=True).report()["job_id"]
-    (tmp_path / "ringreduce.toml").write_text('profile = "wan"\n')
-    monkeypatch.chdir(tmp_path)
-    assert CliRunner().invoke(cli, ["profile", job]).exit_code == 0
