@@ -222,9 +222,9 @@ class Job:
         steps: instead of the above: {name: Step}; exactly one step is read by no other and is the end.
         name: names the job in messages; also its step, if it has only letters, digits, '_', '-' and '.'.
         params: defaults of the parameters that user code finds in `task.params`.
-        side_files: files that travel with the job: {name: path}, or paths known by their last component, or
-            one path. Relative ones are looked up beside the file that makes the job, then in the current
-            directory.
+        side_files: files or directories that travel with the job: {name: path}, or paths known by their last
+            component, or one path. Relative ones are looked up beside the file that makes the job, then in
+            the current directory. On a swarm a path may be `ring:NAME`.
         max_attempts: how often a task is tried before the job fails.
         task_timeout_s: an attempt that runs longer is ended and counts as failed; None for no limit.
         max_runtime_s: a job that runs longer is ended and has failed; None for no limit. On a swarm, waiting
@@ -298,7 +298,7 @@ class Job:
             raise JobDefinitionError("a job has either functions of its own or steps=, not both")
         if not isinstance(side_files, Mapping):
             paths = list(map(str, side_files))
-            side_files = {path.rsplit("/", 1)[-1]: path for path in paths}
+            side_files = {path.removeprefix("ring:").rstrip("/").rsplit("/", 1)[-1]: path for path in paths}
             if len(side_files) < len(set(paths)):
                 raise JobDefinitionError(
                     f"side_files={paths!r}: two have one name; give names, as in {{'old': …, 'new': …}}"

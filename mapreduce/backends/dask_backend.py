@@ -8,9 +8,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import sysconfig
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import CancelledError, Future
-from typing import Any
+from copy import copy
+from typing import Any, Self
 
 from distributed import Client
 
@@ -27,6 +28,7 @@ class DaskBackend:
     """
 
     name = "Dask"
+    _needs: Mapping[str, int] | None = None
 
     def __init__(self, target: Any) -> None:
         self._owns_client = not isinstance(target, Client)
@@ -40,9 +42,19 @@ class DaskBackend:
         """Return the number of threads of each worker."""
         return dict(self._client.nthreads())
 
+    def resources(self) -> list[Mapping[str, float]]:
+        """Return the resources that each worker was started with."""
+        return list(self._client.run(lambda dask_worker: dict(dask_worker.state.total_resources)).values())
+
+    def needing(self, resources: Mapping[str, int]) -> Self:
+        """Return a view of this connection whose tasks take these resources."""
+        view = copy(self)
+        view._needs = dict(resources)
+        return view
+
     def submit(self, label: str, function: Callable[..., Any], *arguments: Any) -> Future[Any]:
         """Submit a Dask task whose key is `label`."""
-        task = self._client.submit(function, *arguments, key=label, pure=False)
+        task = self._client.submit(function, *arguments, key=label, pure=False, resources=self._needs)
 
         # The futures of Dask's own executor never finish if fetching the result fails.
         async def result() -> Any:

@@ -39,13 +39,16 @@ from mapreduce.backends.backend import ClusterUnavailable, connect, resolve
 from mapreduce.backends.lock_use import refuse_locks
 from mapreduce.backends.merge_step import MergeStep
 from mapreduce.backends.messages import HEARTBEAT, Call, Manifest, Outcome, Status, status_name
+from mapreduce.backends.needs import backends_for_needs
 from mapreduce.backends.packages import stored_archives
-from mapreduce.backends.store import unique_name
+from mapreduce.backends.store import Store, unique_name
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError
 from mapreduce.inputs.names import is_url, one_line
 from mapreduce.inputs.planning import Source
 from mapreduce.job import Job
 from mapreduce.loading.code import Code
+from mapreduce.loading.side_directories import pack_directory
+from mapreduce.needs import MEMORY
 from mapreduce.outputs.publishing import Output
 from mapreduce.outputs.staging import StagedPart, Staging
 from mapreduce.plan import Split
@@ -148,6 +151,7 @@ class ClusterExecutor:
         self._step = self._setup = self._kind = self._call_to_stop = ""
         self._staging: Staging | None = None
         self._merges: MergeStep | None = None
+        self._needs: dict[str, int] = {}
         self._order_s = inf
         self._next_status_at = 0.0
         self._cores = 0
@@ -183,6 +187,7 @@ class ClusterExecutor:
             resources.callback(self._clean_up, store.destroy)
             cores = preparation.await_workers(backend, tell)
             inputs = preparation.local_inputs(sources)
+            self._needy_backends = backends_for_needs(self._job, backend)
             facts = preparation.check_workers(backend, store, inputs)
             self._cores = sum(cores.values())
             self._memory_bytes = self._memory_bytes or preparation.task_memory_bytes(facts, cores)
@@ -192,9 +197,7 @@ class ClusterExecutor:
                 code=files,
                 module_path=preparation.own_module_path(code),
                 directory=preparation.working_directory(),
-                side_files={
-                    name: (store.add_file(path), os.path.basename(path)) for name, path in side_files.items()
-                },
+                side_files={name: _stored(store, name, path, work_dir) for name, path in side_files.items()},
                 memory_bytes=self._memory_bytes,
                 task_timeout_s=self._job.task_timeout_s,
                 is_fresh=self._job.fresh,
@@ -213,7 +216,9 @@ class ClusterExecutor:
 
     def begin_step(self, setup: StepSetup) -> None:
         """Make all further orders belong to this step."""
-        setup = replace(setup, memory_bytes=self._memory_bytes, asks_for_locks=True)
+        self._needs = dict(setup.needs)
+        memory_bytes = max(self._memory_bytes, self._needs.get(MEMORY, 0))
+        setup = replace(setup, memory_bytes=memory_bytes, asks_for_locks=True)
         self._step, self._kind = setup.step, ""
         self._setup = self._store.add_blob(pickle.dumps(setup))
         if self._output is not None and setup.out_format is not None and not self._has_probed:
@@ -288,8 +293,10 @@ class ClusterExecutor:
             orders=orders,
             staging=self._staging if self._writes_output(orders[0]) else None,
             task_timeout_s=self._job.steps[self._step].task_timeout_s,
+            needs=self._needs,
         )
-        slot.future = calls.submit(self._backend, f"ringreduce-{self._kind}-{call.id}", "execute", call)
+        backend = self._needy_backends[self._step] if self._needs else self._backend
+        slot.future = calls.submit(backend, f"ringreduce-{self._kind}-{call.id}", "execute", call)
         slot.future.add_done_callback(lambda _: self._finished.put(slot))
 
     def _visible(self, split: Split) -> Split:
@@ -418,6 +425,15 @@ def _shifted(measures: bytes, offset_s: float) -> bytes:
     """Return an attempt's measures with its start on the driver's clock."""
     started_at, *others = MEASURES.unpack_from(measures)
     return MEASURES.pack(started_at + offset_s, *others) + measures[MEASURES.size :]
+
+
+def _stored(store: Store, name: str, path: str, work_dir: str) -> tuple[str, str]:
+    """Put a side file into the store; see `Manifest.side_files`."""
+    if not os.path.isdir(path):
+        return store.add_file(path), os.path.basename(path)
+    packed = os.path.join(work_dir, "side.tar")
+    pack_directory(name, path, packed)
+    return store.add_file(packed), os.path.basename(path) + "/"
 
 
 def _digest_of(path: str) -> bytes:

@@ -44,7 +44,7 @@ class Manifest:
     Attributes:
         module_path: the driver's own directories of modules, for workers that see them.
         directory: the driver's working directory, also for workers that see it.
-        side_files: {name: (path in the store, original file name)}.
+        side_files: {name: (path in the store, original file name)}; with a final "/", a packed directory.
         archives: of the job's packages: (platform, path in the store).
         inputs: the fingerprints of the local files that are read in place.
         checked_hosts: those that have compared them before the job.
@@ -81,6 +81,7 @@ class Call:
     orders: tuple[Order, ...]
     task_timeout_s: float | None = None
     staging: Staging | None = None
+    needs: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass(slots=True, kw_only=True)

@@ -9,11 +9,12 @@ import logging
 import signal
 import socket
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
+from copy import copy
 from importlib.util import find_spec
-from typing import Any
+from typing import Any, Self
 from urllib.parse import urlsplit
 
 import ray
@@ -22,6 +23,8 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 from mapreduce.backends.backend import CONNECT_TIMEOUT_S, ClusterUnavailable
 from mapreduce.errors import UsageError
 from mapreduce.inputs.names import one_line
+
+_OPTION_OF = {"CPU": "num_cpus", "GPU": "num_gpus", "memory": "memory"}
 
 
 class RayBackend:
@@ -39,16 +42,29 @@ class RayBackend:
             _connect(address)
         elif address is not None:
             raise UsageError("this process is connected to Ray already: use on='ray', or call ray.shutdown()")
+        self._options: dict[str, Any] = {"num_cpus": 1}
         self._call = ray.remote(lambda function, *arguments: function(*arguments))
 
     def cores(self) -> dict[str, int]:
         """Return the number of CPUs of each node."""
         return {name: int(node["Resources"]["CPU"]) for name, node in _nodes().items()}
 
+    def resources(self) -> list[Mapping[str, float]]:
+        """Return the resources of each node."""
+        return [node["Resources"] for node in _nodes().values()]
+
+    def needing(self, resources: Mapping[str, int]) -> Self:
+        """Return a view of this connection whose tasks take these resources."""
+        view = copy(self)
+        known = {_OPTION_OF[name]: count for name, count in resources.items() if name in _OPTION_OF}
+        others = {name: count for name, count in resources.items() if name not in _OPTION_OF}
+        view._options = {**self._options, **known, "resources": others}
+        return view
+
     def submit(self, label: str, function: Callable[..., Any], *arguments: Any) -> Future[Any]:
-        """Submit a Ray task that reserves one CPU."""
+        """Submit a Ray task that reserves one CPU, or its step's needs."""
         # Ray keeps metrics for each name, so the unique suffix is left out.
-        task = self._call.options(name=label.rpartition("-")[0], num_cpus=1)
+        task = self._call.options(name=label.rpartition("-")[0], **self._options)
         return _cancellable(task.remote(function, *arguments))
 
     def broadcast(self, function: Callable[..., Any], *arguments: Any) -> dict[str, Any]:

@@ -15,23 +15,28 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from operator import itemgetter
 from typing import Any
 
 from mapreduce.backends.messages import HEARTBEAT, Call, Manifest
+from mapreduce.backends.needs import own_devices
 from mapreduce.backends.packages import packages_on_worker
-from mapreduce.backends.store import UrlStore, open_store, unique_name
+from mapreduce.backends.store import Store, UrlStore, open_store, unique_name
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.inputs.names import shown
 from mapreduce.loading.code import Code
 from mapreduce.loading.pickles import opened
+from mapreduce.loading.side_directories import unpack_directory
+from mapreduce.needs import GPU, MEMORY
 from mapreduce.readers import bad_records
 from mapreduce.specs.bundling import unbundle
+from mapreduce.system.resources import DEVICES_VARIABLE
 from mapreduce.system.work_directory import WorkDirectory
+from mapreduce.tasks.child_process import Child
 from mapreduce.tasks.loads import Load, packed_code
 from mapreduce.tasks.pool import Executor
 
@@ -41,18 +46,27 @@ _sessions: dict[str, Session] = {}  # by the root of the store
 _lock = threading.Lock()
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Runner:
     """A child process and its directory, used by one call at a time.
 
     Attributes:
         setup: the digest of the step that `load` belongs to.
+        needs, devices, memory_bytes: that its child was started for.
     """
 
     pool: Executor
     directory: str
     setup: str = ""
     load: Load | None = None
+    needs: Mapping[str, int] = field(default_factory=dict)
+    devices: tuple[str, ...] = ()
+    memory_bytes: int = 0
+
+    def child(self) -> Child:
+        """Return its child, which is started if need be."""
+        variables = {DEVICES_VARIABLE: ",".join(self.devices)} if self.devices else None
+        return self.pool.idle_child() or self.pool.start(Child.start(self.memory_bytes, variables))
 
 
 @contextmanager
@@ -128,25 +142,24 @@ class Session:
             self._side_files = {}
             for name, (stored, file_name) in self.manifest.side_files.items():
                 self._side_files[name] = os.path.join(_new_directory(self._directory), file_name)
-                self.store.fetch(stored, self._side_files[name])
+                _fetch_side_file(self.store, stored, self._side_files[name])
             threading.Thread(target=self._watch_driver, name="ringreduce-session", daemon=True).start()
             self._resources = stack.pop_all()
 
     @contextmanager
-    def runner(self, setup: str, task_timeout_s: float | None = None) -> Iterator[Runner]:
-        """Borrow a runner for the step whose setup has this digest."""
-        try:
-            runner = self._idle.pop()
-        except IndexError:
-            runner = self._new_runner()
-        try:
-            if runner.setup != setup:
-                runner.setup, runner.load = setup, self._load(setup, runner.directory, task_timeout_s)
-            yield runner
-        except BaseException:
-            runner.pool.close()
-            raise
-        self._idle.append(runner)
+    def runner(self, call: Call) -> Iterator[Runner]:
+        """Borrow a runner for a call's step."""
+        with own_devices(call.needs.get(GPU, 0)) as devices:
+            runner = self._runner_for(call.needs, devices)
+            try:
+                if runner.setup != call.setup:
+                    runner.load = self._load(call.setup, runner.directory, call.task_timeout_s)
+                    runner.setup = call.setup
+                yield runner
+            except BaseException:
+                runner.pool.close()
+                raise
+            self._idle.append(runner)
 
     def with_original_paths(self, text: str) -> str:
         """Return a traceback with the job's files where the user has them."""
@@ -167,11 +180,22 @@ class Session:
                 while self._idle:
                     self._idle.pop().pool.close()
 
-    def _new_runner(self) -> Runner:
+    def _runner_for(self, needs: Mapping[str, int], devices: tuple[str, ...]) -> Runner:
+        """Take an idle runner that fits, or make one. Those of other needs may hold a model, and end."""
+        with _lock:
+            for stale in [one for one in self._idle if one.needs and one.needs != needs]:
+                self._idle.remove(stale)
+                stale.pool.close()
+            for runner in reversed(self._idle):
+                if (runner.needs, runner.devices) == (needs, devices):
+                    self._idle.remove(runner)
+                    return runner
         directory = _new_directory(self._directory)
         if self.manifest.lists_bad_records:
             os.mkdir(os.path.join(directory, bad_records.FOLDER))
-        return Runner(Executor(None, workers=1, memory_limit_bytes=self.manifest.memory_bytes), directory)
+        memory_bytes = max(self.manifest.memory_bytes, needs.get(MEMORY, 0))
+        pool = Executor(None, workers=1)
+        return Runner(pool, directory, needs=needs, devices=devices, memory_bytes=memory_bytes)
 
     def _load(self, digest: str, directory: str, task_timeout_s: float | None) -> Load:
         # A setup may hold objects of the user's classes, so only the child can open it and fill in the paths.
@@ -206,6 +230,17 @@ class _Deferred:
 
     def __reduce__(self) -> tuple[Any, ...]:
         return self.function, (self.argument,)
+
+
+def _fetch_side_file(store: Store, stored: str, target: str) -> None:
+    if not target.endswith("/"):
+        store.fetch(stored, target)
+        return
+    packed = target.rstrip("/") + ".tar"
+    store.fetch(stored, packed)
+    with open(packed, "rb") as file:
+        unpack_directory(file, target)
+    os.unlink(packed)
 
 
 def _packed(code: Code, directory: str) -> bytes:

@@ -89,7 +89,7 @@ def execute(call: Call) -> Outcome:
     worker = f"{socket.gethostname()}:{os.getpid()}"
     outcome = Outcome(status=Status(execution=unique_name(), worker=worker))
     try:
-        with session_for(call) as session, session.runner(call.setup, call.task_timeout_s) as runner:
+        with session_for(call) as session, session.runner(call) as runner:
             _Execution(call, session, runner, outcome).run()
     except (OSError, JobError) as error:
         failure = EnvironmentFailed(describe_os_error(error)) if isinstance(error, OSError) else error
@@ -151,7 +151,7 @@ class _Execution:
     def _run_in_child(self, order: Order) -> TaskDone | TaskError | ChildDied:
         pool, status = self._runner.pool, self._outcome.status
         list(pool.wait(0))  # notices a child that died while it was idle
-        child = pool.idle_child() or pool.start()
+        child = self._runner.child()
         pool.submit(child, order, self._runner.load)
         while not self._session.ended.is_set():
             for source, event in list(pool.wait(POLL_S)):

@@ -20,8 +20,8 @@ the job and keep its record: neither runs the job's code.
 The leader asks before every grant, backups included. If no living member may run an unfinished task, the job
 waits and `Eligibility.lacking` says for what. It continues when the view has such a member again.
 
-*Earlier releases* know no needs and no `peers`. A job that uses them is refused while such a peer is in the
-ring (`refusal`). One that joins later cannot read the job's spec (`p2p.messages.specs`), so it neither leads
+*Earlier releases* ignore all of `JobPlan.placement`. A job that uses it is refused while such a peer is in
+the ring. One that joins later cannot read the job's spec (`p2p.messages.specs`), so it neither leads
 the job nor claims its tasks, and a job rule keeps it from becoming a place.
 """
 
@@ -51,6 +51,7 @@ __all__ = [
     "MAX_HAS_CHARS",
     "STAGE_RULES",
     "Eligibility",
+    "earlier_releases",
     "has_meta",
     "left_out",
     "refusal",
@@ -114,13 +115,16 @@ def view_for_places(plan: JobPlan, view: View) -> View:
     return _without_weight(view, left_out(plan, view))
 
 
+def earlier_releases(plan: JobPlan, view: View) -> str:
+    """Name the members whose release would run a job wrongly; "" if there are none."""
+    earlier = {one.id: why for one in view.ring_members if (why := _lacks_placement(plan, one, view))}
+    return f"{plan.placement}, but {_reasons(earlier)}: upgrade or stop it" if earlier else ""
+
+
 def refusal(plan: JobPlan, view: View) -> str:
     """Say why a job is not accepted by the ring as it is now; "" if it is."""
-    earlier = {
-        one.id: "runs an earlier release" for one in view.ring_members if _lacks_placement(plan, one, view)
-    }
-    if earlier:
-        return f"{plan.placement}, but {_reasons(earlier)}: upgrade or stop it"
+    if text := earlier_releases(plan, view):
+        return text
     for stage in StageGraph(plan).stages:
         if stage.kind is StageKind.MAP and (text := Eligibility(plan, stage, view).lacking(lambda _: True)):
             advice = "; a peer declares what it has with --has" if plan.steps[stage.step].needs else ""

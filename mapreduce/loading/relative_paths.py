@@ -23,10 +23,10 @@ def beside(directory: str, paths: Mapping[str, str]) -> dict[str, str]:
         paths: by any name.
     """
     here = {name: os.path.join(os.path.abspath(directory), path) for name, path in paths.items()}
-    # A directory counts only where no file has the name, so that its refusal can say what it is.
+    # A directory counts only where no file has the name.
     return {
         name: here[name]
-        if os.path.isfile(here[name]) or (os.path.isdir(here[name]) and not os.path.exists(path))
+        if os.path.isfile(here[name]) or (os.path.isdir(here[name]) and not os.path.isfile(path))
         else path
         for name, path in paths.items()
     }
@@ -41,14 +41,13 @@ def beside_caller(paths: Mapping[str, str]) -> dict[str, str]:
 
 
 def side_file_paths(side_files: Mapping[str, str]) -> dict[str, str]:
-    """Return the absolute path of each side file, or raise `InputError` if one is no file."""
+    """Return the absolute path of each side file, or raise `InputError` if one is missing."""
     for name, path in side_files.items():
-        if os.path.isdir(path):
+        if path.startswith("ring:") and not os.path.lexists(path):
             raise InputError(
-                f"side file {name}: {path} is a directory, and only files travel with a job: name its files, "
-                "pack it with shutil.make_archive and unpack it in setup, or put it where all machines see it"
+                f"side file {name}: {path} can be read only on a swarm; submit the job to a peer"
             )
-        if not os.path.isfile(path):
+        if not (os.path.isfile(path) or os.path.isdir(path)):
             where = (
                 "" if os.path.isabs(path) else ", neither beside the job file nor in the current directory"
             )

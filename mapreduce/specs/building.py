@@ -31,6 +31,7 @@ from mapreduce.specs.spec import (
     JobPlan,
     JobSpec,
     PackedColumn,
+    SideInput,
     StepPlan,
     too_many_runs,
 )
@@ -50,6 +51,7 @@ def spec_of(
     code: JobCode,
     sources: Sequence[Source],
     options: SubmitOptions = DEFAULTS,
+    side_inputs: tuple[SideInput, ...] = (),
 ) -> JobSpec:
     """Return the spec of a job.
 
@@ -58,6 +60,7 @@ def spec_of(
         code: the same with its source files, see `mapreduce.specs.bundling.bundle`.
         sources: the input files, by paths that every peer can open, see `mapreduce.inputs.planning.expand`.
         options: how it is to run; those that are left out have their defaults.
+        side_inputs: the side files that lie on the ring; all others must be small files.
 
     Raises:
         UsageError: the options make no job, or one that is too large for a swarm.
@@ -82,6 +85,7 @@ def spec_of(
             "task_timeout_s": job.task_timeout_s,
             "max_runtime_s": job.max_runtime_s,
             "fresh": job.fresh,
+            "side_inputs": side_inputs,
             "environment": code.environment.packages or ("variables" if code.environment.variables else ""),
         }
         plan = JobPlan(**{**stored, **computed})
@@ -95,7 +99,7 @@ def spec_of(
         code=code,
         param_names=tuple(values),
         params=_packed_values(values),
-        side_files=_side_files(job),
+        side_files=_side_files(job, {one.name for one in side_inputs}),
     )
 
 
@@ -176,16 +180,15 @@ def _packed_values(values: Mapping[str, Any]) -> PackedColumn:
     return PackedColumn(form=form, data=data)
 
 
-def _side_files(job: Job) -> dict[str, bytes]:
+def _side_files(job: Job, on_ring: set[str]) -> dict[str, bytes]:
     found: dict[str, bytes] = {}
     left = MAX_SIDE_BYTES
-    for name, path in side_file_paths(job.side_files).items():
+    for name, path in side_file_paths({k: v for k, v in job.side_files.items() if k not in on_ring}).items():
         with open(path, "rb") as file:
             found[name] = file.read(left + 1)
         left -= len(found[name])
         if left < 0:
             raise UsageError(
-                f"side files of more than {MAX_SIDE_BYTES >> 20} MiB are too large to send: "
-                "put them where all peers see them and read them in setup"
+                f"side file {name} has grown beyond {MAX_SIDE_BYTES >> 20} MiB: submit the job again"
             )
     return found

@@ -46,6 +46,7 @@ __all__ = [
     "JobPlan",
     "JobSpec",
     "PackedColumn",
+    "SideInput",
     "StepPlan",
     "job_id_of",
     "too_many_runs",
@@ -200,6 +201,22 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
         _check(not (self.after and self.splits), f"step {self.name!r} reads both inputs and steps")
 
 
+class SideInput(Struct, frozen=True, kw_only=True, array_like=True):
+    """A file of the ring that is a side file, or a part of one.
+
+    Attributes:
+        name: the side file's.
+        path: as of `InputSplit`.
+        member: its path within the side file, if that is a directory of the ring.
+        is_archive: it is a tar file of a directory.
+    """
+
+    name: Path
+    path: Path
+    member: Path = ""
+    is_archive: bool = False
+
+
 class PackedColumn(Struct, frozen=True, kw_only=True, array_like=True):
     """A column of keys or values as `mapreduce.values.columns.pack_column` encodes it."""
 
@@ -226,6 +243,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         fresh: each task has a process of its own.
         max_runtime_s: a job that runs longer, from its first stage on, fails; None: no limit.
         environment: the digest of the job's packages, else "variables" if it has any, else "".
+        side_inputs: the side files that are not in the spec.
     """
 
     name: Text
@@ -242,6 +260,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
     fresh: bool = False
     max_runtime_s: Finite | None = None
     environment: Text = ""
+    side_inputs: Annotated[tuple[SideInput, ...], Meta(max_length=MAX_SIDE_FILES)] = ()
 
     def __post_init__(self) -> None:
         _check(1 <= len(self.steps) <= MAX_STEPS, f"{len(self.steps)} steps")
@@ -264,7 +283,9 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
                 return f"step {step.name!r} has {'needs' if step.needs else 'backups=False'}"
             if any(split.peers for split in step.splits):
                 return "the job reads a peers: input"
-        return ""
+        return (
+            f"side file {self.side_inputs[0].name!r} travels by way of the ring" if self.side_inputs else ""
+        )
 
     @property
     def last_step(self) -> int:

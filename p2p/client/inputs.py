@@ -221,6 +221,10 @@ class RingSources:
             self.take_back()
             raise
 
+    def path_of(self, source: Source) -> str:
+        """Return the path under which peers find a source that was put on the ring."""
+        return str(self._paths[source.path])
+
     def has_brought(self, path: str) -> bool:
         """Whether this file of ours was put on the ring."""
         return path in self._paths

@@ -66,14 +66,16 @@ from mapreduce.job import Job
 from mapreduce.specs.building import DEFAULTS, SubmitOptions, spec_of
 from mapreduce.specs.bundling import with_variables
 from mapreduce.specs.size_limits import check_job, check_whole
-from mapreduce.specs.spec import JobCode, JobSpec, job_id_of
+from mapreduce.specs.spec import JobCode, JobSpec, SideInput, job_id_of
 from mapreduce.specs.step_inputs import all_sources, is_from_memory
+from membership.view import View
 from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
 from p2p.client.environments import PackagesNotThere, submitted_with_packages
 from p2p.client.in_place import InPlace
 from p2p.client.jobs import JobClient, JobHandle
 from p2p.errors import NoPeerReached, PeerError
 from p2p.messages import jobs as q
+from p2p.messages.questions import AskMembers, MembersAre
 from p2p.messages.specs import MAX_SPEC_BYTES, pack_spec, spec_digest
 from p2p.reasons import SubmitReason
 
@@ -194,6 +196,8 @@ def submit_job(
             given.sources += files
         client.submitting = ""
         try:
+            if job.side_files:
+                given.bring_side_files(job)
             submit = partial(client.submit, nonce=os.urandom(16).hex(), on_move=on_move, job=job_id)
             offer = partial(given.submitted, job, submit=submit)
             answer = submitted_with_packages(client, code, offer, tell, on_progress)
@@ -204,7 +208,8 @@ def submit_job(
         ring = given.ring
         brought = ring.brought if ring is not None else []
         reads_stdin = stdin_path is not None and (ring is None or not ring.has_brought(stdin_path))
-        in_place = len({source.path for source in given.sources}) - given.on_ring - len(brought)
+        uploads = len(brought) - given.side_uploads
+        in_place = len({source.path for source in given.sources}) - given.on_ring - uploads
     handle = make_handle(
         client,
         answer.job,
@@ -213,8 +218,8 @@ def submit_job(
         brought=brought,
         left_out=given.remarks.report(),
     )
-    where = _where(in_place, given.on_ring, len(brought))
-    if given.peers is not None and not (given.on_ring or brought):
+    where = _where(in_place, given.on_ring, uploads)
+    if given.peers is not None and not (given.on_ring or uploads):
         where = "its inputs are read in place"
     return SubmittedJob(handle, where, reads_stdin)
 
@@ -226,6 +231,7 @@ class _Inputs:
         on_ring: how many of `sources` were given as files of the ring.
         ring: None until an input lies on the ring, or has to be put there.
         peers: None unless an input lies on the peers' own disks.
+        side_inputs, side_uploads: the side files on the ring, and how many of them were put there.
     """
 
     def __init__(
@@ -247,6 +253,8 @@ class _Inputs:
         self.on_ring = 0
         self.ring: RingSources | None = None
         self.peers: PeerSources | None = None
+        self.side_inputs: tuple[SideInput, ...] = ()
+        self.side_uploads = 0
 
     def expand(
         self, job: Job, inputs: Sequence[str], stdin_path: str | None, *, checks_columns: bool
@@ -313,9 +321,24 @@ class _Inputs:
     def _spec(self, job: Job, code: JobCode) -> JobSpec:
         sources = self.sources if self.ring is None else self.ring.planned(self.sources)
         sources = sources if self.peers is None else self.peers.planned(sources)
-        spec = spec_of(job, code, sources, self._options)
+        spec = spec_of(job, code, sources, self._options, self.side_inputs)
         spec = spec if self.ring is None else self.ring.anchored(spec)
-        return spec if self.peers is None else self.peers.pinned(job, spec)
+        spec = spec if self.peers is None else self.peers.pinned(job, spec)
+        if spec.plan.placement:  # a peer of an earlier release could not even read the spec to refuse it
+            from mapreduce.copies.eligibility import earlier_releases
+
+            members = self._client.ask(AskMembers(number=0), MembersAre).members
+            if text := earlier_releases(spec.plan, View.of(members)):
+                raise JobDefinitionError(f"not submitted: {text}")
+        return spec
+
+    def bring_side_files(self, job: Job) -> None:
+        """Put the side files on the ring that do not fit into the spec."""
+        from p2p.client.side_inputs import side_inputs_of
+
+        before = len(self.ring.brought) if self.ring is not None else 0
+        self.side_inputs = side_inputs_of(job.side_files, self._opened_ring, self._directory)
+        self.side_uploads = len(self.ring.brought) - before if self.ring is not None else 0
 
     def _opened_peers(self) -> PeerSources:
         if self.peers is None:

@@ -128,6 +128,7 @@ class JobInputs:
 
 def _inputs_of(plan: JobPlan) -> dict[str, FileInUse]:
     paths = {file.path for step in plan.steps for split in step.splits for file in split.files or (split,)}
+    paths.update(one.path for one in plan.side_inputs)
     replicas = min(max(plan.replicas, LEAST_REPLICAS), MOST_REPLICAS)
     found = [path for text in sorted(paths) if (path := RingPath.parse(text)) is not None]
     return {

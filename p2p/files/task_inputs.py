@@ -42,7 +42,8 @@ PAUSE_S = 2.0
 
 
 _Blocks = Mapping[int, tuple[RingPath, int]]
-"""{number: (file, block)}: the blocks that a task reads. For a single file, number equals block."""
+"""{number: (file, block)}: the blocks that a task reads. For a single file, number equals block.
+Those of side files have negative numbers."""
 
 
 @dataclass(slots=True)
@@ -90,6 +91,9 @@ class RingInputs(JobPart):
     def run(self, task: RunTask, now: float) -> None:
         """Run a task once the blocks of its split are here; immediately if it needs none."""
         blocks = _blocks_of(task.split) if task.split is not None else {}
+        of_side_files = self._runner.side_inputs.wanted(task.setup.job)
+        more = [(path, block) for path in of_side_files for block in path.blocks(0, -1)]
+        blocks.update(enumerate(more, -len(more)))
         if blocks:
             self._wait_for(task, blocks, now)
         else:
@@ -143,12 +147,13 @@ class RingInputs(JobPart):
             waiting.again_at = min(waiting.again_at, now + PAUSE_S)
             return
         del self._waiting[job, attempt]
-        assert waiting.task.split is not None
         path, index = waiting.blocks[block]
-        count = block_count(path.size_bytes, path.block_bytes)
-        files = waiting.task.split.each
-        name = next((file.name for file in files if file.path == str(path)), waiting.task.split.name)
-        text = f"{name}: block {index} of {count} is on no running peer"
+        name = f"side file {path.name}"
+        if block >= 0 and (split := waiting.task.split) is not None:
+            name = next((file.name for file in split.each if file.path == str(path)), split.name)
+        text = (
+            f"{name}: block {index} of {block_count(path.size_bytes, path.block_bytes)} is on no running peer"
+        )
         failure = Failure(kind=FailureKind.ENVIRONMENT_FAILED, message=text, node=self._context.me)
         self._failed(job, attempt, failure, now)
 

@@ -73,4 +73,5 @@ def _without_places(spec: JobSpec) -> JobSpec:
             for step in spec.plan.steps
         ]
     )
-    return replace(spec, plan=replace(spec.plan, steps=steps))
+    side_inputs = tuple([replace(one, path="") for one in spec.plan.side_inputs])
+    return replace(spec, plan=replace(spec.plan, steps=steps, side_inputs=side_inputs))

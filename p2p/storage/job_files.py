@@ -101,7 +101,7 @@ class JobFiles:
         try:
             packages = self.sets.packages(set_key(code.environment)) if code.environment.packages else ""
             unbundled = unbundle(spec.code, os.path.join(root, "code"), packages)
-            if spec.side_files:
+            if spec.side_files or spec.plan.side_inputs:
                 os.makedirs(os.path.join(root, "side"), exist_ok=True)
             for number, (name, content) in enumerate(spec.side_files.items()):
                 # The user's name may be any text, so it is not used in the path.
@@ -109,6 +109,8 @@ class JobFiles:
                 with open(path, "wb") as file:
                     file.write(content)
                 side_files[name] = path
+            for one in spec.plan.side_inputs:  # `p2p.tasks.side_inputs` makes these
+                side_files.setdefault(one.name, os.path.join(root, "side", f"{len(side_files)}"))
         except OSError as error:
             raise EnvironmentFailed(f"cannot write the job's files: {error.strerror or error}") from None
         values = unpack_column(spec.params.form, spec.params.data)

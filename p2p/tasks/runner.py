@@ -78,6 +78,7 @@ from p2p.tasks.job_logs import JobLogs
 from p2p.tasks.orders import CannotBegin, TaskOrders, position
 from p2p.tasks.outputs import TaskOutputs
 from p2p.tasks.preloading import SPARE_DELAY_S, Preloading
+from p2p.tasks.side_inputs import POLL_S, SideInputs
 
 __all__ = [
     "Checked",
@@ -200,6 +201,7 @@ class TaskRunner:
         self._checks = DamageChecks(store)
         self._events: list[RunnerEvent] = []
         self.logs = JobLogs()
+        self.side_inputs = SideInputs(files, store)
         self._preloading = Preloading(memory_bytes)
         self._usable_cores = usable_cores()
 
@@ -246,6 +248,8 @@ class TaskRunner:
             more_blocks: of a file of the ring, besides those in which the split lies and their neighbours.
         """
         try:
+            if self.side_inputs.holds(effect, more_blocks):
+                return
             order, load = self._orders.make(effect, more_blocks)
         except CannotBegin as error:
             self._fail(effect, error.kind, str(error), missing=error.missing)
@@ -280,6 +284,7 @@ class TaskRunner:
                 if place == 0:
                     self._executor.kill(child, "its attempt is not wanted any more")
         self._checks.drop(job, attempt)
+        self.side_inputs.cancel(job, attempt)
         self.release(job, (attempt,))
 
     def answer_lock(self, job: str, attempt: int, answer: LockAnswer) -> None:
@@ -305,6 +310,11 @@ class TaskRunner:
         """Take what is new, give out what waits."""
         for child, event in self._executor.wait(0.0):
             self._take(child, event)
+        for (effect, more_blocks), problem in self.side_inputs.finished():
+            if problem:
+                self._fail(effect, FailureKind.ENVIRONMENT_FAILED, problem)
+            else:
+                self.run(effect, more_blocks)
         self._end_cancelled()
         self._hand_out()
         self._check_on()
@@ -315,6 +325,8 @@ class TaskRunner:
         """Return when `pump` is due at the latest, in seconds from now."""
         if self._events:
             return 0.0
+        if self.side_inputs.is_busy:
+            most_s = min(most_s, POLL_S)
         if self._unchecked:
             most_s = min(most_s, ANOTHER_CHECKER_S)
         if self._preloading.spares_at < inf:
@@ -324,7 +336,8 @@ class TaskRunner:
     @property
     def is_busy(self) -> bool:
         """Whether anything runs or waits to run."""
-        return bool(self._waiting or self._needy or self._unchecked or self._under_way or self._checks)
+        waits = self._waiting or self._needy or self._unchecked or self.side_inputs.is_busy
+        return bool(waits or self._under_way or self._checks)
 
     # -- outputs ---------------------------------------------------------------------------------------
 
@@ -358,6 +371,7 @@ class TaskRunner:
         for held in self._under_way.values():
             held.is_cancelled = held.is_cancelled or held.job == job
         self._checks.drop(job)
+        self.side_inputs.drop_job(job)
         self._outputs.drop_job(job)
         self._orders.forget_job(job)
         self._files.drop_job(job)

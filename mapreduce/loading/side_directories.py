@@ -1,0 +1,61 @@
+"""A directory that is a job's side file travels as one tar file.
+
+Links are replaced by what they lead to: a model cache consists of links to files outside its snapshot.
+
+Shell: reads and writes files.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tarfile
+from typing import IO
+
+from mapreduce.errors import InputError
+from mapreduce.inputs.names import shown
+
+__all__ = ["inside", "pack_directory", "unpack_directory"]
+
+COPY_BYTES = 1 << 20
+
+
+def pack_directory(name: str, directory: str, target: str) -> None:
+    """Write the side file of this name to a tar file.
+
+    Raises:
+        InputError: something in it cannot be read.
+    """
+    try:
+        with tarfile.open(target, "w", dereference=True) as archive:
+            archive.add(
+                directory, ".", filter=lambda entry: entry if entry.isdir() or entry.isreg() else None
+            )
+    except OSError as error:
+        raise InputError(
+            f"side file {name}: {shown(str(error.filename or target))}: {error.strerror}"
+        ) from None
+
+
+def unpack_directory(packed: IO[bytes], directory: str) -> None:
+    """Make a directory of what `pack_directory` wrote.
+
+    Raises:
+        OSError, ValueError, tarfile.TarError: it cannot be written, or is no such archive.
+    """
+    with tarfile.open(fileobj=packed, mode="r|", bufsize=COPY_BYTES) as archive:
+        for entry in archive:
+            path = inside(directory, entry.name)
+            if entry.isdir():
+                os.makedirs(path, exist_ok=True)
+            elif entry.isreg() and (content := archive.extractfile(entry)) is not None:
+                with open(path, "wb") as file:
+                    shutil.copyfileobj(content, file, COPY_BYTES)
+                os.chmod(path, 0o600 | entry.mode & 0o100)
+
+
+def inside(directory: str, relative: str) -> str:
+    """Return a path in a directory; raises `ValueError` for one that would leave it."""
+    if os.path.isabs(relative) or os.pardir in relative.split("/"):
+        raise ValueError(f"{relative!r} does not lie in its directory")
+    return os.path.normpath(os.path.join(directory, relative))
