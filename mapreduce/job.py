@@ -43,6 +43,7 @@ Hook = Callable[[], Any]
 F = TypeVar("F", bound=Callable[..., Any])
 
 UNNAMED = "job"
+MAP_SIDE = ".map"  # ends the name of a step's first half; see `Keep.side`
 BATCH_KINDS = ("records", "split", "text", "bytes")
 PARTITION = "partition"
 ARROW = "arrow"
@@ -130,6 +131,39 @@ class TotalOrder:
             )
 
 
+@stored_by_name()
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Keep:
+    """Says that a step's parts outlive its job; see `mapreduce.kept.planning`.
+
+    Attributes:
+        name: under which later runs reuse them; None: only later jobs of the session read them.
+        version: vouches for what cannot be fingerprinted, here and in the steps before.
+        id: by which the session knows the step.
+        out_format: the style of its parts, if they are an output; "" for runs.
+        side: "map" or "reduce" in the halves of a step that `mapreduce.kept.marking` has cut.
+        is_done: an earlier job has completed it, and it has no tasks.
+        definitions: the user's classes and functions that its values refer to by name.
+    """
+
+    name: str | None = None
+    version: str | int | None = None
+    id: str = ""
+    out_format: str = ""
+    side: str = ""
+    is_done: bool = False
+    definitions: tuple[Any, ...] = ()
+
+    def __post_init__(self) -> None:
+        if self.name is not None and not (isinstance(self.name, str) and STEP_NAME.fullmatch(self.name)):
+            raise JobDefinitionError(
+                f"keep {self.name!r}: a name has letters, digits, '_', '-' and '.', at most 64, a letter or "
+                "digit first"
+            )
+        if not isinstance(self.version, str | int | None):
+            raise JobDefinitionError(f"keep: version={self.version!r}; expected text or a whole number")
+
+
 @stored_by_name(
     "mapper",
     "reducer",
@@ -170,6 +204,7 @@ class Step:
         gives_tables: the dicts that its mapper yields are the rows of tables; set by `Dataset`.
         needs: what each map task needs, such as {"gpu": 1, "memory": "8G"}; it runs only where that is free.
         backups: False: a slow task gets no second attempt on another peer, as for calls that cost money.
+        keep: set by `Dataset.keep` and the option `keep`.
     """
 
     mapper: Mapper | None = None
@@ -192,6 +227,7 @@ class Step:
     gives_tables: bool = False
     needs: Mapping[str, int | str] | None = field(default=None, hash=False)
     backups: bool = True
+    keep: Keep | None = None
 
     @property
     def uses_tables(self) -> bool:
@@ -324,13 +360,20 @@ class Job:
     @property
     def last_step(self) -> str:
         """The name of the step whose output is the job's."""
-        read = {name for step in self.steps.values() for name in step.after}
-        return next(name for name in self.steps if name not in read)
+        from mapreduce.plan import last_step
+
+        return last_step(self.steps)
+
+    @property
+    def keeps(self) -> bool:
+        """Whether it keeps steps, or reads kept ones."""
+        return any(step.keep for step in self.steps.values())
 
     @property
     def needs_inputs(self) -> bool:
         """False when every first step names its own inputs."""
-        return any(not (step.after or step.inputs) for step in self.steps.values())
+        first = (step for step in self.steps.values() if not (step.after or step.inputs))
+        return any(not (step.keep and step.keep.is_done) for step in first)
 
     def without_inputs(self) -> Job:
         """Return the job as tasks get it: only planning needs the steps' own inputs, which may be large."""

@@ -20,6 +20,9 @@ T = TypeVar("T")
 DEFAULT_SPLIT_BYTES = 32 << 20
 DEFAULT_REPLICAS = 2
 DEFAULT_TTL_S = 3600.0
+DEFAULT_KEEP_IN = ".ringreduce"
+DEFAULT_KEEP_TTL_S = 7 * 86400.0
+DEFAULT_KEEP_BYTES = 20 << 30
 # One reduce task for each so many bytes of a step's input: small enough that a partition's values
 # are sorted in memory and two cores share the work, large enough that a part is worth its file.
 BYTES_PER_PARTITION = 16 << 20
@@ -106,19 +109,26 @@ def check_graph(steps: Mapping[str, Step]) -> None:
         circle = " -> ".join(map(repr, error.args[1]))
         raise JobDefinitionError(f"steps read each other in a circle: {circle}") from None
     read = {before for step in steps.values() for before in step.after}
-    ends = [name for name in steps if name not in read]
+    ends = [name for name, step in steps.items() if name not in read and not (step.keep and step.keep.id)]
     if len(ends) > 1:
         # The last one written down is taken for the end: people write pipelines in order.
         used = {ends[-1]}
         for name in reversed(order):
             if name in used:
                 used.update(steps[name].after)
-        unused = sorted(steps.keys() - used)
+        unused = sorted(name for name in steps.keys() - used if name in ends or name in read)
         raise JobDefinitionError(
             f"a job ends in one step, but {ends[-1]!r} is not reachable from "
             + ", ".join(repr(name) for name in unused)
             + ": let a step read their output with after=, or drop them"
         )
+
+
+def last_step(steps: Mapping[str, Step]) -> str:
+    """Return the step whose output is the job's. Other steps that none reads are kept for later jobs."""
+    read = {name for step in steps.values() for name in step.after}
+    ends = [name for name in steps if name not in read]
+    return next((name for name in ends if not ((keep := steps[name].keep) and keep.id)), ends[-1])
 
 
 def execution_order(steps: Mapping[str, Step]) -> list[str]:
@@ -132,4 +142,5 @@ def execution_order(steps: Mapping[str, Step]) -> list[str]:
             if name not in done and done.issuperset(step.after):
                 order.append(name)
                 done.add(name)
+    order.sort(key=last_step(steps).__eq__)
     return order

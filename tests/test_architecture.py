@@ -35,7 +35,7 @@ LAYERS = {
         *("system", "compiled", "traces"),
         *("inputs", "values", "loading", "shuffle", "outputs", "readers", "columns", "steps"),
         *("specs", "protocol", "report", "copies", "leader"),
-        *("streaming", "mrjobs", "tasks", "backends", "local", "datasets", "cli", "worker"),
+        *("streaming", "mrjobs", "tasks", "kept", "backends", "local", "datasets", "cli", "worker"),
     ),
     "p2p": (
         *("messages", "storage", "tasks", "transport", "transfers", "core", "files", "jobs", "answers"),
@@ -48,6 +48,8 @@ UPWARD = {
     ("mapreduce.job", "mapreduce"): "the methods of Job are how a user's script enters loading and running",
     ("mapreduce.job_checks", "mapreduce.columns"): "only a step on tables needs their checks",
     ("mapreduce.mrjobs.runner", "mapreduce.local"): "the same for mrjob's make_runner().run()",
+    ("mapreduce.specs.configuring", "mapreduce.kept"): "only a job that keeps steps is rewritten for it",
+    ("mapreduce.kept.steps", "mapreduce.local"): "`explain` plans as the embedded engine does",
     ("mapreduce.context", "mapreduce.values"): "a message shows a value",
     ("mapreduce.outputs", "mapreduce.columns"): "Parquet and to_arrow() need the optional Arrow",
     ("mapreduce.readers", "mapreduce.columns"): "Parquet() and typed fields give the rows of tables",

@@ -42,6 +42,7 @@ from mapreduce.backends.messages import HEARTBEAT, Call, Manifest, Outcome, Stat
 from mapreduce.backends.needs import backends_for_needs
 from mapreduce.backends.packages import stored_archives
 from mapreduce.backends.store import Store, unique_name
+from mapreduce.backends.transfers import output_path
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError
 from mapreduce.inputs.names import is_url, one_line
 from mapreduce.inputs.planning import Source
@@ -270,6 +271,16 @@ class ClusterExecutor:
         """Remove an output that no later task reads."""
         if path and self._step != self._job.last_step:  # the last step's files go faster with the store
             self._store.remove(path)
+
+    def upload(self, path: str) -> str:
+        """Copy a kept part into the store, under a name like that of a task's output."""
+        stored = output_path(self._store, 0)
+        self._store.upload(path, stored, 0, os.path.getsize(path))
+        return stored
+
+    def download(self, path: str, target: str) -> None:
+        """Make a task's part readable at a local path."""
+        self._store.fetch(path, target)
 
     def close(self) -> None:
         """Stop running tasks, remove the store and disconnect."""

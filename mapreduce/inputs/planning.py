@@ -14,7 +14,8 @@ told (`mapreduce.inputs.remarks`), as a folder `_sent_mail` is data; `hidden=Tru
 *Small files.*  A task costs more than to read a small file.  So where there are many files that fall into one
 split each, neighbours share a map task, which reads them one after another: about `SMALL_FILE_TASKS` tasks
 in all, or more where that would make a task's share larger than a split.  With fewer files each has a task of
-its own.
+its own.  Where tasks are kept, a hash of a file's name decides whether it begins a task, so that a new file
+changes only one; tasks grow fourfold whenever they would be more than about `STABLE_TASKS`.
 
 *Splits.*  A file is cut into ranges of `split_bytes` if it can be entered midway: it is not compressed
 and its reader finds the next record from any place.  Where records really begin is found by the reader when
@@ -31,6 +32,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
+from itertools import count
 from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.errors import InputError, UsageError
@@ -51,6 +53,7 @@ STANDARD_INPUT = "-"
 SPLIT_SLOP = 1.1
 # So many tasks keep hundreds of cores busy, and cost less than a second.
 SMALL_FILE_TASKS = 256
+STABLE_TASKS = 400
 # More splits below this size are a slip, such as a forgotten unit: tasks would cost more than their work.
 TINY_SPLIT_BYTES = 1 << 20
 MAX_TINY_SPLITS = 100_000
@@ -212,7 +215,11 @@ def _remote(url: str, hidden: bool, remarks: Remarks) -> list[Source]:
 
 @_no_collections()
 def plan_splits(
-    sources: Iterable[Source], reader: Reader, split_bytes: int = DEFAULT_SPLIT_BYTES
+    sources: Iterable[Source],
+    reader: Reader,
+    split_bytes: int = DEFAULT_SPLIT_BYTES,
+    *,
+    is_stable: bool = False,
 ) -> list[Split]:
     """Cut files into the map tasks' shares; this depends on the arguments alone.
 
@@ -220,6 +227,7 @@ def plan_splits(
         sources: the files, in order.
         reader: tells whether and where a file can be entered midway.
         split_bytes: how long a range should be.
+        is_stable: the tasks are kept, so that a new file should change only one of them.
 
     Raises:
         UsageError: `split_bytes` is less than 1, or would give more than `MAX_TINY_SPLITS` tiny splits.
@@ -248,7 +256,9 @@ def plan_splits(
             start += step
         splits.append(split_of(start=start, end=size, size_bytes=size - start))
     most = -(-len(whole) // SMALL_FILE_TASKS)
-    return splits if most <= 1 else list(_shared(splits, frozenset(whole), most, split_bytes))
+    if is_stable:
+        most = next(4**power for power in count() if len(whole) <= STABLE_TASKS * 4**power)
+    return splits if most <= 1 else list(_shared(splits, frozenset(whole), most, split_bytes, is_stable))
 
 
 def _range_bytes(source: Source, reader: Reader, split_bytes: int) -> int:
@@ -265,22 +275,27 @@ def _refuse_tiny_splits(steps: Sequence[tuple[Source, int]], split_bytes: int) -
     """Count the splits from the sizes, before any is built."""
     if split_bytes >= TINY_SPLIT_BYTES:
         return
-    count = sum(-(-source.size_bytes // step) for source, step in steps if 0 < step < source.size_bytes)
-    if count > MAX_TINY_SPLITS:
+    total = sum(-(-source.size_bytes // step) for source, step in steps if 0 < step < source.size_bytes)
+    if total > MAX_TINY_SPLITS:
         advice = f"did you mean {split_bytes}M?" if split_bytes <= 4096 else "choose 1M or more"
         raise UsageError(
-            f"splits of {split_bytes:,} bytes would make {count:,} map tasks, and below 1M at most "
+            f"splits of {split_bytes:,} bytes would make {total:,} map tasks, and below 1M at most "
             f"{MAX_TINY_SPLITS:,} are allowed: --split-size is in bytes; {advice}"
         )
 
 
-def _shared(splits: Sequence[Split], whole: frozenset[int], most: int, split_bytes: int) -> Iterator[Split]:
-    """Join neighbours that are whole files, at most so many and so many bytes."""
+def _shared(
+    splits: Sequence[Split], whole: frozenset[int], most: int, split_bytes: int, is_stable: bool
+) -> Iterator[Split]:
+    """Join neighbours that are whole files, at most so many bytes, and at most or on average so many."""
+    from xxhash import xxh3_64_intdigest
+
     waiting: list[Split] = []
     size = 0
     for number, split in enumerate(splits):
         is_whole = number in whole
-        if waiting and (not is_whole or len(waiting) == most or size + split.size_bytes > split_bytes):
+        begins = xxh3_64_intdigest(os.fsencode(split.name)) % most == 0 if is_stable else len(waiting) == most
+        if waiting and (not is_whole or begins or size + split.size_bytes > split_bytes):
             yield _joined(waiting, size)
             waiting, size = [], 0
         if is_whole:

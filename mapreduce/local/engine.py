@@ -113,6 +113,12 @@ class RemoteWorkers(Workers, Protocol):
     def discard(self, path: str) -> None:
         """Remove a task's output that no later task reads."""
 
+    def upload(self, path: str) -> str:
+        """Make a local part readable for the workers; return its path there."""
+
+    def download(self, path: str, target: str) -> None:
+        """Make a task's part readable at a local path."""
+
 
 class Engine:
     """One job's run; see the module's theory.
@@ -200,7 +206,7 @@ class Engine:
             if self._target is not None:
                 self._target.prepare()
             try:
-                for name in execution_order(self._job.steps):
+                for name in self._order():
                     began = time.monotonic()
                     parts = self._run_step(name, self._job.steps[name])
                     self._seconds[name] = time.monotonic() - began
@@ -219,24 +225,33 @@ class Engine:
 
     # -- steps and stages ------------------------------------------------------------------------------
 
-    def _run_step(self, name: str, step: Step) -> list[str]:
-        splits = self._splits(step)
-        if not step.after:
-            self._totals.input_bytes += sum(split.size_bytes for split in splits)
-        last = name == self._job.last_step
-        setup = StepSetup(
+    def _order(self) -> list[str]:
+        return execution_order(self._job.steps)
+
+    def _out_format(self, name: str) -> str | None:
+        is_output = name == self._job.last_step and self._target is not None
+        return str(output_style(self._options)) if is_output else None
+
+    def _setup(self, name: str, step: Step, splits: list[Split]) -> StepSetup:
+        return StepSetup(
             step=name,
             partitions=self._partitions_of(step, splits),
             borders=None,
             params=self.params,
             side_files=self._side_files,
             work_dir=self._work,
-            out_format=str(output_style(self._options)) if last and self._target is not None else None,
+            out_format=self._out_format(name),
             split_bytes=self._options["split_bytes"],
             memory_bytes=self._memory_bytes,
             task_timeout_s=step.task_timeout_s,
             map_tasks=len(splits),
         )
+
+    def _run_step(self, name: str, step: Step) -> list[str]:
+        splits = self._splits(step)
+        if not step.after:
+            self._totals.input_bytes += sum(split.size_bytes for split in splits)
+        setup = self._setup(name, step, splits)
         if isinstance(step.partitioner, TotalOrder):
             setup = self._with_borders(setup, step, step.partitioner, splits)
         self._executor.begin_step(_for_maps(setup, step))
@@ -297,11 +312,11 @@ class Engine:
             keys += unpack_column(*done.sample)
         return replace(setup, borders=tuple(borders_of(keys, setup.partitions)))
 
-    def _out_path(self, setup: StepSetup, part: int, attempt: int) -> str:
+    def _out_path(self, step: str, part: int, attempt: int) -> str:
         """Where an attempt writes its part."""
-        if setup.step == self._job.last_step and self._target is not None:
+        if step == self._job.last_step and self._target is not None:
             return os.path.abspath(self._target.attempt_path(part, attempt))
-        return os.path.join(self._work, f"{setup.step}.part-{part:05d}.{attempt}")
+        return os.path.join(self._work, f"{step}.part-{part:05d}.{attempt}")
 
     def _finish_step(self, setup: StepSetup, done: list[TaskDone]) -> list[str]:
         if setup.step == self._job.last_step:
@@ -327,7 +342,7 @@ class Engine:
 
     def _drop_splits_read_by(self, name: str) -> None:
         """Remove the parts of steps that nothing reads any more."""
-        order = execution_order(self._job.steps)
+        order = self._order()
         later = {b for n in order[order.index(name) + 1 :] for b in self._job.steps[n].after}
         for before in self._job.steps[name].after:
             if before not in later:
@@ -340,7 +355,7 @@ class Engine:
         """Run orders until all are done, or have read `limit` records; gives their reports in task order."""
         if not orders:
             return []
-        stage = LocalStage(setup, orders, limit)
+        stage = self._stage(setup, orders, limit)
         self.recorder.stage(stage.kind, setup, len(orders))
         told_at = time.monotonic()
         while not stage.is_done:
@@ -364,6 +379,12 @@ class Engine:
         if stage.kind == "map" and sum(done.bad_records for done in reports) > limit > 0:
             raise TooManyBadRecords(f"step {setup.step!r}: more than {limit} bad records")
         return reports
+
+    def _stage(self, setup: StepSetup, orders: list[Order], limit: int) -> LocalStage:
+        return LocalStage(setup, orders, limit)
+
+    def _committed(self, stage: LocalStage, done: TaskDone) -> None:  # noqa: ARG002  # for subclasses
+        self.recorder.done(done)
 
     def _out_of_time(self, stage: LocalStage, now: float) -> RanTooLong:
         """End the task that has run for longest, and say what it did."""
@@ -393,7 +414,7 @@ class Engine:
                 return
             task, attempt = stage.begin(child.pid)
             self.recorder.granted(task, attempt, child, stage.orders[task])
-            out_path = self._out_path(stage.setup, task, attempt)
+            out_path = self._out_path(stage.setup.step, task, attempt)
             self._executor.submit(child, stage.order(task, attempt, out_path))
 
     def _take(self, stage: LocalStage, child: Any, event: object) -> None:
@@ -402,7 +423,7 @@ class Engine:
         match event:
             case TaskDone():
                 if stage.done(event):
-                    self.recorder.done(event)
+                    self._committed(stage, event)
             case TaskProgress():
                 self.recorder.progress(event)
                 if event.status is not None:

@@ -13,6 +13,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from mapreduce.errors import EnvironmentFailed, InputError, UsageError, describe_os_error
@@ -166,7 +167,12 @@ def _run_in(
     remarks = Remarks()
     with ExitStack() as stack:
         stack.enter_context(variables_set(options["env"] if options["inline"] else None))
-        engine = Engine(
+        make_engine: Callable[..., Engine] = Engine
+        if job.keeps:
+            from mapreduce.local.reuse import ReusingEngine, keeping
+
+            make_engine = partial(ReusingEngine, stack.enter_context(keeping(job, inputs, options, tell)))
+        engine = make_engine(
             job=job,
             options=options,
             work=work.path,
@@ -194,8 +200,9 @@ def _run_in(
 
             stack.enter_context(listing(work.path, options["bad_records"]))
         if cluster is not None:
+            direct = None if job.keeps else target  # kept parts pass through this machine
             stack.enter_context(
-                cluster.connected(options["code"], work.path, sources, side_files, tell, target)
+                cluster.connected(options["code"], work.path, sources, side_files, tell, direct)
             )
         try:
             report, parts = engine.run(sources)

@@ -70,6 +70,12 @@ class LocalStage:
         """Whether a task waits. With a limit of records, tasks run one at a time."""
         return self.pool.waiting_count > 0 and not (self._is_limited and self.pool.attempts)
 
+    def reuse(self, reports: list[TaskDone]) -> None:
+        """Before any task begins: these need not run."""
+        self.pool = TaskPool([_HERE] * len(self.orders), (report.task for report in reports))
+        for report in reports:
+            self.reports[report.task] = report
+
     def begin(self, child: int) -> tuple[int, int]:
         """Take a waiting task for a child; return it and its attempt, counted from 1."""
         passed = count()

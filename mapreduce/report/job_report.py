@@ -22,6 +22,7 @@ __all__ = [
     "check_reports",
     "is_page",
     "job_report",
+    "reuse_text",
     "show_summary",
     "summary",
     "write_bad_records",
@@ -194,6 +195,11 @@ def _tell(text: str) -> None:
         print(plain_lines(text), file=sys.stderr, flush=True)
 
 
+def reuse_text(report: Mapping[str, Any]) -> str:
+    """Say how many tasks a job that keeps steps has reused."""
+    return f"reused {report['reuse']['reused_tasks']:,} of {counted(report['reuse']['tasks'], 'task')}"
+
+
 def summary(
     label: str, report: Mapping[str, Any], output: str | None, *, limit: int | None = None, note: str = ""
 ) -> str:
@@ -213,6 +219,8 @@ def summary(
         if report[key]
     ]
     parts = [f"{read} in {report['wall_s']:.2f} s", *tasks]
+    if "reuse" in report:
+        parts.append(reuse_text(report))
     # Not what is left of `attempts`: looking at samples takes attempts too.
     if failed := report["failed_attempts"]:
         parts.append(counted(failed, "failed attempt"))

@@ -77,8 +77,14 @@ def configured(job: Job, options: JobOptions) -> tuple[Job, Code | None]:
     steps = {
         name: _step_with(name, step, decoding, options["on_bad_record"]) for name, step in job.steps.items()
     }
+    given = job
     if any(steps[name] is not step for name, step in job.steps.items()):
         job = replace(job, steps=steps)
+    if job.keeps or options["keep"] is not None:
+        from mapreduce.kept.marking import marked
+
+        job = marked(job, options)
+    if job is not given:
         code = code and repack(job, code)
     # Engines read the time limits from this copy of the job, so the code stays as it is.
     limits = _given(max_runtime_s=options["max_runtime_s"], task_timeout_s=options["task_timeout_s"])

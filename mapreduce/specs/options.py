@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, TypeAlias
 
 from mapreduce.errors import UsageError
 from mapreduce.outputs.styles import COMPRESSIONS, OUT_FORMATS, Style, style_of
-from mapreduce.plan import DEFAULT_REPLICAS, DEFAULT_SPLIT_BYTES, DEFAULT_TTL_S
+from mapreduce.plan import DEFAULT_KEEP_BYTES, DEFAULT_REPLICAS, DEFAULT_SPLIT_BYTES, DEFAULT_TTL_S
 from mapreduce.system.spelling import closest
 
 if TYPE_CHECKING:
@@ -142,6 +142,15 @@ class JobOptions(TypedDict, total=False):
         "seconds", "--task-timeout", "Stop a task that runs longer than this, and retry it.  [default: the "
         "job's, else none]")]
 
+    keep: Annotated[str | None, Option(
+        "text", "--keep", "Keep finished tasks under this name, and reuse those whose code and input are "
+        "unchanged. NAME@VERSION vouches for what cannot be compared.", metavar="NAME")]
+    keep_bytes: Annotated[int, Option(
+        "size", "--keep-size", "Beyond this, remove the kept tasks that were used longest ago.  [default: "
+        "20GiB]", DEFAULT_KEEP_BYTES, least=1, refusal="a size of {} bytes for kept tasks")]
+    kept: Annotated[object, Option(
+        "any", "", "The steps that earlier jobs have kept; a session passes it.")]
+
     name: Annotated[str, Option(
         "text", "", "What listings call a job that has no name of its own.  [default: its file's name]", "")]
     code: Annotated["Code | None", Option(
@@ -188,6 +197,8 @@ class RunOptions(SubmitOptions, total=False):
     temp_dir: Annotated[FilePath, Option(
         "path", "--temp-dir", "For intermediate files; on Dask or Ray, a directory or URL that all workers "
         "see.", metavar="DIR")]
+    keep_in: Annotated[FilePath, Option(
+        "path", "--keep-in", "Where --keep stores tasks.  [default: .ringreduce]", metavar="DIR")]
     inline: Annotated[bool, Option(
         "flag", "--inline", "Run the job's functions in this process and terminal: for breakpoint() and "
         "profilers.", False)]

@@ -186,7 +186,8 @@ def splits_of(job: Job, step: Step, sources: Sequence[Source], split_bytes: int)
     if own.items is not None:  # each file is a task, however many there are
         splits = [split for file in files for split in plan_splits([file], reader, split_bytes)]
     else:
-        splits = plan_splits(files, reader, own.split_bytes or split_bytes)
+        is_kept = bool(step.keep and step.keep.name and step.map_only)
+        splits = plan_splits(files, reader, own.split_bytes or split_bytes, is_stable=is_kept)
     if own.spreads and not own.split_bytes and len(splits) < FEW_SPLITS:
         size_bytes = sum(file.size_bytes for file in files)
         is_one_file = [file.name for file in files] == list(own.paths[:2]) and len(files) == 1

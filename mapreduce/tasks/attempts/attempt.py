@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 from mapreduce.context import task as context
 from mapreduce.errors import BadValue, JobDefinitionError
-from mapreduce.job import Job, TotalOrder, batch_kind, identity
+from mapreduce.job import MAP_SIDE, Job, TotalOrder, batch_kind, identity
 from mapreduce.outputs.part_writing import write_part
 from mapreduce.plan import task_name
 from mapreduce.shuffle.heavy_keys import HeavyKeys
@@ -97,6 +97,11 @@ class Attempt(AttemptInput):
         self._cores = cores
         self._files = TaskFiles(setup.work_dir, f"{setup.step}.{self._name}")
         self._pairs_mapped = 0
+        keep = self._step.keep
+        # Kept parts are compared by their digests, so their bytes must not depend on the attempt.
+        self._label = "kept" if keep else f"{setup.step}/{self._name}"
+        if keep and keep.side == "reduce" and isinstance(order, MapOrder):  # the map side has run them
+            self._step = replace(self._step, setup=None, teardown=None)
         self._cpu_before_s = time.process_time()
 
     def run(self) -> TaskDone:
@@ -154,7 +159,7 @@ class Attempt(AttemptInput):
 
     def _map(self, order: MapOrder) -> None:
         failpoint("attempt.map")
-        if self._step.map_only:
+        if self._step.map_only and self._step.combiner is None:
             self._write_part(self._output(chain.from_iterable(self._streams(order.split))), order.out_path)
             return
         splitter, heavy = self._splitter(), HeavyKeys()
@@ -181,7 +186,19 @@ class Attempt(AttemptInput):
                 output.add_items(list(mapping), list(mapping.values()))
             else:
                 output.add(iter(pairs), self._check_pair)
-        self._write_runs(output, splitter, heavy)
+        if self._step.map_only:
+            self._write_combined(output, order.out_path)
+        else:
+            self._write_runs(output, splitter, heavy)
+
+    def _write_combined(self, output: MapOutput, out_path: str) -> None:
+        """Write the combined pairs of a kept map side as a part."""
+        self._batch = self._inside = None
+        path, file = self._files.create()
+        with file:
+            runs = [run for run in output.finish(file, path) if run is not None]
+        groups = merge_runs(runs, self._files, None)
+        self._write_part(((key, value) for key, values in groups for value in values), out_path)
 
     def _write_runs(self, output: MapOutput | TableOutput, splitter: Splitter, heavy: HeavyKeys) -> None:
         stay_one()
@@ -369,7 +386,7 @@ class Attempt(AttemptInput):
 
     def _write(self, pairs: Iterator[Pair], file: BinaryIO) -> None:
         if self._setup.out_format is None:
-            writer = RunWriter(file, f"{self._setup.step}/{self._name}")
+            writer = RunWriter(file, self._label)
             writer.write_stream(pairs)
             length = writer.finish()
             self._done.cuts = cuts_of(writer.block_offsets, length, self._setup.split_bytes)
@@ -383,7 +400,8 @@ class Attempt(AttemptInput):
         context.counters = Counter()
         context.params = dict(setup.params)
         context.input_path = order.split.name if not isinstance(order, ReduceOrder) else ""
-        context.step = setup.step
+        is_half = self._step.keep is not None and self._step.keep.side == "map"
+        context.step = setup.step.removesuffix(MAP_SIDE) if is_half else setup.step
         context.task_id = task_name(task_kind(order), order.task)
         context.attempt = order.number or order.attempt
         context._side_files = setup.side_files

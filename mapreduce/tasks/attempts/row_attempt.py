@@ -227,7 +227,7 @@ class PlainAttempt(RowAttempt):
         output = self._output_rows(pairs)
         style = style_of(self._setup.out_format) if self._setup.out_format else None
         if style is None or style.by_key:
-            writer = RunWriter(file, f"{self._setup.step}/{self._name}")
+            writer = RunWriter(file, self._label)
             for rows in output:
                 writer.write_payload(ROWS_CODEC, rows.packed(), rows.num_rows)
             self._finish_run(writer)

@@ -208,7 +208,7 @@ class TableAttempt(RowAttempt):
 
     def _write_run(self, tables: Iterator[pa.Table], file: BinaryIO) -> None:
         """Write blocks that depend on the rows alone: the next step's tasks follow from their sizes."""
-        writer = RunWriter(file, f"{self._setup.step}/{self._name}")
+        writer = RunWriter(file, self._label)
         for schema, alike in groupby(tables, lambda table: table.schema):
             empty, before = empty_table(schema), writer.values_written
             for table in resized(alike, BLOCK_BYTES):

@@ -1,0 +1,302 @@
+"""Kept parts on this machine: a directory with a folder for each name and, in it, one for each group.
+
+Theory
+------
+A task has two files, `KEY.DIGEST.part` and `KEY.task`; a step's note is `KEY.note`. Each is renamed into
+place when it is complete, the part first. Nothing is synced: the small files have a checksum and name the
+part's digest, and both are compared before a part is used. So whatever a crash or a disk leaves is a miss.
+
+A run holds a shared lock on each name that it uses. Files are removed only under the exclusive lock, so never
+while a run may read them. A task's age is the modification time of its small file, which each use renews.
+
+Shell: reads, writes, locks and removes files.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import shutil
+import time
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any, NamedTuple
+
+from xxhash import xxh3_128_hexdigest
+
+from mapreduce.errors import EnvironmentFailed, UsageError
+from mapreduce.kept.files import digest_of, signature_of
+from mapreduce.kept.planning import FORMAT, Note, Part, PlannedStep
+from mapreduce.system.work_directory import WorkDirectory
+
+__all__ = ["KeptDirectory", "KeptName", "linked"]
+
+_LOCK = "lock"
+_CHECKSUM_CHARS = 32
+
+
+class KeptName(NamedTuple):
+    """A line of `ringreduce kept`; `used_at_s` is the wall clock."""
+
+    name: str
+    tasks: int
+    size_bytes: int
+    used_at_s: float
+
+
+class _Entry(NamedTuple):
+    """The files of one key."""
+
+    used_at_s: float
+    size_bytes: int
+    name: str
+    paths: list[str]
+
+
+class KeptDirectory:
+    """The store of the embedded engine. What has no name lies in a temporary directory.
+
+    Args:
+        path: the directory; it is made when something is stored under a name.
+        ttl_s: what was not used for so long is removed.
+
+    Attributes:
+        used: the names that the session's jobs have used.
+        has_grown: something was stored under a name since the last `trim`.
+        temp_dir: where the temporary directory is made.
+    """
+
+    is_remote = False
+
+    def __init__(self, path: str | os.PathLike[str], ttl_s: float) -> None:
+        self._root = os.path.join(os.path.abspath(path), f"kept-{FORMAT}")
+        self._ttl_s = ttl_s
+        self._temporary: WorkDirectory | None = None
+        self._checked: dict[str, tuple[int, ...]] = {}  # the parts that this process has read whole
+        self.used: set[str] = set()
+        self.has_grown = False
+        self.temp_dir: str | os.PathLike[str] | None = None
+
+    # -- what planning asks ----------------------------------------------------------------------------
+
+    def find(self, step: PlannedStep) -> tuple[Mapping[str, Part], Note | None]:
+        """See `mapreduce.kept.planning.Store`."""
+        folder = os.path.join(self._root, step.kept_as, step.group)
+        stored = {name.removesuffix(".task") for name in _names_in(folder) if name.endswith(".task")}
+        found = {}
+        for key in stored if step.task_keys is None else stored.intersection(step.task_keys):
+            if (fields := self._read(os.path.join(folder, f"{key}.task"))) is not None:
+                digest, size_bytes, records, cuts, tally = fields
+                path = os.path.join(folder, f"{key}.{digest}.part")
+                part = Part(bytes.fromhex(digest), size_bytes, records, tuple(cuts), tally, path)
+                self._checked.pop(path, None)
+                if self._is_intact(part):
+                    found[key] = part
+        return found, self._read(os.path.join(folder, f"{step.key}.note"))
+
+    def present(self, parts: Sequence[Part]) -> Sequence[Part] | None:
+        """See `mapreduce.kept.planning.Store`."""
+        return parts if all(map(self._is_intact, parts)) else None
+
+    def copy(self, part: Part, path: str) -> None:
+        """See `mapreduce.kept.planning.Store`."""
+        shutil.copyfile(part.place, path)
+
+    def release(self, parts: Sequence[Part]) -> None:
+        """See `mapreduce.kept.planning.Store`."""
+        for part in parts:
+            self._checked.pop(part.place, None)
+            if not part.place.startswith(self._root + os.sep):
+                with suppress(OSError):
+                    os.unlink(part.place)
+
+    def close(self) -> None:
+        """See `mapreduce.kept.planning.Store`."""
+        temporary, self._temporary = self._temporary, None
+        if temporary is not None:
+            temporary.remove()
+
+    def _is_intact(self, part: Part) -> bool:
+        signature = signature_of(part.place)[:3]  # a link changes the fourth
+        with suppress(OSError):
+            if self._checked.get(part.place) == signature or digest_of(part.place) == part.digest:
+                self._checked[part.place] = signature
+                return True
+        return False
+
+    # -- storing ---------------------------------------------------------------------------------------
+
+    def temporary_path(self) -> str:
+        """Return a new name for a file that ends with the session."""
+        if self._temporary is None:
+            self._temporary = WorkDirectory(self.temp_dir)
+        return os.path.join(self._temporary.path, os.urandom(12).hex())
+
+    def add(self, step: PlannedStep | None, task: int, part: Part, *, may_link: bool) -> Part:
+        """Store a task's part, whose `place` is a local file; without `step`, for this session only."""
+        place = linked if may_link else shutil.copyfile
+        if step is None:
+            path = self.temporary_path()
+            place(part.place, path)
+        else:
+            stem = os.path.join(self._folder(step), step.task_key(task))
+            path = f"{stem}.{part.digest.hex()}.part"
+            with _renamed(path) as temporary:
+                place(part.place, temporary)
+            self._write(f"{stem}.task", [part.digest.hex(), *part[1:5]])
+        self._checked[path] = signature_of(path)[:3]
+        return part._replace(place=path)
+
+    def add_note(self, step: PlannedStep, note: Note) -> None:
+        """Store the note of a step whose parts are all here."""
+        self._write(os.path.join(self._folder(step), f"{step.key}.note"), note)
+
+    def _folder(self, step: PlannedStep) -> str:
+        folder = os.path.join(self._root, step.kept_as, step.group)
+        os.makedirs(folder, exist_ok=True)
+        self.has_grown = True
+        return folder
+
+    def _checksum(self, path: str, body: bytes) -> bytes:
+        """It covers the file's place, so that a file that was moved is not believed."""
+        return xxh3_128_hexdigest(os.fsencode(path.removeprefix(self._root)) + body).encode()
+
+    def _write(self, path: str, value: Any) -> None:
+        body = json.dumps(value).encode()
+        with _renamed(path) as temporary, open(temporary, "wb") as file:
+            file.write(self._checksum(path, body) + body)
+
+    def _read(self, path: str) -> Any:
+        try:
+            with open(path, "rb") as file:
+                checksum, body = file.read(_CHECKSUM_CHARS), file.read()
+        except OSError:
+            return None
+        with suppress(OSError):
+            os.utime(path)
+        return json.loads(body) if checksum == self._checksum(path, body) else None
+
+    # -- locking, listing and removing -------------------------------------------------------------------
+
+    @contextmanager
+    def locked(self, name: str, how: int = fcntl.LOCK_SH) -> Iterator[None]:
+        """Within the block nothing of a name is removed by others.
+
+        Raises:
+            BlockingIOError: `how` does not wait, and the name is in use.
+            EnvironmentFailed: the directory cannot be used.
+        """
+        path = os.path.join(self._root, name, _LOCK)
+        while True:  # ends: it repeats only after somebody has removed the name
+            try:
+                os.makedirs(os.path.dirname(path), exist_ok=True)
+                lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
+            except OSError as error:
+                if isinstance(error, FileNotFoundError) and os.path.isdir(self._root):
+                    continue
+                raise EnvironmentFailed(
+                    f"cannot keep steps in {os.path.dirname(self._root)}: {error.strerror}; "
+                    "choose another directory with --keep-in"
+                ) from None
+            try:
+                fcntl.flock(lock, how)
+                if os.fstat(lock).st_nlink:
+                    yield
+                    return
+            finally:
+                os.close(lock)
+
+    def names(self) -> list[KeptName]:
+        """Return what is kept, by name."""
+        rows = []
+        for name in _names_in(self._root):
+            if entries := self._entries(name):
+                tasks = sum(path.endswith(".task") for entry in entries for path in entry.paths)
+                size_bytes = sum(entry.size_bytes for entry in entries)
+                rows.append(KeptName(name, tasks, size_bytes, max(entry.used_at_s for entry in entries)))
+        return rows
+
+    def remove(self, name: str) -> bool:
+        """Remove all of a name; return False if there is none.
+
+        Raises:
+            UsageError: a run uses it.
+        """
+        if name not in _names_in(self._root):
+            return False
+        try:
+            with self.locked(name, fcntl.LOCK_EX | fcntl.LOCK_NB):
+                for group in set(_names_in(os.path.join(self._root, name))) - {_LOCK}:
+                    shutil.rmtree(os.path.join(self._root, name, group), ignore_errors=True)
+                os.unlink(os.path.join(self._root, name, _LOCK))
+                with suppress(OSError):  # a run has begun meanwhile
+                    os.rmdir(os.path.join(self._root, name))
+        except BlockingIOError:
+            raise UsageError(f"{name!r} is in use by a run; remove it when that has ended") from None
+        return True
+
+    def trim(self, max_bytes: int, spared: Collection[str] = ()) -> int:
+        """Remove what has expired, and what was used longest ago beyond a size; return the bytes of that.
+
+        Args:
+            spared: paths of parts that stay.
+        """
+        self.has_grown = False
+        entries = sorted(entry for name in _names_in(self._root) for entry in self._entries(name))
+        excess_bytes = sum(entry.size_bytes for entry in entries) - max_bytes
+        expired_at_s, evicted_bytes = time.time() - self._ttl_s, 0
+        for entry in entries:
+            if excess_bytes <= 0 and entry.used_at_s >= expired_at_s:
+                break
+            if any(path in spared for path in entry.paths):
+                continue
+            with suppress(OSError, EnvironmentFailed), self.locked(entry.name, fcntl.LOCK_EX | fcntl.LOCK_NB):
+                for path in entry.paths:
+                    os.unlink(path)
+                excess_bytes -= entry.size_bytes
+                evicted_bytes += entry.size_bytes * (entry.used_at_s >= expired_at_s)
+                os.rmdir(os.path.dirname(entry.paths[0]))  # if that was its last
+        return evicted_bytes
+
+    def _entries(self, name: str) -> list[_Entry]:
+        files: dict[str, list[tuple[str, int, int]]] = {}
+        for group in _names_in(os.path.join(self._root, name)):
+            folder = os.path.join(self._root, name, group)
+            for file in _names_in(folder):
+                size_bytes, _, modified_ns, _ = signature_of(path := os.path.join(folder, file))
+                files.setdefault(f"{group}/{file.partition('.')[0]}", []).append(
+                    (path, size_bytes, modified_ns)
+                )
+        return [
+            _Entry(
+                max(one[2] for one in some) / 1e9, sum(one[1] for one in some), name, [one[0] for one in some]
+            )
+            for some in files.values()
+        ]
+
+
+def linked(source: str, target: str) -> None:
+    """Give a file a second name; where that is not possible, copy it."""
+    try:
+        os.link(source, target)
+    except OSError:
+        shutil.copyfile(source, target)
+
+
+@contextmanager
+def _renamed(path: str) -> Iterator[str]:
+    temporary = f"{path}.{os.urandom(8).hex()}.tmp"
+    try:
+        yield temporary
+        os.replace(temporary, path)
+    finally:
+        with suppress(OSError):
+            os.unlink(temporary)
+
+
+def _names_in(folder: str) -> list[str]:
+    try:
+        return sorted(os.listdir(folder))
+    except OSError:
+        return []

@@ -1,0 +1,94 @@
+"""Identifies the content of inputs, side files and source files, and notices when they change during a run.
+
+A small file is identified by its content. A large one is identified by inode, size, modification time and
+change time; no program can set a change time (`mapreduce.inputs.identities`). That clock advances in ticks,
+so a file that was written in the current tick could change unnoticed: the tick is waited out. Where change
+times are whole seconds, the content counts.
+
+A task that reads a file after it has changed must not be stored under the earlier identity: the earlier
+content may come back. So each file's metadata is compared again before a task is stored.
+
+Shell: reads files and their metadata, and the clock.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterable
+
+from xxhash import xxh3_128
+
+from mapreduce.inputs.identities import Identified, local_file
+from mapreduce.inputs.planning import Source
+
+__all__ = ["Signature", "Watched", "digest_of", "signature_of"]
+
+SMALL_BYTES = 256 << 10
+TICK_S = 0.011  # of the clock behind file times, at 100 Hz
+READ_BYTES = 1 << 20
+# Inputs from memory lie in a new file each time.
+_SPOOLED = ("-", "lines", "records")
+
+Signature = tuple[int, int, int, int]
+
+
+def signature_of(path: str) -> Signature:
+    """Return what changes whenever a file does; zeros if there is none."""
+    try:
+        status = os.stat(path)
+    except OSError:
+        return 0, 0, 0, 0
+    return status.st_size, status.st_ino, status.st_mtime_ns, status.st_ctime_ns
+
+
+def digest_of(path: str) -> bytes:
+    """Return the digest of a file, as tasks compute it for their parts; raises `OSError`."""
+    state = xxh3_128()
+    with open(path, "rb", buffering=0) as file:
+        while data := file.read(READ_BYTES):
+            state.update(data)
+    return state.digest()
+
+
+class Watched:
+    """Files whose identity has gone into keys, with their signatures at that time."""
+
+    def __init__(self) -> None:
+        self.signatures: dict[str, Signature] = {}
+
+    def identity(self, path: str, *, by_content: bool = False) -> str:
+        """Return the identity of a file, or of a directory with all its files; raises `OSError`."""
+        if os.path.isdir(path):
+            tree = os.walk(path, followlinks=True)
+            paths = sorted(os.path.join(below, name) for below, _, names in tree for name in names)
+            return ascii([(os.path.relpath(one, path), self.identity(one)) for one in paths])
+        signature = signature_of(path)
+        self.signatures.setdefault(path, signature)
+        size_bytes, _, _, changed_ns = signature
+        if 0 <= (age_s := time.time() - changed_ns / 1e9) < TICK_S:
+            time.sleep(TICK_S - age_s)
+        if by_content or size_bytes <= SMALL_BYTES or changed_ns % 10**9 == 0:
+            return digest_of(path).hex()
+        return ascii((path, signature))
+
+    def of_source(self, source: Source) -> str | None:
+        """Return the identity of an input, None if it has none; raises `OSError`."""
+        if source.name.startswith("ring:"):
+            return source.path  # it names one put of the file
+        if (known := Identified.parse(source.path)) is not None:  # on another machine
+            identity = known.identity
+            return ascii(identity[:4]) if identity.changed_ns else identity.digest or None
+        inside, path = local_file(source.path)
+        if path and source.version and not inside:  # items
+            return source.version
+        if path:
+            return inside + self.identity(path, by_content=source.name in _SPOOLED)
+        says_only_size = len(source.version.split()) < 2 or source.version.endswith("None|")
+        return None if says_only_size and "|" not in source.version[:1] else f"{source.path} {source.version}"
+
+    def changed(self, paths: Iterable[str] | None = None) -> str:
+        """Return one of these files, by default of all, that has changed since; "" if none has."""
+        known = self.signatures
+        asked = known if paths is None else (local_file(path)[1] for path in paths)
+        return next((path for path in asked if path in known and signature_of(path) != known[path]), "")

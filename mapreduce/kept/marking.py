@@ -1,0 +1,91 @@
+"""Rewrites a job so that its steps say what is kept. Both engines then run it like any other.
+
+The number of partitions follows the size of the input, so shuffled runs would be of no use once a file is
+added. A kept first step with a shuffle is therefore cut in two::
+
+    NAME.map   mapper and combiner; its parts are the combined pairs of each split
+    NAME       shuffles these pairs, and reduces them
+
+The reducer gets the same values in the same order as without the cut.
+
+Shell: looks at the user's code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Any
+
+from mapreduce.errors import UsageError
+from mapreduce.job import MAP_SIDE, Job, Keep, Step, TotalOrder
+from mapreduce.kept.fingerprints import own_definitions
+from mapreduce.specs.options import JobOptions
+
+__all__ = ["marked"]
+
+_NAME_CHARS = 64
+
+
+def marked(job: Job, options: JobOptions) -> Job:
+    """Return the job with the option `keep` applied to all its steps, and its kept first steps cut in two.
+
+    Raises:
+        JobDefinitionError: the option is no name.
+    """
+    steps = dict(job.steps)
+    if options["keep"] is not None:
+        if options["limit"]:
+            raise UsageError("--keep cannot be combined with --limit: a part of the input is never kept")
+        keep, _, version = options["keep"].partition("@")
+        for name, step in steps.items():
+            if step.keep is None or step.keep.name is None:
+                steps[name] = replace(
+                    step, keep=replace(step.keep or Keep(), name=keep, version=version or None)
+                )
+    if isinstance(options["records"], Iterable) and iter(options["records"]) is options["records"]:
+        options["records"] = list(options["records"])  # they are read twice
+    result: dict[str, Step] = {}
+    for name, step in steps.items():
+        if _can_be_cut(name, step, steps) and not options["limit"]:
+            result[name + MAP_SIDE], result[name] = _halves(name, step)
+        else:
+            result[name] = step
+    result = {name: _with_definitions(step, options) for name, step in result.items()}
+    return (
+        job
+        if all(job.steps.get(name) is step for name, step in result.items())
+        else replace(job, steps=result)
+    )
+
+
+def _can_be_cut(name: str, step: Step, steps: dict[str, Step]) -> bool:
+    if step.keep is None or step.keep.name is None or step.after or step.map_only or step.uses_tables:
+        return False
+    # The second half's map tasks run neither hook, and the borders of a total order come from the input.
+    may_need_hooks = callable(step.partitioner) or callable(step.sort_values)
+    if (may_need_hooks and (step.setup or step.teardown)) or isinstance(step.partitioner, TotalOrder):
+        return False
+    return name + MAP_SIDE not in steps and len(name + MAP_SIDE) <= _NAME_CHARS
+
+
+def _halves(name: str, step: Step) -> tuple[Step, Step]:
+    assert step.keep is not None
+    first = replace(step, reducer=None, partitioner=None, partitions=None, sort_values=False)
+    second = replace(
+        step, mapper=None, combiner=None, reader=None, inputs=(), on_bad_record="fail", needs=None
+    )
+    return (
+        replace(first, keep=Keep(name=step.keep.name, version=step.keep.version, side="map")),
+        replace(second, after=(name + MAP_SIDE,), keep=replace(step.keep, side="reduce")),
+    )
+
+
+def _with_definitions(step: Step, options: JobOptions) -> Step:
+    """Let a step that reads values from memory name their classes: pickles hold only the names."""
+    items = getattr(step.inputs, "items", None)
+    values: Any = options["records"] if items is None else items.values
+    if step.after or not isinstance(values, Iterable) or (step.keep and step.keep.definitions):
+        return step
+    found = tuple(own_definitions(values))
+    return replace(step, keep=replace(step.keep or Keep(), definitions=found)) if found else step

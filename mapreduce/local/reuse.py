@@ -1,0 +1,224 @@
+"""The embedded engine for a job that keeps or reads steps; `mapreduce.kept.planning` decides what runs.
+
+A part is stored as soon as its task has succeeded, so it survives whatever happens to the job afterwards. On
+Dask and Ray parts pass through this machine's store.
+
+Shell: a job's run on this machine.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+from mapreduce.inputs.planning import Source, expand
+from mapreduce.inputs.remarks import Remarks
+from mapreduce.job import Job, Step
+from mapreduce.kept.directory import linked
+from mapreduce.kept.planning import Part, PlannedStep, ReusePlan
+from mapreduce.kept.steps import KeptJob
+from mapreduce.loading.code import pack
+from mapreduce.local.engine import Engine, RemoteWorkers
+from mapreduce.local.stage import LocalStage
+from mapreduce.outputs.publishing import writing
+from mapreduce.plan import Split
+from mapreduce.protocol.tallies import BAD_RECORDS, TASKS, Tally, counters_of, summed, tally_of
+from mapreduce.report.job_report import reuse_text
+from mapreduce.specs.configuring import configured
+from mapreduce.specs.options import RunOptions, output_style
+from mapreduce.specs.step_inputs import all_sources
+from mapreduce.system.plain_text import size_text
+from mapreduce.system.work_directory import WorkDirectory
+from mapreduce.tasks.orders import Order, StepSetup, TaskDone
+
+__all__ = ["ReusingEngine", "keeping", "plan_only"]
+
+
+@contextmanager
+def keeping(job: Job, inputs: Sequence[str], options: RunOptions, tell: Any) -> Iterator[KeptJob]:
+    """Within the block nobody removes what the job reads or keeps. After it the store is within its bound."""
+    kept = KeptJob(job, None if options["inline"] else options["code"], inputs, options)
+    session, directory = kept.session, kept.session.directory
+    directory.temp_dir = options["temp_dir"]
+    directory.used.update(step.keep.name for step in job.steps.values() if step.keep and step.keep.name)
+    try:
+        with ExitStack() as locks:
+            for name in sorted(directory.used):
+                locks.enter_context(directory.locked(name))
+            kept.restore(directory)
+            yield kept
+    finally:
+        if kept.is_alone:
+            session.close()
+        if directory.has_grown and (removed := directory.trim(options["keep_bytes"], session.part_places())):
+            tell(
+                f"warning: kept steps take more than {size_text(options['keep_bytes'])} (--keep-size): "
+                f"removed the {size_text(removed)} that were used longest ago"
+            )
+
+
+def plan_only(job: Job, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
+    """Return what a run would reuse."""
+    job, code = configured(job, options)
+    kept = KeptJob(job, None if options["inline"] else code or pack(job), inputs, options)
+    with WorkDirectory() as work:
+        sources = all_sources(
+            job,
+            expand(inputs, hidden=options["hidden"]),
+            inputs,
+            expand=lambda paths: expand(paths, hidden=options["hidden"]),
+            directory=lambda: work,
+            remarks=Remarks(),
+            warn=lambda _: None,
+        )
+        return kept.plan(sources, kept.session.directory, "")
+
+
+class ReusingEngine(Engine):
+    """Takes the arguments of `Engine`, and the job's `KeptJob`."""
+
+    _plan: ReusePlan
+    _step: PlannedStep
+
+    def __init__(self, kept: KeptJob, *, executor: RemoteWorkers | None = None, **arguments: Any) -> None:
+        super().__init__(executor=executor, **arguments)
+        self._kept = kept
+        self._directory = kept.session.directory
+        self._remote = executor
+        self._computed: dict[str, Tally] = {}
+        self._ran = {"map": 0, "reduce": 0}
+        self._whole_parts: dict[str, list[Split]] = {}
+        self._in_store: set[str] = set()
+        self._changed_file = ""
+        discard = self._discard
+        self._discard = lambda path: None if path in self._in_store else discard(path)
+
+    def run(self, sources: list[Source]) -> tuple[dict[str, Any], list[str]]:
+        """See `Engine.run`."""
+        try:
+            out_format = str(output_style(self._options)) if self._target is not None else ""
+            self._plan = self._kept.plan(sources, self._directory, out_format)
+            for reason in self._plan.reasons():
+                self._on_message(f"warning: {reason}")
+        except BaseException:
+            self._executor.close()
+            raise
+        report, parts = super().run(sources)
+        if "reuse" in report and not self._kept.is_alone:  # a command has its summary
+            self._on_message(f"{', '.join(self._plan.names)}: {reuse_text(report)}")
+        return report, parts
+
+    def _order(self) -> list[str]:
+        return list(self._plan.steps)
+
+    def _run_step(self, name: str, step: Step) -> list[str]:
+        planned = self._step = self._plan.steps[name]
+        if not planned.is_whole:
+            return super()._run_step(name, step)
+        return self._finish_step(self._setup(name, step, []), list(map(self._reused, planned.parts)))
+
+    def _splits(self, step: Step) -> list[Split]:
+        if self._step.reads_whole_parts:
+            return [split for before in step.after for split in self._whole_parts[before]]
+        return super()._splits(step) if step.after else self._step.splits
+
+    def _partitions_of(self, step: Step, splits: list[Split]) -> int:
+        return self._step.partitions or super()._partitions_of(step, splits)
+
+    def _out_format(self, name: str) -> str | None:
+        return self._plan.steps[name].out_format or None
+
+    def _stage(self, setup: StepSetup, orders: list[Order], limit: int) -> LocalStage:
+        stage = super()._stage(setup, orders, limit)
+        if self._writes_parts(stage):
+            stage.reuse([self._reused(task) for task in self._step.parts if task < len(orders)])
+        return stage
+
+    def _writes_parts(self, stage: LocalStage) -> bool:
+        return stage.kind == ("map" if self._job.steps[self._step.name].map_only else "reduce")
+
+    def _reused(self, task: int) -> TaskDone:
+        """Put a kept part where its task would have written it, and return that task's report."""
+        part, name = self._step.parts[task], self._step.name
+        path: str = part.place
+        if name == self._job.last_step:
+            with writing(path := self._out_path(name, task, 1)):
+                if self._target is None:
+                    linked(part.place, path)
+                else:  # the user may change the output
+                    self._directory.copy(part, path)
+        elif self._remote is not None:
+            path = self._remote.upload(path)
+        else:
+            self._in_store.add(path)
+        return TaskDone(
+            *(task, 1, path, part.digest),
+            cuts=list(part.cuts),
+            records_out=part.records,
+            bytes_out=part.size_bytes,
+            bad_records=part.tally.get(BAD_RECORDS, 0),
+        )
+
+    def _committed(self, stage: LocalStage, done: TaskDone) -> None:
+        super()._committed(stage, done)
+        step = self._step
+        if stage.kind == "sample":
+            return
+        tally = dict(tally_of(done.counters, done.bad_records, lists_records=bool(done.left_out)))
+        if step.partitions and stage.kind == "map":  # it only passes on what the step's map side has kept
+            del tally[TASKS]
+        self._ran[stage.kind] += tally.get(TASKS, 0)
+        self._computed[step.name] = summed((self._computed.get(step.name, {}), tally))
+        if self._plan.has_names:
+            self._check_files(step.splits[done.task : done.task + 1] if stage.kind == "map" else ())
+        if step.keep is None or not self._writes_parts(stage):
+            return
+        path, is_last = done.path, step.name == self._job.last_step
+        if self._remote is not None and not is_last:
+            self._remote.download(done.path, path := self._out_path(step.name, done.task, done.attempt))
+        step.parts[done.task] = self._directory.add(
+            step if step.kept_as and not self._changed_file else None,
+            done.task,
+            Part(done.digest, done.bytes_out, done.records_out, tuple(done.cuts), tally, path),
+            may_link=self._remote is None and not (is_last and self._target is not None),
+        )
+
+    def _check_files(self, splits: Sequence[Split]) -> None:
+        if not self._changed_file and (path := self._plan.changed_file(splits)):
+            self._changed_file = path
+            name = os.path.basename(path)
+            self._on_message(f"warning: {name} has changed during the run, so its further tasks are not kept")
+
+    def _finish_step(self, setup: StepSetup, done: list[TaskDone]) -> list[str]:
+        step = self._step
+        self._whole_parts[step.name] = [
+            Split(one.path, f"{step.name}/part-{one.task:05d}", start, end, end - start)
+            for one in done
+            for start, end in [(one.cuts[0], one.cuts[-1]) if one.cuts else (0, 0)]
+        ]
+        if step.kept_as and not step.is_whole and not self._changed_file:
+            self._directory.add_note(step, self._plan.note(step.name, len(done), self._computed))
+        if step.keep is not None:
+            parts = [step.parts[task] for task in range(len(done))]
+            self._kept.completed(self._plan, step.name, parts, self._computed, self._directory)
+        return super()._finish_step(setup, done)
+
+    def _report(self, wall_s: float) -> dict[str, Any]:
+        total = summed(self._plan.tallies(self._computed).values())
+        totals = self._totals
+        totals.counters.clear()
+        totals.counters.update(counters_of(total))
+        totals.bad_records = total.get(BAD_RECORDS, 0)
+        totals.map_tasks, totals.reduce_tasks = self._ran["map"], self._ran["reduce"]
+        totals.input_bytes = sum(
+            split.size_bytes for step in self._plan.every.values() for split in step.splits
+        )
+        report = super()._report(wall_s)
+        for row in report["steps"]:
+            row["after"] = [name for name in row["after"] if name in self._seconds]
+        if self._plan.has_names:
+            counts = {"tasks": total.get(TASKS, 0), "reused_tasks": self._plan.reused_tasks}
+            report["reuse"] = {**counts, "reasons": self._plan.reasons()}
+        return report

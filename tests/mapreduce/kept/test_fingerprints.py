@@ -1,0 +1,146 @@
+"""A fingerprint changes with all that a function can reach, and with nothing else."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from mapreduce.kept.files import Watched
+from mapreduce.kept.fingerprints import Fingerprint, fingerprint
+from mapreduce.loading.code import load_file, replace_job
+
+Take = Callable[..., Fingerprint]
+
+
+@pytest.fixture
+def take(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Take]:
+    """Writes a job file and other files, and gives the fingerprint of its `f`."""
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+
+    def taken(source: str, files: dict[str, str] | None = None) -> Fingerprint:
+        for name, text in {"the_job.py": source, **(files or {})}.items():
+            (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+            (tmp_path / name).write_text(text)
+        function = load_file(str(tmp_path / "the_job.py")).f
+        return fingerprint({"mapper": function}, (), Watched(), sees_tasks_view=True)
+
+    yield taken
+    replace_job()
+
+
+# Each has a # where a digit stands.
+REACHED = {
+    "constant in a nested function": "def f(): return [lambda: # for _ in 'ab']",
+    "set in the code": "def f(x): return x in {'a', 'b#'}",
+    "global of a called function": "N = #\ndef g(): return N\ndef f(): return g()",
+    "global in a class body": "N = #\ndef f():\n    class C: n = N\n    return C.n",
+    "shadowed builtin": "def len(x): return #\ndef f(): return len('')",
+    "recursion": "def g(): return f() + #\ndef f(): return g()",
+    "set of objects": "import enum\nE = enum.Enum('E', {'a': 0, 'b': #})\nS = set(E)\ndef f(): return S",
+    "order of a dict": "D = dict.fromkeys([#, 3 - #])\ndef f(): return list(D)",
+    "type of a number": "N = [1, 1.0][# - 1]\ndef f(): return N",
+    "cached function": "import functools\n@functools.cache\ndef g(): return #\ndef f(): return g()",
+    "dispatch": "import functools\n@functools.singledispatch\ndef f(x): pass\nf.register(int, lambda x: #)",
+    "context manager": "import contextlib\n@contextlib.contextmanager\ndef f(): yield #",
+    "bound method": "f = {'a': #}.get",
+    "method of an object": "class C:\n    def m(self): return #\nf = C().m",
+    "static method": "class f:\n    @staticmethod\n    def m(): return #",
+    "slots": "class C:\n    __slots__ = 'n',\nc = C()\nc.n = #\ndef f(): return c",
+    "state that pickle drops": "class C:\n    def __getstate__(s): return 0\nf = C()\nf.n = #",
+    "attribute of a function": "def f(): return f.n\nf.n = #",
+    "pattern": "import re\nf = re.compile('a#').match",
+    "getter": "import operator\nf = operator.itemgetter(#)",
+    "factory": "import collections\nD = collections.defaultdict(lambda: #)\ndef f(): return D",
+    "named tuple": "import typing\nclass P(typing.NamedTuple):\n    x: int = #\ndef f(): return P()",
+    "array": "import numpy\nA = numpy.zeros(5000)\nA[2500] = #\ndef f(): return A",
+    "view of an array": "import numpy\nA = numpy.arange(9)[::#][:3]\ndef f(): return A",
+    "shape of an array": "import numpy\nA = numpy.zeros(4).reshape(#, -1)\ndef f(): return A",
+    "setting of a library": "import os\nif os:\n    os.getenv('A#')\ndef f(): pass",
+    "beside a lock and a logger": "import logging, threading\nL = threading.Lock(), logging.getLogger('a#')\n"
+    "def f(): return L",
+}
+
+
+@pytest.mark.parametrize("name", REACHED)
+def test_what_a_function_reaches_counts_and_its_lines_do_not(take: Take, name: str) -> None:
+    if "numpy" in REACHED[name]:
+        pytest.importorskip("numpy")
+    one, two = (REACHED[name].replace("#", digit) for digit in "12")
+    first = take(one)
+    assert first.doubt == ""
+    assert take(f"\n\nUNUSED = 5\n{one}\n# a remark\n").digest == first.digest
+    assert take(two).digest != first.digest
+
+
+@pytest.mark.parametrize(
+    ("source", "file", "text"),
+    [
+        ("import own\ndef f(): return own.N", "own.py", "N = #"),
+        ("import own\ndef f(name): return getattr(own, name)", "own.py", "N = #"),
+        ("def f():\n    import own\n    return own.N", "own.py", "N = #"),
+        ("def f():\n    from pack import sub\n    return sub.N", "pack/sub.py", "N = #"),
+        ("def f():\n    import pack.sub\n    return pack.sub.N", "pack/sub.py", "N = #"),
+        ("from pack.rel import f", "pack/sub.py", "N = #"),
+        ("from pack.rel import f", "pack/words.txt", "#"),
+    ],
+)
+def test_own_modules_and_their_data_count(take: Take, source: str, file: str, text: str) -> None:
+    package = {
+        "pack/__init__.py": "",
+        "pack/sub.py": "N = 0",
+        "pack/rel.py": "def f():\n    from .sub import N",
+    }
+    one, again, two = (take(source, package | {file: text.replace("#", digit)}) for digit in "112")
+    assert one == again
+    assert (one.digest != two.digest, one.doubt) == (True, "")
+
+
+def test_every_global_counts_for_code_that_looks_them_up_by_name(take: Take) -> None:
+    assert take("N = 1\ndef f(n): return globals()[n]") != take("N = 2\ndef f(n): return globals()[n]")
+
+
+def test_another_attribute_of_an_own_module_does_not_count(take: Take) -> None:
+    source = "import own\ndef f(): return own.N"
+    assert take(source, {"own.py": "N = 1\nM = 1"}) == take(source, {"own.py": "M = 2\nN = 1"})
+
+
+def test_a_package_counts_with_what_it_requires(
+    take: Take, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def installed(content: str) -> Fingerprint:
+        files = {
+            "site-packages/outer.py": "",
+            "site-packages/Its_Name-1.dist-info/RECORD": "outer.py,sha256=a,0\n",
+            "site-packages/Its_Name-1.dist-info/METADATA": "Requires-Dist: inner>=1\n",
+            "site-packages/inner-1.dist-info/RECORD": f"inner.py,sha256={content},0\n",
+        }
+        return take("def f():\n    import outer", files)
+
+    installed("a")
+    monkeypatch.syspath_prepend(tmp_path / "site-packages")
+    assert installed("a") == installed("a") != installed("b")
+
+
+def test_a_variable_that_the_code_names_counts(take: Take, monkeypatch: pytest.MonkeyPatch) -> None:
+    source = "import os\ndef f(): return os.environ.get('SCALE')"
+    unset = take(source)
+    monkeypatch.setenv("ANOTHER", "1")
+    assert take(source) == unset
+    monkeypatch.setenv("SCALE", "1")
+    assert take(source) != unset
+
+
+@pytest.mark.parametrize(
+    ("source", "doubt"),
+    [
+        ("G = (n for n in 'a')\ndef f(): return G", "G: a generator cannot be compared"),
+        ("import importlib\ndef f(n): return importlib.import_module(n)", "finds code with import_module"),
+        ("import sys\ndef f(n): return sys.modules[n]", "finds code with sys.modules"),
+        ("L = []\nfor _ in range(5000): L = [L]\ndef f(): return L", "nested too deeply"),
+    ],
+)
+def test_what_cannot_be_followed_is_named(take: Take, source: str, doubt: str) -> None:
+    assert doubt in take(source).doubt
