@@ -32,7 +32,7 @@ Sample = tuple[tuple[Place, ...], float, float]
 
 INTERVAL_S = 0.02
 KEPT_FRAMES = 128  # of a deeper stack: the innermost half and the outermost half
-MAX_WALKED = 4_096
+MAX_WALKED = 2_048
 MAX_KNOWN_PLACES = 20_000
 _TIMES = struct.Struct("qq")
 _FRAME = struct.Struct("PP")
@@ -126,7 +126,7 @@ class PythonReader:
     def run(self) -> None:
         """Sample until stopped."""
         wall_s, cpu_s, depth = monotonic(), process_time(), 0
-        while not self._running.acquire(timeout=INTERVAL_S * (1 + depth // 100)):
+        while not self._running.acquire(timeout=INTERVAL_S * (1 + depth // 200)):
             before = wall_s, cpu_s
             wall_s, cpu_s = monotonic(), process_time()
             if self._is_active:

@@ -32,7 +32,7 @@
 #endif
 
 #define KEPT_FRAMES 128 /* of a deeper stack: the innermost half and the outermost half */
-#define MAX_WALKED 4096
+#define MAX_WALKED 2048
 #define MAX_SAMPLES 64 /* between two calls of take(); equal neighbours share one */
 #define MAX_TEXT 1024
 #define MAX_TABLE_BYTES (1 << 20)
@@ -136,7 +136,7 @@ static void sample_until_stopped(Watch *watch, long long interval_ns) {
             continue;
         }
         /* A random pause cannot keep step with a loop.  Deep stacks cost more, and are read less often. */
-        long long pause = interval_ns * (50 + rand_r(&seed) % 101) / 100 * (1 + walked / 100);
+        long long pause = interval_ns * (50 + rand_r(&seed) % 101) / 100 * (1 + walked / 200);
         struct timespec until = {(wall + pause) / SECOND_NS, (wall + pause) % SECOND_NS};
         pthread_cond_timedwait(&watch->changed, &watch->lock, &until);
         walked = watch->is_active ? read_stack(watch, &sample) : 0;

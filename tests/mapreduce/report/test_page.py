@@ -8,11 +8,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import Browser, Page, expect
 
 from mapreduce.report.job_report import write_report
 from mapreduce.report.model import page_data
 from mapreduce.traces import trace as t
+from mapreduce.traces.profile import profile_of
+from mapreduce.traces.stack_times import StackTimes
 from tools.dashboard.browser import checked_page, overflows
 
 pytestmark = pytest.mark.slow
@@ -21,6 +24,13 @@ START = 1_800_000_000.0  # 08:00:00 UTC
 MARKUP = "</script></title><!--<script><b id=injected>\"'&amp;"
 
 Open = Callable[..., AbstractContextManager[Page]]
+
+
+def profile_with(text: str) -> t.Profile:
+    times = StackTimes()
+    times.add(("user", ((text, 3, "mapper", True), (text, 9, text, True))), 6.0, 2.0)
+    times.add(("shuffle", ()), 2.0, 0.0)
+    return profile_of({0: times})
 
 
 def trace_of(text: str = "words", tasks: int = 30) -> t.JobTrace:
@@ -48,6 +58,7 @@ def trace_of(text: str = "words", tasks: int = 30) -> t.JobTrace:
             index=index,
             state="committed" if index else "failed",
             failure=None if index else text,
+            input=text,
             started_at_s=START + 10 * index / tasks,
             duration_s=(18 if index == 7 else 10) / tasks,
         )
@@ -77,6 +88,7 @@ def trace_of(text: str = "words", tasks: int = 30) -> t.JobTrace:
         events=(t.TraceEvent(at_s=START + 4, kind="lost", peer="n0", text=text),),
         counters={text: 2**63 - 1},
         versions={"python": "3.11.0"},
+        profile=profile_with(text),
     )
 
 
@@ -129,7 +141,7 @@ def test_stream_and_tables_work_by_keyboard(opened: Open) -> None:
     with opened(trace_of()) as page:
         for key in ("End", "ArrowLeft", "+"):
             page.locator(".stream").press(key)
-        expect(page.locator(".details")).to_contain_text("map-00028")
+        expect(page.locator("#task-stream .details")).to_contain_text("map-00028")
         expect(page.locator(".stream")).not_to_contain_text("takeover")
         page.keyboard.press("0")
         expect(page.locator(".stream")).to_contain_text("takeover")
@@ -174,4 +186,27 @@ def test_peers_whose_long_names_begin_alike_can_be_told_apart(opened: Open) -> N
     for attempt in trace.attempts:
         attempt.peer = f"ringreduce-{attempt.index}"
     with opened(trace) as page:
-        expect(page.locator("#attempts td code")).to_have_text(["ring…uce-0", "ring…uce-1"])
+        expect(page.locator("#attempts td:nth-child(5) code")).to_have_text(["ring…uce-0", "ring…uce-1"])
+
+
+def test_the_flame_graph_zooms_and_its_names_stay_text(opened: Open) -> None:
+    with opened(trace_of(MARKUP)) as page:
+        expect(page.locator("#hot-lines")).to_contain_text("user code 60%")
+        expect(page.locator("#hot-lines tbody")).to_contain_text(MARKUP)
+        page.locator(".flame .user").last.click()
+        expect(page.locator("#flame-graph .details")).to_contain_text(f"{MARKUP}:9 {MARKUP} 8.00 s, 80%")
+        expect(page.locator(".flame .shuffle")).to_have_count(0)
+        page.locator(".flame button").first.click()
+        expect(page.locator(".flame .shuffle")).to_have_count(1)
+        expect(page.locator("#injected")).to_have_count(0)
+
+
+def test_a_running_job_shows_its_tasks_and_the_time_left(opened: Open) -> None:
+    trace = trace_of()
+    figures = {"share_done": 0.25, "memory_bytes": 2**20, "memory_limit_bytes": 2**30, "cpu_share": 0.5}
+    attempt = replace(trace.attempts[1], state="running", status=MARKUP, records_in=1_234, **figures)
+    summary = replace(trace.summary, state="RUNNING", failure=None)
+    with opened(replace(trace, summary=summary, attempts=(attempt,), share_done=0.1, left_s=130.0)) as page:
+        for text in ("words", "25%", "1,234", "1.0 MiB of 1.0 GiB", "50%", MARKUP):
+            expect(page.locator("#running-tasks")).to_contain_text(text)
+        expect(page.locator(".tiles")).to_contain_text("≈ 2 min")
