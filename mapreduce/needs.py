@@ -13,18 +13,21 @@ other   none                                        is only counted
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from mapreduce.sizes import parse_size
 
 __all__ = [
     "CPU",
+    "DEVICES_VARIABLE",
     "GPU",
     "MAX_NAMES",
     "MEMORY",
+    "OWN_DEVICES_VARIABLE",
     "Amounts",
     "amounts_of",
     "amounts_text",
+    "device_variables",
     "most_at_once",
     "parse_amounts",
     "shortfall",
@@ -32,6 +35,8 @@ __all__ = [
 ]
 
 CPU, GPU, MEMORY = "cpu", "gpu", "memory"
+DEVICES_VARIABLE = "CUDA_VISIBLE_DEVICES"
+OWN_DEVICES_VARIABLE = "RINGREDUCE_OWN_DEVICES"  # set where the first must not be changed
 MAX_NAMES = 16
 MAX_AMOUNT = 1 << 62
 
@@ -107,6 +112,11 @@ def shortfall(needs: Amounts, has: Amounts) -> str:
     """Say what a machine has too little of for one task, as in "has gpu=0"; "" if nothing."""
     short = {name: has.get(name, 0) for name, amount in needs.items() if has.get(name, 0) < amount}
     return f"has {amounts_text(short)}" if short else ""
+
+
+def device_variables(devices: Sequence[str]) -> dict[str, str]:
+    """Return the environment variables of a process that holds these GPUs; none for none."""
+    return {DEVICES_VARIABLE: ",".join(devices), OWN_DEVICES_VARIABLE: "1"} if devices else {}
 
 
 def slots_taken(needs: Amounts, has: Amounts) -> int:

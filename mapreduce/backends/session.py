@@ -31,10 +31,9 @@ from mapreduce.inputs.names import shown
 from mapreduce.loading.code import Code
 from mapreduce.loading.pickles import opened
 from mapreduce.loading.side_directories import unpack_directory
-from mapreduce.needs import GPU, MEMORY
+from mapreduce.needs import GPU, MEMORY, device_variables
 from mapreduce.readers import bad_records
 from mapreduce.specs.bundling import unbundle
-from mapreduce.system.resources import DEVICES_VARIABLE
 from mapreduce.system.work_directory import WorkDirectory
 from mapreduce.tasks.child_process import Child
 from mapreduce.tasks.loads import Load, packed_code
@@ -65,7 +64,7 @@ class Runner:
 
     def child(self) -> Child:
         """Return its child, which is started if need be."""
-        variables = {DEVICES_VARIABLE: ",".join(self.devices)} if self.devices else None
+        variables = device_variables(self.devices)
         return self.pool.idle_child() or self.pool.start(Child.start(self.memory_bytes, variables))
 
 

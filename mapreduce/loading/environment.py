@@ -24,6 +24,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
 from mapreduce.errors import JobError, UsageError
+from mapreduce.needs import DEVICES_VARIABLE, OWN_DEVICES_VARIABLE
 
 __all__ = [
     "Environment",
@@ -124,6 +125,8 @@ def enter(environment: Environment) -> None:
     """Give this process a job's environment for good."""
     variables = {"TZ": environment.zone} if environment.zone else {}
     variables.update(environment.variables)
+    if OWN_DEVICES_VARIABLE in os.environ:
+        variables.pop(DEVICES_VARIABLE, None)
     if environment.packages:  # for the Python programs that tasks start
         path = variables.get("PYTHONPATH", os.environ.get("PYTHONPATH", "")).split(os.pathsep)
         variables["PYTHONPATH"] = os.pathsep.join(dict.fromkeys(filter(None, [environment.packages, *path])))

@@ -11,11 +11,10 @@ from collections.abc import Iterable
 from itertools import takewhile
 from typing import NamedTuple
 
-from mapreduce.needs import CPU, GPU, MEMORY, Amounts, parse_amounts
+from mapreduce.needs import CPU, DEVICES_VARIABLE, GPU, MEMORY, Amounts, parse_amounts
 
-__all__ = ["DEVICES_VARIABLE", "Resources", "find_gpus", "find_resources"]
+__all__ = ["Resources", "find_gpus", "find_resources"]
 
-DEVICES_VARIABLE = "CUDA_VISIBLE_DEVICES"
 MAX_GPUS = 1_024
 NVIDIA_SMI_LIMIT_S = 10.0
 

@@ -26,8 +26,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from mapreduce.needs import CPU, GPU, MEMORY, Amounts, slots_taken
-from mapreduce.system.resources import DEVICES_VARIABLE, Resources
+from mapreduce.needs import CPU, GPU, MEMORY, Amounts, device_variables, slots_taken
+from mapreduce.system.resources import Resources
 from mapreduce.tasks.child_process import Child, Reservation
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ class Reservations:
         taken = {device for child in holders if child.reservation for device in child.reservation.devices}
         devices = tuple([one for one in self.resources.devices if one not in taken][: needs.get(GPU, 0)])
         limit_bytes = self._memory_limit_bytes and max(self._memory_limit_bytes, needs.get(MEMORY, 0))
-        child = Child.start(limit_bytes, {DEVICES_VARIABLE: ",".join(devices)} if devices else None)
+        child = Child.start(limit_bytes, device_variables(devices))
         child.job, child.reservation = job, Reservation(step, wanted, devices)
         return self._pool.start(child)
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import selectors
 import signal
 import subprocess
@@ -20,7 +21,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from mapreduce.needs import DEVICES_VARIABLE, GPU
 from mapreduce.system.machine import usable_cores
+from mapreduce.system.resources import find_gpus
 from p2p.errors import PeerError
 
 __all__ = ["LocalPeers", "PeerProcess", "PeerStartFailed", "how_it_ended"]
@@ -85,6 +88,7 @@ class LocalPeers:
         self._quiet = quiet
         self._holding = tuple(holding)
         self._started: list[subprocess.Popen[bytes]] = []
+        self._devices: dict[subprocess.Popen[bytes], list[str]] = {}
         self._lifeline_read, self._lifeline_write = os.pipe()
 
     def __enter__(self) -> LocalPeers:
@@ -125,6 +129,7 @@ class LocalPeers:
             directories = (self._data / f"peer-{number}" for number in range(MAX_PEERS))
             release_voters([one for one in directories if one.is_dir()], count)
         here = len(self.peers) + count
+        devices = self._free_devices()
         made: dict[int, PeerProcess] = {}
         under_way: list[_Beginning] = []
         begun = 0
@@ -138,7 +143,7 @@ class LocalPeers:
                 joined = [*self.peers, *made.values()][:3]
                 arguments += ["--listen", "127.0.0.1:0" if joined else listen]
                 arguments += [argument for peer in joined for argument in ("--join", peer.address)]
-                under_way.append(_Beginning(begun, self._spawn(arguments)))
+                under_way.append(_Beginning(begun, self._spawn(arguments, devices and devices[begun::count])))
                 begun += 1
             for one in _with_news(under_way):
                 peer = one.read()
@@ -182,7 +187,15 @@ class LocalPeers:
         os.close(self._lifeline_read)
         self._lifeline_write = -1
 
-    def _spawn(self, arguments: list[str]) -> subprocess.Popen[bytes]:
+    def _free_devices(self) -> list[str] | None:
+        """Return the GPUs that no running peer has been given; None if they are not to be divided."""
+        declared = " ".join([os.environ.get("RINGREDUCE_HAS", ""), *self._options])
+        if re.search(rf"(^|[ ,=]){GPU}\b", declared) or not (found := find_gpus()):
+            return None
+        taken = [devices for process, devices in self._devices.items() if process.poll() is None]
+        return [device for device in found if not any(device in devices for devices in taken)]
+
+    def _spawn(self, arguments: list[str], devices: list[str] | None) -> subprocess.Popen[bytes]:
         command = [sys.executable, "-m", "p2p.cli", "peer", *self._options, *arguments]
         command += ["--lifeline", str(self._lifeline_read)]
         if threading.current_thread() is threading.main_thread():
@@ -194,6 +207,8 @@ class LocalPeers:
             command += ["--data", str(self._data / f"peer-{len(self._started)}")]
         # Drop the per-peer variables, which would give all peers the same directory and port.
         environment = {name: value for name, value in os.environ.items() if name not in _OF_ONE_PEER}
+        if devices is not None:
+            environment[DEVICES_VARIABLE] = ",".join(devices)
         process = subprocess.Popen(
             command,
             env=environment,
@@ -204,6 +219,7 @@ class LocalPeers:
             start_new_session=True,  # Ctrl-C goes to us, and we tell them
         )
         self._started.append(process)
+        self._devices[process] = devices or []
         return process
 
 

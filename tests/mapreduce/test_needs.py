@@ -109,6 +109,14 @@ def test_each_device_has_one_process_with_one_model_and_the_memory_that_it_needs
 ) -> None:
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "4,7")
     job = Job(steps={"main": Step(mapper=Model, reducer=add, needs={"gpu": 1, "memory": "512M"})})
-    found = dict(job.run(lines=["x"] * 100, split_bytes=10, workers=6, memory_bytes=256 << 20))
+    found = dict(
+        job.run(
+            lines=["x"] * 100,
+            split_bytes=10,
+            workers=6,
+            memory_bytes=256 << 20,
+            env={"CUDA_VISIBLE_DEVICES": "9"},
+        )
+    )
     assert sorted((key[0], *key[2:4]) for key in found) == [("4", 1, 512 << 20), ("7", 1, 512 << 20)]
     assert sum(found.values()) == 100

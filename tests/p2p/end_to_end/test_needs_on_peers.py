@@ -10,9 +10,11 @@ from typing import Any
 import pytest
 
 from mapreduce import Job, task
+from mapreduce.copies.eligibility import resources_of
 from mapreduce.errors import JobDefinitionError
 from p2p.client import side_inputs
 from p2p.client.local_swarm import LocalSwarm
+from p2p.messages.questions import AskMembers, MembersAre
 
 pytestmark = pytest.mark.slow
 
@@ -67,3 +69,10 @@ def test_side_files_may_be_directories_large_or_on_the_ring_and_each_peer_has_on
     assert {key for key, _ in pairs} == {("a", "too large", "the", "too large")}
     assert len(pairs) == 20
     assert len({inode for _, inode in pairs}) <= 2
+
+
+def test_the_peers_of_a_local_swarm_divide_the_machines_devices(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "4")
+    with LocalSwarm(2, slots=1) as swarm, swarm.client() as client:
+        members = client.ask(AskMembers(number=0), MembersAre).members
+    assert sorted(resources_of(member).get("gpu", 0) for member in members) == [0, 1]
