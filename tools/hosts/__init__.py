@@ -1,0 +1,1 @@
+"""Checks of `ringreduce up` with real OpenSSH and Slurm, on machines made of namespaces. They need root."""
