@@ -12,7 +12,8 @@ READY       the store has the set, or exactly these are installed       stays wh
 BUILDING    the archive's blocks are fetched, or a thread unpacks it    READY; WANTED if it is lost or
                                                                         damaged; FAILED if the disk fails
 WANTED      the ring has no usable archive                              BUILDING when it has another
-FAILED      the client has no wheels for this platform, or see above    BUILDING after `RETRY_S`
+FAILED      the client has no wheels for this platform, the disk has    BUILDING after `RETRY_S`
+            failed, or a second archive was lost too
 ==========  ==========================================================  =================================
 
 No code of a job runs here before READY. One build serves all jobs with the same packages, and a peer that
@@ -27,6 +28,7 @@ This module reads the store, and writes files in a thread.
 from __future__ import annotations
 
 import threading
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -56,6 +58,7 @@ __all__ = ["JobPackages", "State", "archive_name"]
 
 POLL_S = 0.02
 RETRY_S = 5.0
+MAX_LOSSES = 64
 
 
 class State(Enum):
@@ -113,6 +116,7 @@ class JobPackages(JobPart):
         self._ready: dict[str, PackageSet | None] = {}  # by job; holding a set keeps it on the disk
         self._waiting: dict[str, Callable[[float], None]] = {}
         self._missed: dict[str, JobEnvironment] = {}  # running jobs that are not READY
+        self._lost: deque[tuple[str, str]] = deque(maxlen=MAX_LOSSES)  # (key, file)
         self._due_at = inf
 
     def obtain(self, job: str, environment: JobEnvironment, now: float) -> tuple[State, str]:
@@ -131,7 +135,12 @@ class JobPackages(JobPart):
         entry = self._catalogue.get(archive_name(environment.packages, own_platform()))
         if build is not None and build.failure:
             return State.FAILED, f"the job's packages cannot be stored: {build.failure}"
-        if entry is None or (build is not None and build.is_lost and build.entry.file == entry.file):
+        if entry is None:
+            return State.WANTED, ""
+        if build is not None and build.is_lost and build.entry.file == entry.file:
+            if any(lost == key and file != entry.file for lost, file in self._lost):
+                return State.FAILED, "the job's packages cannot be fetched from other peers"
+            self._lost.append((key, entry.file))
             return State.WANTED, ""
         self._begin(key, entry, now)
         return State.BUILDING, ""

@@ -127,10 +127,13 @@ def test_a_value_that_a_job_prints_and_raises_is_shown_nowhere(ring: Ring, comma
     assert "hunter2" not in "".join(shown)
 
 
-def test_a_peer_without_wheels_is_left_out(ring: Ring) -> None:
+def test_peers_of_another_python_or_without_wheels_are_left_out(ring: Ring) -> None:
+    ring.start("import mapreduce.loading.versions as v; v.PYTHON = '3.99'")
     ring.start("import mapreduce.loading.versions as v; v.own_platform = lambda: 'linux-s390x-glibc-2.28'")
     machine = os.uname().machine
     write_wheel(ring.root / "index", "compiled", "1.0", tag=f"py3-none-linux_{machine}")
     done = ring.call("submit", *job(ring, "d.py", block("compiled") + "import compiled", "compiled.SAYS"))
     assert done.stdout.count("1.0") == 8
     assert "not to be had for linux-s390x" in done.stderr
+    assert "runs Python 3.99" in done.stderr
+    assert "  3.99" in ring.call("members").stdout

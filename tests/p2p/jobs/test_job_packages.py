@@ -1,0 +1,64 @@
+"""How a peer gets a job's packages, and what it says when it cannot."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from mapreduce.copies.environment_rules import LACKS_META
+from mapreduce.loading.package_store import PackageStore
+from mapreduce.specs.environments import set_key
+from mapreduce.specs.spec import JobEnvironment
+from p2p.jobs.packages import RETRY_S, JobPackages, State
+
+WANTED = JobEnvironment(packages="ab" * 16)
+
+
+class Peer:
+    """Stands for all that `JobPackages` uses; its fetches end when the test says so."""
+
+    def __init__(self, directory: Path) -> None:
+        self.me, self.swim = "a", SimpleNamespace(me=SimpleNamespace(meta=()), stopped=False)
+        self.archive = ""
+        self.fetches: list[Any] = []
+        self.sets = PackageStore(str(directory))
+        fake: Any = self
+        self.packages = JobPackages(fake, self.sets, fake, fake, fake, fake)
+
+    def get(self, _name: str) -> Any:
+        return SimpleNamespace(file=self.archive, blocks=1) if self.archive else None
+
+    def want(self, *arguments: Any) -> None:
+        self.fetches.append(arguments[-2])
+
+    def set_own_meta(self, meta: Any, _now: float) -> None:
+        self.swim.me.meta = meta
+
+    def nothing(self, *_: Any) -> tuple[()]:
+        return ()
+
+    use = holds = holders = member_ids = warn = nothing
+
+    def state(self, job: str, now: float) -> State:
+        self.packages.tick(now)
+        return self.packages.obtain(job, WANTED, now)[0]
+
+
+def test_two_jobs_share_a_build_and_a_peer_that_can_fetch_no_archive_gives_up(tmp_path: Path) -> None:
+    peer = Peer(tmp_path)
+    assert peer.state("one", 0) is State.WANTED
+    for now, archive, after in [(1, "first", State.WANTED), (3, "second", State.FAILED)]:
+        peer.archive = archive
+        assert peer.state("one", now) is peer.state("two", now) is State.BUILDING
+        peer.fetches.pop()("no answer", now)
+        assert (peer.state("one", now + 1), peer.fetches) == (after, [])
+
+
+def test_a_peer_says_that_it_lacks_a_running_jobs_packages_until_it_has_them(tmp_path: Path) -> None:
+    peer = Peer(tmp_path)
+    assert not peer.packages.may_work_on("one", WANTED, 0)
+    assert LACKS_META in dict(peer.swim.me.meta)
+    peer.sets.build(set_key(WANTED), lambda _directory: None)
+    peer.packages.tick(RETRY_S)
+    assert (peer.swim.me.meta, peer.packages.may_work_on("one", WANTED, RETRY_S)) == ((), True)
