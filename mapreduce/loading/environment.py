@@ -31,6 +31,7 @@ __all__ = [
     "enter",
     "of_file",
     "own_zone",
+    "packages_in_use",
     "script_block",
     "use_packages",
     "variables_of",
@@ -43,6 +44,8 @@ MAX_VARIABLES_BYTES = 100_000  # Linux starts no program with a variable of more
 MAX_ZONE_BYTES = 64 << 10
 _UTC = "UTC0"
 _BLOCK_START, _BLOCK_END = "# /// script", "# ///"
+
+packages_in_use: list[str] = []
 
 
 class Environment(NamedTuple):
@@ -152,6 +155,7 @@ def use_packages(directory: str) -> None:
         if name.partition(".")[0] not in compiled:
             del sys.modules[name]
     sys.path.insert(0, directory)
+    packages_in_use.append(directory)
     sys.path_importer_cache.pop(directory, None)
     site.addsitedir(directory)  # for its .pth files
 

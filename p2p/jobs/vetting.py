@@ -28,7 +28,7 @@ from mapreduce.loading.versions import PYTHON, own_platform
 from mapreduce.protocol.outcome import FailureKind
 from mapreduce.protocol.record import Failure
 from mapreduce.protocol.report_limits import MAX_MESSAGE_CHARS, plain
-from mapreduce.specs.environments import differences, set_key
+from mapreduce.specs.environments import differences
 from mapreduce.specs.spec import JobPlan
 from mapreduce.system.failpoints import failpoint
 from mapreduce.tasks.orders import TaskError
@@ -278,6 +278,9 @@ class JobVetting(JobPart):
             text = f"the job was packed by Python {plan.python}, and this peer runs {PYTHON}"
             self.answer(job, SubmitReason.PYTHON, text)
             return
+        if plan.environment and not supports(self._context.view, "environments"):
+            self.answer(job, SubmitReason.CODE, EARLIER_RELEASE)  # as a leader, it would leave nobody out
+            return
         failure = self.open_files(job)
         if failure is not None:
             self.answer(
@@ -300,9 +303,7 @@ class JobVetting(JobPart):
             self.answer(job, SubmitReason.UNABLE, f"the job cannot be checked: {error.strerror or error}")
 
     def _lacks_packages(self, job: str, state: State, reason: str, now: float) -> None:
-        if not supports(self._context.view, "environments"):
-            self.answer(job, SubmitReason.CODE, EARLIER_RELEASE)
-        elif state is State.BUILDING:
+        if state is State.BUILDING:
             self._building_until.setdefault(job, now + BUILD_WAIT_S)
             self._packages.call_after_build(job, partial(self._look_again, job))
         elif state is State.WANTED:
@@ -327,7 +328,7 @@ class JobVetting(JobPart):
         opened = self._files.get(job)
         if opened is None or not opened.environment.imports:
             return ""
-        return differences(opened.environment, self._files.sets.packages(set_key(opened.environment)))
+        return differences(opened.environment, opened.packages)
 
     def checked(self, job: str, error: TaskError | None) -> None:
         """A child has looked whether a job can run here."""

@@ -47,6 +47,7 @@ class OpenedJob:
         private: the ways to write the directory of the code, each with a "/" at the end, the longest first.
         root: the code directory on the user's machine; "" if unknown.
         environment: its variables, time zone and packages.
+        packages: the directory of those, which may not exist; "" if it has none.
     """
 
     plan: JobPlan
@@ -56,6 +57,7 @@ class OpenedJob:
     private: tuple[str, ...] = ()
     root: str = ""
     environment: JobEnvironment = JobEnvironment()  # noqa: RUF009  # frozen
+    packages: str = ""
 
     def as_users(self, text: str) -> str:
         """Replace the local paths of the job's files in a text with the user's paths."""
@@ -124,6 +126,7 @@ class JobFiles:
             private=_spellings(os.path.join(root, "code")),
             root=code.root,
             environment=code.environment,
+            packages=packages,
         )
         self._opened[job] = opened
         return opened

@@ -36,6 +36,7 @@ class JobImports:
 
     Attributes:
         own: the names of the job's own top-level modules.
+        packages: the directory of the packages that it brings, if any.
         is_complete: the code does not compute the names of modules that it imports.
     """
 
@@ -43,7 +44,8 @@ class JobImports:
         self.own: set[str] = set()
         self.is_complete = False
         self._words: set[bytes] = set()
-        if opened.environment.variables or opened.environment.packages:
+        self.packages = frozenset([opened.packages] if os.path.isdir(opened.packages) else [])
+        if opened.environment.variables:
             return
         with suppress(OSError):
             root = opened.private[0]
@@ -56,6 +58,11 @@ class JobImports:
     def names(self, module: str) -> bool:
         """Whether the code's imports contain each part of a module's dotted name."""
         return self._words.issuperset(module.encode(errors="replace").split(b"."))
+
+    def fits(self, libraries: frozenset[str]) -> bool:
+        """Whether the code names all these modules, and they come from the same directory of packages."""
+        directories = {one for one in libraries if os.path.isabs(one)}
+        return directories == self.packages and all(map(self.names, libraries - directories))
 
     def _search(self, sources: bytes, pickled: bytes, out_format: bytes) -> None:
         if _CONFIGURES.search(sources) or _CONFIGURES_IN_BYTECODE.search(pickled):

@@ -10,8 +10,10 @@ and submodules that a job has imported and that its code names (`p2p.tasks.job_i
 * The base template serves none. It imports only the standard library and this project with its dependencies.
 * A job uses the largest template whose libraries it all names, unless one of its own modules has the name of
   a preloaded package.
-* A job that sets environment variables or the module path, or brings variables or packages, uses the base
-  template, as a library may read them when it is imported.
+* A job that brings or sets environment variables, or sets the module path, uses the base template, as a
+  library may read them when it is imported.
+* The libraries of a job that brings packages include their directory. So only jobs with the same one
+  share its template.
 * A job that computes the names of its imports adds nothing to a template of libraries.
 
 A template never changes. When its list grows, a successor starts beside it and replaces it once ready. If the
@@ -64,6 +66,7 @@ class _Line:
     successor: Template | None = None
     is_due: bool = False
     has_failed: bool = False
+    packages: str = ""
 
 
 class Preloading:
@@ -101,7 +104,7 @@ class Preloading:
                 libraries: template
                 for libraries, template in ready.items()
                 if not libraries
-                or (all(map(code.names, libraries)) and code.own.isdisjoint(_packages(template.modules)))
+                or (code.fits(libraries) and code.own.isdisjoint(_packages(template.modules)))
             }
         if not ready:
             return None
@@ -117,14 +120,16 @@ class Preloading:
         """Take the modules that a job's child has imported."""
         new = [name for name in names if len(name) <= MAX_NAME_CHARS]
         child.modules = (*child.modules, *new)[:MAX_MODULES]
-        libraries = _BASE
+        libraries, packages = _BASE, ""
         if not CAN_FORK:
             return
         if not all(map(_is_in_base, _packages(child.modules))):
             code = JobImports(opened)
             if not code.is_complete or not (libraries := _libraries(child.modules, code)):
                 return
-        line = self._lines.setdefault(libraries, _Line(now))
+            libraries |= code.packages
+            packages = min(code.packages, default="")
+        line = self._lines.setdefault(libraries, _Line(now, packages=packages))
         known = len(line.modules)
         line.modules = dict.fromkeys([*line.modules, *child.modules][: 2 * MAX_MODULES])
         line.is_due |= bool(libraries) and len(line.modules) > known
@@ -178,7 +183,7 @@ class Preloading:
             line.is_due = False
             if line.current is None or len(line.modules) > len(line.current.modules):
                 with suppress(OSError):  # the next job tries again
-                    line.successor = Template(list(line.modules), self._memory_bytes)
+                    line.successor = Template(list(line.modules), self._memory_bytes, line.packages)
 
     def _drop(self, libraries: frozenset[str]) -> None:
         line = self._lines.pop(libraries)

@@ -59,6 +59,7 @@ class Template:
     Args:
         modules: to import, in this order.
         memory_limit_bytes: of the template and of each child, 0 for no limit.
+        packages: a directory in which to look for the modules first; "" for none.
 
     Attributes:
         is_ready: it has imported the modules and forked a child.
@@ -68,7 +69,7 @@ class Template:
         OSError: there is no room for another process or descriptor.
     """
 
-    def __init__(self, modules: Sequence[str], memory_limit_bytes: int) -> None:
+    def __init__(self, modules: Sequence[str], memory_limit_bytes: int, packages: str = "") -> None:
         self.modules = tuple(modules)
         self.is_ready = self.is_dead = False
         self._memory_limit_bytes = memory_limit_bytes
@@ -80,7 +81,8 @@ class Template:
         self._process = started.process
         self._control = started.connect(memory_limit_bytes)
         names = " ".join([*modules, ""]).encode(errors="replace")[:MAX_NAMES_BYTES].rpartition(b" ")[0]
-        self._send(len(names).to_bytes(LIMIT_BYTES) + names + b"\0")
+        path = os.fsencode(packages)
+        self._send(b"".join(len(part).to_bytes(LIMIT_BYTES) + part for part in (path, names)) + b"\0")
         self._control.setblocking(False)
 
     @property

@@ -9,6 +9,7 @@ import os
 import sys
 
 from mapreduce.loading.code import own_modules
+from mapreduce.loading.environment import packages_in_use
 
 __all__ = ["MAX_MODULES", "Imports"]
 
@@ -39,7 +40,7 @@ class Imports:
             # Not getattr, which would make a lazy module load itself.
             spec = object.__getattribute__(sys.modules[name], "__spec__")
             package = name.partition(".")[0]
-            places = tuple(os.path.join(entry, package) for entry in self._path)
+            places = tuple(os.path.join(entry, package) for entry in (*packages_in_use, *self._path))
             return bool(spec.name == name and spec.origin.startswith(places))
         except (AttributeError, KeyError):  # not a module, or one without a file
             return False

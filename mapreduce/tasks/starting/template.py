@@ -8,7 +8,7 @@ A new interpreter costs more than a small job, and a fork about a millisecond. T
 ========  ======================================  ========================================================
 sender    message                                 meaning
 ========  ======================================  ========================================================
-peer      the memory limit, then a list of names  import these modules
+peer      memory limit, a directory, names        import these modules, from that directory if it has them
 peer      one byte                                fork a child
 a child   its pid, `STARTED`, two descriptors     it leads a session; its orders and its output go there
 template  a pid and an exit code                  that child has ended; pid 0: the fork failed
@@ -41,6 +41,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from mapreduce.loading.code import executing_user_code
+from mapreduce.loading.environment import use_packages
 from mapreduce.system import failpoints
 from mapreduce.tasks import task_files
 from mapreduce.tasks.starting import LIMIT_BYTES, NOTICE_FORMAT, STARTED
@@ -64,7 +65,8 @@ def serve(control_fd: int) -> int:
         _print_to(nowhere.fileno())
     with socket.socket(fileno=low_fd) as control:
         limit_memory(_number(control))
-        names = control.recv(_number(control), socket.MSG_WAITALL).decode().split()
+        use_packages(os.fsdecode(_bytes(control)))
+        names = _bytes(control).decode().split()
         descriptors = os.listdir("/proc/self/fd")
         signal.alarm(IMPORT_LIMIT_S)
         seeders = _import(names)
@@ -95,6 +97,11 @@ def _rehearse(unless_readable: list[int]) -> None:
 
 def _number(control: socket.socket) -> int:
     return int.from_bytes(control.recv(LIMIT_BYTES, socket.MSG_WAITALL))
+
+
+def _bytes(control: socket.socket) -> bytes:
+    size_bytes = _number(control)
+    return control.recv(size_bytes, socket.MSG_WAITALL) if size_bytes else b""
 
 
 def _print_to(descriptor: int) -> None:

@@ -23,7 +23,7 @@ from p2p.client.in_place import InPlace
 from p2p.jobs.vetting import _local_inputs
 from p2p.storage.job_files import JobFiles
 from p2p.storage.store import Store
-from p2p.tasks.runner import Checked, RunnerEvent, TaskFailed, TaskFinished, TaskRunner
+from p2p.tasks.runner import Checked, RunnerEvent, Sampled, TaskFailed, TaskFinished, TaskRunner
 
 # A pickle that stands for the global `job` of the job's file.
 _PICKLED = b"csome\njob\n."
@@ -104,7 +104,9 @@ class RealRunner:
         while not is_reached():
             assert time.monotonic() < deadline
             select.select([self.runner], [], [], self.runner.until_deadline(0.02))
-            ([] if events is None else events).extend(self.runner.pump())
+            ([] if events is None else events).extend(
+                one for one in self.runner.pump() if not isinstance(one, Sampled)
+            )
 
 
 def outcome(event: RunnerEvent) -> str:
