@@ -1,7 +1,8 @@
 """Reads from a view which data ports are closed, and to whom; `p2p.core.data_ports` finds them.
 
 A member lists the senders that do not reach its data port in one entry of its meta. The key is `CLOSED` if
-the member is left out, else `UNREACHED`: meta has room for few entries.
+the member is left out, else `UNREACHED`: meta has room for few entries. For the same reason a member
+says `SLOW` only while it says neither.
 """
 
 from __future__ import annotations
@@ -13,17 +14,20 @@ from membership.view import BULK_PORT_META, Member, NodeId, View
 __all__ = [
     "CLOSED",
     "MAX_SENDERS",
+    "SLOW",
     "UNREACHED",
     "closed_directions",
     "closed_port_rule",
     "describe",
     "is_left_out",
+    "is_slow",
     "short_id",
     "to_leave_out",
 ]
 
 CLOSED = "closed"
 UNREACHED = "unreached"
+SLOW = "slow"
 MAX_SENDERS = 14  # short ids in a value of 128 characters
 MAX_NAMED = 4
 
@@ -36,6 +40,11 @@ def short_id(node: NodeId) -> str:
 def is_left_out(member: Member) -> bool:
     """Whether a member gets no tasks and no copies because of a closed data port."""
     return any(key == CLOSED for key, _ in member.meta)
+
+
+def is_slow(member: Member) -> bool:
+    """Whether a member's link is much slower than those of others."""
+    return any(key == SLOW for key, _ in member.meta)
 
 
 def closed_directions(view: View) -> list[tuple[NodeId, NodeId]]:
@@ -70,7 +79,7 @@ def describe(member: Member, view: View) -> str:
     senders = [_host(one) for one in view if (one.id, member.id) in directions]
     ports = [_data_port(one) for one in view if (member.id, one.id) in directions]
     if len(ports) > len(senders):
-        return f"on {_host(member)} cannot reach the data port at {_some(ports)}"
+        return f"cannot reach the data port at {_some(ports)} from {_host(member)}"
     closed = f"has a closed data port: {_data_port(member)} cannot be reached"
     return f"{closed} from {_some(senders)}" if senders else closed
 

@@ -32,9 +32,9 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from mapreduce.copies.closed_ports import closed_port_rule
+from mapreduce.copies.closed_ports import closed_port_rule, is_slow
 from mapreduce.copies.environment_rules import unfit_for
-from mapreduce.copies.placement import can_work, workers_ring
+from mapreduce.copies.placement import can_hold, can_work, workers_ring
 from mapreduce.inputs.names import shown
 from mapreduce.needs import CPU, Amounts, amounts_text, parse_amounts, shortfall
 from mapreduce.plan import IDENTIFIED
@@ -111,8 +111,12 @@ def view_for_places(plan: JobPlan, view: View) -> View:
     """Return the view from which a job's places are drawn: members that are left out have weight 0.
 
     They stay in the view, because the outputs that they already hold can still be copied from them.
+    Members with a slow link are no places either, as long as enough others are.
     """
-    return _without_weight(view, left_out(plan, view))
+    out = left_out(plan, view)
+    slow = {one.id: "is slow" for one in view if is_slow(one)}
+    others = sum(can_hold(one) and one.id not in out and one.id not in slow for one in view)
+    return _without_weight(view, out | slow if others >= plan.replicas else out)
 
 
 def earlier_releases(plan: JobPlan, view: View) -> str:
@@ -138,6 +142,7 @@ class Eligibility:
     Attributes:
         workers: the members that may run tasks of the stage.
         refused: {member: reason} for the other living members.
+        slow: the members with a slow link.
     """
 
     def __init__(self, plan: JobPlan, stage: Stage, view: View) -> None:
@@ -148,6 +153,7 @@ class Eligibility:
         self._is_reduce = stage.kind is StageKind.REDUCE
         self.refused = _refused(plan, None if self._is_reduce else step, view)
         self.workers = frozenset(one.id for one in view.ring_members if one.id not in self.refused)
+        self.slow = frozenset(one.id for one in view.ring_members if is_slow(one))
         self._pinned: dict[tuple[NodeId, ...], list[int]] = {}
         for task, split in enumerate(self._splits):
             if split.peers:

@@ -111,6 +111,8 @@ class StageRun:
         self._proposed: dict[int, Commit] = {}
         self._stragglers = Stragglers(self.pool, peers, self._may_run, config)
         self._steal_at = -inf
+        # A slow link would delay a short stage; only one that has stalled or is long uses such peers.
+        self._spares_slow, self._spares_slow_until = True, now + config.stall_s
         self.begin([], now)
         self._can: dict[tuple[NodeId, int], bool] = {}
         self._can_generation = -1
@@ -205,7 +207,9 @@ class StageRun:
             return False
         if self.eligible.has_pinned and node not in self._candidates(task):
             return False
-        avoided = self.pool.avoids(task)
+        avoided, slow = self.pool.avoids(task), self.eligible.slow
+        if node in slow and self._spares_slow and self._candidates(task).difference(slow, avoided):
+            return False
         return node not in avoided or avoided.issuperset(self._candidates(task))
 
     def _can_reduce(self, node: NodeId, partition: int) -> bool:
@@ -450,6 +454,7 @@ class StageRun:
 
     def tick(self, now: float) -> Messages:
         """Expire leases, grant waiting tasks, and back up slow ones."""
+        self._spares_slow = now < self._spares_slow_until
         for peer in self._peers:
             for number in list(peer.attempts):
                 attempt = self.pool.attempts.get(number)

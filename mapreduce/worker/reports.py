@@ -3,7 +3,7 @@
 Results that follow each other closely are told together, within `JobsConfig.report_window_s`; when nothing
 else is in hand they are told at once.  Every `beat_s` the worker says everything it has in hand, which renews
 leases and tells a new leader what there is.  A message may be lost, so what was told and is not settled
-`retry_s` later is told again.
+`retry_s` later is told again. A large sample of keys gets the time that a slow link needs for it besides.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ __all__ = ["Reports", "inventory_parts"]
 MAX_LIVE = 128  # attempts whose figures go into one message
 MAX_INVENTORY_TASKS = 8_192
 MAX_INVENTORY_GROUPS = 2_048
+SLOW_BYTES_PER_S = 128 << 10
 
 
 class Reports:
@@ -142,7 +143,7 @@ class Reports:
         """What was told and not settled: the failures, to be told now; of the finished `done` will tell."""
         overdue = now - self._config.retry_s
         for one in self._hands.attempts.values():
-            if one.phase is Phase.FINISHED and one.reported_at <= overdue:
+            if one.phase is Phase.FINISHED and one.reported_at <= overdue - _travel_s(one):
                 self._unreported.append(one.attempt)
                 self._done_at = now
         failed = []
@@ -178,6 +179,11 @@ def inventory_parts(groups: Sequence[HeldGroup]) -> Iterator[list[HeldGroup]]:
             batch.append(part)
             size += weight
     yield batch
+
+
+def _travel_s(held: Held) -> int:
+    sample = None if held.output is None else held.output.result.sample
+    return 0 if sample is None else len(sample.data) // SLOW_BYTES_PER_S
 
 
 def _done(held: Held) -> Done:

@@ -285,7 +285,9 @@ def members(format: str, **where_to: Any) -> int:
         print_json(rows)
         return _told_cut_off(answer.cut_off)
     for row in rows:
-        row["marks"] = ",".join(name for name in ("full", "failing", "draining", "closed") if row[name])
+        row["marks"] = ",".join(
+            name for name in ("full", "failing", "draining", "closed", "slow") if row[name]
+        )
     columns = ("id", "address", "status", "incarnation", "pid", "slots", "zone", "version", "host", "python")
     print_table(rows, (*columns, "marks"))
     for node, text in closed_ports(answer).items():
@@ -424,7 +426,7 @@ def _client(
 
 
 def _row(member: Member) -> dict[str, Any]:
-    from mapreduce.copies.closed_ports import is_left_out
+    from mapreduce.copies.closed_ports import is_left_out, is_slow
     from mapreduce.copies.environment_rules import host_of, python_of
     from mapreduce.copies.placement import DRAINING, FAILING, FULL
     from membership.features import release_of
@@ -443,6 +445,7 @@ def _row(member: Member) -> dict[str, Any]:
         "failing": any(name == FAILING for name, _ in member.meta),
         "draining": any(name == DRAINING for name, _ in member.meta),
         "closed": is_left_out(member),
+        "slow": is_slow(member),
         "zone": member.zone,
         "weight": member.weight,
         "session": member.session,

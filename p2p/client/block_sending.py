@@ -15,6 +15,10 @@ a refusal, or nothing from the peer for `SILENCE_S`    starts over at the block'
 =====================================================  ==============================================
 
 So a connection that loses nothing carries nothing twice. A silent peer is tried last for later blocks.
+
+A block that goes to a peer with a slow link would cross that link twice: in, and out to the next holder. So
+while a link is saturated, the client pings the block's next holder. Prompt answers show that the queue is not
+on the client's own link, and the block starts over there.
 """
 
 from __future__ import annotations
@@ -24,19 +28,25 @@ import time
 from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from math import inf
 
 from p2p.bounds import CHUNK_BYTES
 from p2p.client.connection import VIA_HINT, Client
 from p2p.errors import NoPeerReached
 from p2p.messages import files as f
 from p2p.reasons import FileReason
-from p2p.transfers.pace import Flight
+from p2p.transfers.pace import QUEUE_S, Flight
+from p2p.transfers.traffic import SLOW_BYTES_PER_S
 
 __all__ = ["Block", "BlockSender", "NoRoom"]
 
 BLOCKS_AT_A_TIME = 2
 NUDGE_S = 1.0
 SILENCE_S = 4.0
+SATURATED_S = 0.3
+PROMPT_S = 0.06  # well below the queue of a saturated link
+PROMPT_ANSWERS = 3
+WORTH_MOVING_WINDOWS = 12  # still to be sent: about three seconds
 
 
 class NoRoom(Exception):
@@ -57,6 +67,8 @@ class Block:
     # (question number, offset of its end, flight unless it is empty) of each unanswered chunk.
     flights: deque[tuple[int, int, Flight | None]] = field(default_factory=deque)
     nudged_at: float = 0.0
+    ping: tuple[int, float] = (0, -inf)  # the number and time of the last one to its next holder
+    prompt_answers: int = 0
     reasons: list[str] = field(default_factory=list)
     full: str = ""  # the error from a peer that has no room
 
@@ -88,7 +100,9 @@ class BlockSender(Client):
                 for message in self._arrived(NUDGE_S / 4):
                     if isinstance(message, f.BlockPut) and message.upload in under_way:
                         block = under_way[message.upload]
-                        if self._is_stored(block, message, heard_at):
+                        if message.number == block.ping[0]:
+                            self._pinged(block, heard_at)
+                        elif self._is_stored(block, message, heard_at):
                             del under_way[block.upload]
                             yield len(block.body), message.copies
                 for block in [one for one in under_way.values() if self._is_silent(one.address, heard_at)]:
@@ -103,10 +117,40 @@ class BlockSender(Client):
         limit_s = SILENCE_S + self._pace(address).grace_s
         return address in self._failed or time.monotonic() - heard_at[address] > limit_s
 
+    def _is_worth_moving(self, block: Block, copies: int) -> bool:
+        pace = self._pace(block.address)
+        return (
+            copies > 1
+            and not pace.is_near
+            and pace.saturated_s(time.monotonic()) >= SATURATED_S
+            and len(block.body) - block.sent > WORTH_MOVING_WINDOWS * pace.window_bytes
+            and 2 * block.sent < len(block.body)
+            and pace.window_bytes < SLOW_BYTES_PER_S * QUEUE_S
+            and block.prompt_answers < PROMPT_ANSWERS  # it moves once
+            and bool(block.places)
+        )
+
+    def _ping(self, block: Block, blocks: int, copies: int) -> None:
+        """Send the next holder an empty chunk, which begins no upload."""
+        ping = f.PutBlock(
+            number=0, upload=block.upload, header=b"", offset=1, data=b"", blocks=blocks, copies=copies
+        )
+        ping = self._numbered(ping)
+        self._send(block.places[0], ping)
+        block.ping = ping.number, time.monotonic()
+
+    def _pinged(self, block: Block, heard_at: dict[str, float]) -> None:
+        is_prompt = time.monotonic() - block.ping[1] < PROMPT_S
+        block.prompt_answers = block.prompt_answers + 1 if is_prompt else 0
+        block.ping = 0, -inf
+        if block.prompt_answers == PROMPT_ANSWERS and block.places:
+            self._silent.add(block.address)
+            block.places.append(block.address)
+            self._to_next_place(block, heard_at)
+
     def _is_stored(self, block: Block, answer: f.BlockPut, heard_at: dict[str, float]) -> bool:
         """Take an answer, and return whether the block has its copies."""
         now = heard_at[block.address] = block.nudged_at = time.monotonic()
-        self._silent.discard(block.address)
         if answer.reason:
             if block.flights and answer.number < block.flights[0][0]:
                 return False  # a former place refuses each chunk that it got
@@ -125,6 +169,7 @@ class BlockSender(Client):
             if flight is not None:
                 self._pace(block.address).arrived(flight, now)
         if answer.copies:
+            self._silent.discard(block.address)
             self._rewind(block, 0)
         return bool(answer.copies)
 
@@ -135,6 +180,8 @@ class BlockSender(Client):
             while block.sent < len(block.body) and pace.has_room:
                 data = block.body[block.sent : block.sent + min(CHUNK_BYTES, pace.chunk_bytes)]
                 self._send_chunk(block, data, blocks, copies)
+            if time.monotonic() - block.ping[1] > NUDGE_S and self._is_worth_moving(block, copies):
+                self._ping(block, blocks, copies)
             if block.sent and time.monotonic() - block.nudged_at > NUDGE_S:
                 self._send_chunk(block, b"", blocks, copies)
 
@@ -150,6 +197,7 @@ class BlockSender(Client):
             blocks=blocks,
             copies=copies,
             packed=packed,
+            is_far=not pace.is_near,
         )
         question = self._numbered(question)
         self._send(block.address, question)

@@ -2,6 +2,9 @@
 
 Neither repeats a request on a connection that answers. A peer of release 0.2 ignores the size that is asked
 for and sends whole chunks; its first answer shows that, so it is asked once before it is asked ahead.
+
+A job is submitted again once its inputs are on the ring. The chunks of that spec which occur in the previous
+upload, such as code and side files, are only referred to.
 """
 
 from __future__ import annotations
@@ -33,6 +36,8 @@ def bytes_of(chunk: q.PartChunk) -> bytes:
 
 class PacedClient(Client):
     """A client that moves parts and specs; see `Client` for its arguments."""
+
+    _last_upload: tuple[str, bytes] = ("", b"")
 
     def _read_from(
         self, address: str, job: str, row: q.PartRow, write: Callable[[bytes], Any]
@@ -103,23 +108,29 @@ class PacedClient(Client):
         """Upload a spec to the first peer that answers; return its name there, or "" if it is not kept."""
         name = os.urandom(16).hex()
         offset = setbacks = 0
+        earlier_name, earlier = self._last_upload
         while offset < len(spec) and setbacks <= MAX_UPLOAD_SETBACKS:
             address = self._addresses[0]
             pace = self._pace(address)
             data = spec[offset : offset + min(q.CHUNK_BYTES, pace.window_bytes)]
-            packed = pace.packed(data) if address in self._unpacking else b""
-            upload = q.Upload(
-                number=0, upload=name, offset=offset, size_bytes=len(spec), data=b"" if packed else data
-            )
-            flight = pace.sent(len(packed or data), len(data), time.monotonic())
-            try:
-                answer = self.ask(replace(upload, packed=packed), q.Uploaded, more_s=pace.grace_s)
-            finally:
-                pace.arrived(flight, time.monotonic())
+            upload = q.Upload(number=0, upload=name, offset=offset, size_bytes=len(spec), data=b"")
+            if (found_at := earlier.find(data)) >= 0:
+                answer = self.ask(replace(upload, same_as=(earlier_name, found_at, len(data))), q.Uploaded)
+                earlier = earlier if answer.received > offset else b""  # the peer does not have it
+            else:
+                packed = pace.packed(data) if address in self._unpacking else b""
+                upload = replace(upload, data=b"" if packed else data, packed=packed)
+                flight = pace.sent(len(packed or data), len(data), time.monotonic())
+                try:
+                    answer = self.ask(upload, q.Uploaded, more_s=pace.grace_s)
+                finally:
+                    pace.arrived(flight, time.monotonic())
             (self._unpacking.add if answer.unpacks else self._unpacking.discard)(self._addresses[0])
             # Another peer than before has nothing of it: it is sent from the beginning.
             setbacks += answer.received <= offset
             offset = answer.received
+        if not self._pace(self._addresses[0]).is_near:
+            self._last_upload = name, spec
         return name if offset >= len(spec) else ""
 
 

@@ -24,6 +24,9 @@ the same peers to leave out (`to_leave_out`): the one with most closed direction
 is the receiver for a closed port, and the sender for a firewall on outgoing connections. Some peer always
 remains. A peer that finds itself among them marks itself `CLOSED`, and gets no tasks and no copies.
 
+A peer whose link is much slower than the others' (`p2p.transfers.traffic`) marks itself `SLOW` for
+`SLOW_FOR_S`, and jobs keep their outputs elsewhere (`mapreduce.copies.eligibility`).
+
 Marks only steer placement, like that of a full disk, so a wrong one costs time and changes no answer. Peers
 of release 0.2 and peers on loopback are not probed.
 
@@ -41,6 +44,7 @@ from msgspec import Struct
 from mapreduce.copies.closed_ports import (
     CLOSED,
     MAX_SENDERS,
+    SLOW,
     UNREACHED,
     closed_directions,
     describe,
@@ -48,6 +52,7 @@ from mapreduce.copies.closed_ports import (
     short_id,
     to_leave_out,
 )
+from membership.bounds import UInt
 from membership.features import LEVELS, level_of
 from membership.view import Member, NodeId
 from p2p.core.context import Context
@@ -55,17 +60,25 @@ from p2p.core.part import JobPart
 from p2p.transfers.bulk import Bulk
 from p2p.transfers.outgoing import Transfers
 
-__all__ = ["DataPorts", "ProbeUnanswered", "knows_links"]
+__all__ = ["DataPorts", "LinkSaturated", "ProbeUnanswered", "knows_links"]
 
 PROBE_EVERY_S: Final = 5.0
 RETRY_S: Final = 1.0
 COMPLAINTS: Final = 4
 FORGET_S: Final = 30.0
+SATURATED_S: Final = 1.0
+SLOW_FOR_S: Final = 120.0
 PROBED: Final = 12  # successors by id; in a larger ring, others are probed while data goes to them
 
 
 class ProbeUnanswered(Struct, frozen=True, kw_only=True, array_like=True):
     """The sender's probes of the receiver's data port get no answer."""
+
+
+class LinkSaturated(Struct, frozen=True, kw_only=True, array_like=True):
+    """The sender's link to the receiver is saturated, far below the sender's recent peak."""
+
+    peak_bytes_per_s: UInt
 
 
 def knows_links(member: Member | None) -> bool:
@@ -102,6 +115,7 @@ class DataPorts(JobPart):
         self._complaints: dict[NodeId, _Complaints] = {}
         self._logged: dict[NodeId, str] = {}
         self._due_at = 0.0
+        self._slow_until = -inf
 
     def answered(self, node: NodeId, now: float) -> None:
         """A peer has answered a probe or a chunk."""
@@ -120,6 +134,14 @@ class DataPorts(JobPart):
             if known.count == COMPLAINTS:
                 self._due_at = now
 
+    def saturated(self, message: LinkSaturated, now: float) -> None:
+        """A peer could send faster than we receive."""
+        if self._bulk.traffic.is_slow_beside(message.peak_bytes_per_s, now):
+            if now >= self._slow_until:
+                self._context.log("this peer's link is much slower than others: jobs and puts avoid it")
+                self._due_at = now
+            self._slow_until = now + SLOW_FOR_S
+
     def peer_is_gone(self, node: NodeId, _now: float, /) -> None:
         """See `JobPart`."""
         self._probes.pop(node, None)
@@ -135,6 +157,7 @@ class DataPorts(JobPart):
             return
         self._due_at = now + RETRY_S
         self._probe(now)
+        self._report_saturation(now)
         self._mark(now)
         self._log_changes()
         for sender, receiver in closed_directions(self._context.view):
@@ -142,7 +165,7 @@ class DataPorts(JobPart):
                 self._transfers.ended(self._bulk.give_up(receiver, "its data port cannot be reached"), now)
 
     def _probe(self, now: float) -> None:
-        me, graces_s = self._context.me, self._bulk.graces_s()
+        me, graces_s = self._context.me, {node: pace.grace_s for node, pace in self._bulk.paces().items()}
         others = [one for one in self._context.view.ring_members if one.id != me and _is_probed(one)]
         successors = sorted((one.id for one in others), key=lambda node: (node < me, node))[:PROBED]
         silent = [node for node, probe in self._probes.items() if probe.unanswered_since < inf]
@@ -155,6 +178,12 @@ class DataPorts(JobPart):
                 self._context.send(node, ProbeUnanswered())
             probe.unanswered_since = min(probe.unanswered_since, now)
             self._bulk.probe(node)
+
+    def _report_saturation(self, now: float) -> None:
+        for node, pace in self._bulk.paces().items():
+            is_saturated = pace.saturated_s(now) >= SATURATED_S and node in self._probes
+            if is_saturated and (peak := self._bulk.traffic.unused_peak(now)):
+                self._context.send(node, LinkSaturated(peak_bytes_per_s=peak))
 
     def _mark(self, now: float) -> None:
         context = self._context
@@ -170,9 +199,11 @@ class DataPorts(JobPart):
 
     def _say(self, key: str, value: str, now: float) -> None:
         before = self._context.swim.me.meta
-        meta = [item for item in before if item[0] not in (CLOSED, UNREACHED)]
+        meta = [item for item in before if item[0] not in (CLOSED, UNREACHED, SLOW)]
         if value or key == CLOSED:
             meta.append((key, value))
+        elif now < self._slow_until:
+            meta.append((SLOW, "1"))
         if sorted(meta) != sorted(before):
             self._context.set_own_meta(tuple(sorted(meta)), now)
 

@@ -6,6 +6,9 @@ The client sends each block to its first intended holder. When the block is comp
 it is forwarded to the other holders, and the client is sent the number of copies. The client names the file
 when all blocks have their copies. Repeated requests are answered again, but a block is not written twice.
 
+*A put does not wait for a slow link.* If a holder is marked slow while its copy is under way, another peer
+gets a copy too, and that one counts. It becomes surplus once the slow holder has its own.
+
 *Bounds.* At most `MAX_UPLOADS` uploads are tracked. A stored and fully replicated one is evicted first, since
 its block is enough to recognise it; otherwise the one idle longest. A client that is silent for
 `UPLOAD_IDLE_S` is presumed gone, and its partial block is removed.
@@ -24,8 +27,9 @@ from collections import OrderedDict
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from mapreduce.copies.closed_ports import is_slow
 from membership.view import NodeId
-from p2p.blocks import block_of, is_file_id
+from p2p.blocks import block_key, block_of, is_file_id
 from p2p.bounds import CHUNK_BYTES
 from p2p.core.context import Context
 from p2p.messages import files as f
@@ -64,6 +68,7 @@ class _Upload:
     has_moved: bool = True
     is_syncing: bool = False
     waiting: set[NodeId] = field(default_factory=set)
+    spares: set[NodeId] = field(default_factory=set)  # peers that got a copy in place of a slow one
     is_stored: bool = False
 
 
@@ -126,6 +131,7 @@ class BlockPuts:
                 return
             self._answer(connection, put, received)
         else:
+            self._spare_slow_holders(upload, now)
             self._tell(put.upload, upload)
 
     def _begin_upload(self, put: f.PutBlock, connection: Connection, now: float) -> _Upload:
@@ -195,7 +201,21 @@ class BlockPuts:
         upload.waiting = set(others)
         for node in others:
             self._keeper.send(upload.file, upload.block, node, now, is_repair=False)
+        self._spare_slow_holders(upload, now)
         self._tell(name, upload)
+
+    def _spare_slow_holders(self, upload: _Upload, now: float) -> None:
+        view, file, block = self._context.view, upload.file, upload.block
+        slow = [one.id for one in view.ring_members if is_slow(one)]
+        for node in sorted(upload.waiting.intersection(slow)):
+            holders = self._keeper.holdings.of(file, block, [one.id for one in view.ring_members])
+            taken = {self._context.me, *slow, *upload.waiting, *holders, *upload.spares}
+            ring = self._keeper.ring
+            preferred = ring.owners(block_key(file, block), len(ring)) if len(ring) else ()
+            if (spare := next((one for one in preferred if one not in taken), None)) is not None:
+                upload.spares.add(spare)
+                upload.waiting ^= {node, spare}
+                self._keeper.send(file, block, spare, now, is_repair=False)
 
     def _tell(self, name: str, upload: _Upload) -> None:
         """Reply to a client's chunk, including the number of copies once it is final."""

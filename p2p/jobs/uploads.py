@@ -45,12 +45,20 @@ class Uploads:
         if upload is not None:
             upload.heard_at = now
             self._uploads.move_to_end(chunk.upload)
-            data = unpack(chunk.packed, q.CHUNK_BYTES) if chunk.packed else chunk.data
+            data = self._bytes_of(chunk)
             fits = len(upload.data) + len(data) <= upload.size_bytes
             if chunk.offset == len(upload.data) and fits:
                 upload.data += data
             received = len(upload.data)
         return q.Uploaded(number=chunk.number, upload=chunk.upload, received=received, unpacks=True)
+
+    def _bytes_of(self, chunk: q.Upload) -> bytes:
+        if chunk.same_as is None:
+            return unpack(chunk.packed, q.CHUNK_BYTES) if chunk.packed else chunk.data
+        name, offset, length = chunk.same_as
+        if name not in self._uploads:
+            return b""
+        return bytes(self._uploads[name].data[offset : offset + min(length, q.CHUNK_BYTES)])
 
     def whole(self, name: str, now: float) -> bytes | None:
         """Return a complete upload, or None. A client that waits for its job asks again, which keeps it."""

@@ -174,7 +174,7 @@ class PutBlock(Struct, frozen=True, kw_only=True, array_like=True):
     """Bytes of a block's segment, from `offset` of its body on; its header comes with the first of them.
 
     `copies` is how many are to be made of it, and `blocks` how many the file has. `packed` holds the bytes
-    compressed, instead of `data`.
+    compressed, instead of `data`. `is_far`: the client is on another machine.
     """
 
     number: UInt
@@ -185,6 +185,7 @@ class PutBlock(Struct, frozen=True, kw_only=True, array_like=True):
     blocks: BlockCount
     copies: Replicas
     packed: Chunk = b""
+    is_far: bool = False
 
 
 class BlockPut(Struct, frozen=True, kw_only=True, array_like=True):

@@ -163,7 +163,8 @@ class PartRow(Struct, frozen=True, kw_only=True, array_like=True):
 class Upload(Struct, frozen=True, kw_only=True, array_like=True):
     """Bytes of something large, from `offset` on; `size_bytes` of it are to come in all.
 
-    `packed` holds the bytes compressed, instead of `data`.
+    Instead of `data`, `packed` may hold the bytes compressed, or `same_as` name them in an earlier upload:
+    (name, offset, length).
     """
 
     number: UInt
@@ -172,6 +173,7 @@ class Upload(Struct, frozen=True, kw_only=True, array_like=True):
     size_bytes: UInt
     data: Chunk
     packed: Chunk = b""
+    same_as: tuple[Hex, UInt, UInt] | None = None
 
 
 class Uploaded(Struct, frozen=True, kw_only=True, array_like=True):

@@ -33,7 +33,7 @@ from membership.consensus import effects as reg
 from membership.consensus.messages import AskHearing, Prepare, RegisterMessage
 from membership.swim.effects import Event, MemberDied, MemberLeft
 from membership.view import NodeId
-from p2p.core.data_ports import ProbeUnanswered
+from p2p.core.data_ports import LinkSaturated, ProbeUnanswered
 from p2p.core.service import Effect, LeftHere, Origin
 from p2p.core.table import Heard
 from p2p.files.service import RingFiles
@@ -42,6 +42,7 @@ from p2p.jobs.restarts import JobRestarts
 from p2p.jobs.result_keeper import ResultKeeper
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
+from p2p.messages.files import PutBlock
 from p2p.messages.keys import JOB_KEY, LOCK_KEY, nodes_of
 from p2p.messages.own_files import ListOwnFiles
 from p2p.messages.results import AskKept, KeepRecord, TimeIsOver
@@ -75,6 +76,7 @@ Request = (
 OtherMessage = (
     Answer
     | ProbeUnanswered
+    | LinkSaturated
     | iq.FetchSegment
     | iq.NotHeld
     | iq.Vet
@@ -163,6 +165,8 @@ class PeerEngine:
                 except Exception as error:
                     parts.faults.question_failed(error, message, origin.connection)
         elif kind in RingFiles.handles:
+            if kind is PutBlock and message.is_far:
+                parts.bulk.traffic.add(len(message.packed or message.data), now)
             parts.ring_files.receive(message, origin, now)
         elif kind in TraceKeeper.handles:
             parts.traces.receive(message, origin, now)
@@ -261,6 +265,8 @@ class PeerEngine:
             case Received() | NotReadable() | Stored():
                 parts.ports.answered(sender, now)
                 parts.transfers.ended(parts.bulk.receive(message, sender, now), now)
+            case LinkSaturated():
+                parts.ports.saturated(message, now)
             case ProbeUnanswered():
                 parts.ports.complained(sender, now)
             case iq.FetchSegment():

@@ -55,6 +55,7 @@ from p2p.messages.wire import MAX_CONTROL_BYTES, Envelope, WireFormat, speaking_
 from p2p.peer.cut_off import CUT_OFF, REFUSED_MEANWHILE, CutOff
 from p2p.peer.draining import Draining
 from p2p.peer.forwarding import FORWARD_ROOM, Forward, Forwarding
+from p2p.peer.large_frames import LargeFrames, frame_in
 from p2p.peer.membership_service import MembershipService
 from p2p.peer.ring_queries import RingQueries, describe
 from p2p.peer.turns import Turns
@@ -125,6 +126,7 @@ class Peer:
         self._turns = Turns(self._warn)
         self._membership = MembershipService(swim)
         self._forwarding = Forwarding(swim, transport, self._counters)
+        self._large_frames = LargeFrames(transport)
         self._cut_off = CutOff(wire.version)
         self._held_back: list[Arrival] = []
         self._decides_at = -inf
@@ -213,10 +215,19 @@ class Peer:
         arrivals = [
             one
             for one in self._transport.receive_bulk(BULK_PER_TURN)
-            if self._may_bring(one, now) and not self._forwarding.take_bulk(one, now)
+            if self._may_bring(one, now)
+            and not self._take_frame(one, now)
+            and not self._forwarding.take_bulk(one, now)
         ]
         self._forwarding.flush(now)
         self._perform(self._engine.pump(arrivals, now), now)
+
+    def _take_frame(self, arrival: BulkArrival, now: float) -> bool:
+        """Take a bulk message if it holds a control frame (`p2p.peer.large_frames`)."""
+        frame = frame_in(arrival)
+        if frame is not None:
+            self._take(frame, now)
+        return frame is not None
 
     def _may_bring(self, arrival: BulkArrival, now: float) -> bool:
         """Whether a bulk message comes from a peer. Clients can connect to the same inbox."""
@@ -363,7 +374,7 @@ class Peer:
                 case Reply():
                     self._reply(effect)
                 case Say():
-                    self._say(effect)
+                    self._say(effect, now)
                 case Knock():
                     self._transport.knock(effect.address)
                 case Persist():
@@ -379,7 +390,7 @@ class Peer:
             self._counters["frames_sent"] += 1
             self._transport.send(send.to_address, frame)
 
-    def _say(self, say: Say) -> None:
+    def _say(self, say: Say, now: float) -> None:
         frame = self._framed(say.message)
         if frame is None:
             return
@@ -389,7 +400,7 @@ class Peer:
             wrapped = self._framed(Forward(to=say.to, frame=frame))
             assert wrapped is not None
             self._transport.send(relay.address, wrapped)
-        else:
+        elif not self._large_frames.take(self.swim.me, self.swim.get(say.to), frame, now):
             self._transport.send(say.address, frame)
 
     def _reply(self, reply: Reply) -> None:

@@ -18,7 +18,7 @@ from typing import get_args
 from membership.consensus import messages as r
 from membership.consensus.register import Group
 from membership.swim import messages as swim
-from p2p.core.data_ports import ProbeUnanswered
+from p2p.core.data_ports import LinkSaturated, ProbeUnanswered
 from p2p.jobs.pair_rules import PAIR_KINDS
 from p2p.jobs.restart_votes import VOTE_KINDS
 from p2p.messages.deliveries import DELIVERY_KINDS
@@ -73,6 +73,7 @@ KINDS: tuple[Kind, ...] = (
             (53, Stored),
             (54, NotReadable),
             (55, ProbeUnanswered),
+            (10, LinkSaturated),
         )
     ),
     *JOB_KINDS,

@@ -71,6 +71,7 @@ from p2p.transfers.inbound import Answer, Inbound, NotReadable, Received, Stored
 from p2p.transfers.pace import WINDOW_BYTES, Flight, Pace
 from p2p.transfers.repair_budget import RepairBudget
 from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES, MAX_OFFERED_RANGES, is_tellable
+from p2p.transfers.traffic import Traffic
 from p2p.transport.interface import MAX_BULK_BYTES
 
 __all__ = ["WINDOW_BYTES", "Bulk", "BulkEvent", "SendFailed", "Sent"]
@@ -203,7 +204,8 @@ class Bulk:
         self._paces: dict[NodeId, Pace] = {}  # they outlast their lanes
         # Peers that share our host but cannot read our files, as in containers. They get no more offers.
         self._apart: set[NodeId] = set()
-        self.inbound = Inbound(store, refuse, short_circuits=is_beside is not None)
+        self.traffic = Traffic()
+        self.inbound = Inbound(store, refuse, short_circuits=is_beside is not None, count=self._count)
         self._number = 0
         self._preparing: deque[_Preparing] = deque()
         self._step_at = -inf
@@ -374,9 +376,13 @@ class Bulk:
         head: bytes = msgpack.packb([self._me, self._session, number, offset, ()])
         return self._send_chunk(node, (head, b"", b""))
 
-    def graces_s(self) -> dict[NodeId, float]:
-        """Return the peers with transfers under way, and how long their chunks may delay a probe."""
-        return {node: lane.pace.grace_s for node, lane in self._lanes.items()}
+    def paces(self) -> dict[NodeId, Pace]:
+        """Return the peers with transfers under way, and the pace of each."""
+        return {node: lane.pace for node, lane in self._lanes.items()}
+
+    def _count(self, node: NodeId, wire_bytes: int, now: float) -> None:
+        if self._is_far(node):
+            self.traffic.add(wire_bytes, now)
 
     def pump(self, now: float) -> list[BulkEvent]:
         """Send what windows and links allow."""
@@ -536,6 +542,7 @@ class Bulk:
         while transfer.flights and transfer.flights[0][0] <= offset:
             _, flight = transfer.flights.popleft()
             lane.pace.arrived(flight, now)
+            self._count(transfer.to, flight.wire_bytes, now)
             self._out_bytes -= flight.wire_bytes
 
     def _drop_flights(self, transfer: _Transfer) -> None:

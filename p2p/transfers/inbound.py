@@ -88,13 +88,20 @@ class Inbound:
         store: where they go.
         refuse: says why an output of a stage of a job is not wanted from a peer, or "".
         short_circuits: whether to read offered ranges. If false, all are reported as unreadable.
+        count: told the sender, size and time of each chunk.
     """
 
     def __init__(
-        self, store: Store, refuse: Callable[[str, int, NodeId], str], *, short_circuits: bool
+        self,
+        store: Store,
+        refuse: Callable[[str, int, NodeId], str],
+        *,
+        short_circuits: bool,
+        count: Callable[[NodeId, int, float], None] = lambda *_: None,
     ) -> None:
         self._store = store
         self._refuse = refuse
+        self._count = count
         self._short_circuits = short_circuits
         self._incoming: OrderedDict[_Key, SegmentWriter] = OrderedDict()
         # The remaining chunks of the transfers that are read from local files.
@@ -142,6 +149,7 @@ class Inbound:
             places = parse_ranges(rows) if rows else []
         except (ValueError, TypeError, msgpack.UnpackException):
             return []
+        self._count(NodeId(sender), len(data), now)
         if more[:1] == [True]:
             data = memoryview(unpack(data, MAX_BULK_BYTES))
             if not data:

@@ -26,6 +26,7 @@ Pure: no clock, socket, file or process.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import inf
 from typing import Final
 
 from p2p.transfers.packing import pack
@@ -75,6 +76,7 @@ class Pace:
         self._wire_delivered = self._plain_delivered = 0
         self._plain_bytes_per_s = 0.0
         self._skipped = 0
+        self._queued_since, self._queued_until = inf, -inf  # the last run of chunks that met a queue
 
     @property
     def has_room(self) -> bool:
@@ -95,6 +97,10 @@ class Pace:
     def is_slow(self) -> bool:
         """Whether compression pays."""
         return not self.is_near and self._plain_bytes_per_s < CODEC_BYTES_PER_S
+
+    def saturated_s(self, now: float) -> float:
+        """Return for how long the window has been in use and its chunks have waited in a queue."""
+        return max(0.0, self._queued_until - self._queued_since) if now - self._queued_until < 1.0 else 0.0
 
     def packed(self, data: bytes) -> bytes:
         """Return a chunk compressed, or b"" if it is better sent as it is."""
@@ -128,6 +134,11 @@ class Pace:
         self._base_s = min(self._base_s, trip_s)
         wanted_s = self._base_s + QUEUE_S
         window = self.window_bytes
+        if trip_s < self._base_s + QUEUE_S / 2 or 2 * (self.out_bytes + flight.wire_bytes) < window:
+            self._queued_since = inf
+        else:
+            self._queued_since = now if flight.sent_at > self._queued_until else min(self._queued_since, now)
+            self._queued_until = now
         fitting = int((self._wire_delivered - flight.wire_before) * wanted_s / trip_s)
         if trip_s <= wanted_s:
             # A token bucket passes a burst at once, so only a window that is in use may grow.

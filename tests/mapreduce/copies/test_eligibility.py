@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.copies import eligibility
+from mapreduce.copies.closed_ports import SLOW
 from mapreduce.protocol import effects as e
 from mapreduce.protocol.record import JobStatus, StageKind
 from mapreduce.specs.spec import JobCode, JobPlan, JobSpec, StepPlan
@@ -43,6 +44,20 @@ def test_a_peer_that_is_left_out_may_lead_but_runs_and_holds_nothing() -> None:
     assert runners(swarm) == {node(0), node(2)}
     assert not swarm.peers[node(1)].stored
     assert "warning n1: is left out: it is unfit" in swarm.events
+
+
+@pytest.mark.parametrize("task_s", [0.05, 3.0])
+@pytest.mark.parametrize(("replicas", "holds"), [(2, False), (3, True)])
+def test_a_slow_peer_runs_only_long_stages_and_holds_only_what_others_cannot(
+    replicas: int, holds: bool, task_s: float
+) -> None:
+    swarm = FakeSwarm(3)
+    swarm.task_s = task_s
+    swarm.change(1, meta=((SLOW, "1"),))
+    swarm.submit(plan(tasks=24, partitions=6, replicas=replicas))
+    swarm.commit()
+    assert (node(1) in runners(swarm)) is (task_s > 1)
+    assert bool(swarm.peers[node(1)].stored) is holds
 
 
 @pytest.mark.usefixtures("rule")

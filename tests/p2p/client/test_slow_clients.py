@@ -33,6 +33,7 @@ class Holder:
     def __init__(self, mbit: float, *, is_new: bool = True) -> None:
         self.up, self.down = SlowLink(mbit * MBIT), SlowLink(mbit * MBIT)
         self.is_new, self.uploads = is_new, Uploads()
+        self.before: SlowLink | None = None  # a link whose queue also delays this one
         self.blocks: dict[str, bytes] = {}
         self.loses: Callable[[Any], bool] = lambda _message: False
 
@@ -70,7 +71,10 @@ class Linked(BlockSender, PacedClient):
         return self._paces.setdefault((address, is_inward), Pace(is_near=False))
 
     def _send(self, address: str, message: Any) -> None:
-        self.peers[address].up.send(message, len(encode(message)), self.now)
+        peer = self.peers[address]
+        peer.up.send(
+            message, len(encode(message)), max(self.now, peer.before.free_at if peer.before else 0.0)
+        )
 
     def _arrived(self, _timeout_s: float) -> list[Any]:
         self.now += 0.02
@@ -81,9 +85,9 @@ class Linked(BlockSender, PacedClient):
                     peer.down.send(answer, len(encode(answer)), self.now)
         return [message for peer in self.peers.values() for message in peer.down.arrived(self.now)]
 
-    def put(self, count: int = 1) -> None:
+    def put(self, count: int = 1, copies: int = 1) -> None:
         blocks = (Block(number, b"header", TEXT) for number in range(count))
-        assert len(list(self._sent(blocks, [tuple(self.peers)] * count, count, 1))) == count
+        assert len(list(self._sent(blocks, [tuple(self.peers)] * count, count, copies))) == count
 
 
 @pytest.mark.parametrize(("is_new", "share"), [(True, 0.6), (False, 1.03)])
@@ -107,6 +111,21 @@ def test_a_spec_crosses_a_slow_link_once(monkeypatch: pytest.MonkeyPatch) -> Non
     assert client._needs_upload(TEXT[:100_000])
     assert peer.uploads.whole(client._upload(TEXT), 0.0) == TEXT
     assert peer.up.carried < 0.6 * len(TEXT)
+    assert peer.uploads.whole(client._upload(b"other inputs" + TEXT), 0.0) == b"other inputs" + TEXT
+    assert peer.up.carried < 0.65 * len(TEXT)
+    peer.uploads = Uploads()  # a restart
+    assert peer.uploads.whole(client._upload(TEXT), 0.0) == TEXT
+
+
+@pytest.mark.parametrize("is_own_link", [False, True])
+def test_a_block_moves_away_from_a_slow_peer_but_not_because_of_the_clients_own_link(
+    monkeypatch: pytest.MonkeyPatch, is_own_link: bool
+) -> None:
+    first, second = Holder(0.5), Holder(1000)
+    if is_own_link:
+        second.before = first.up
+    Linked(monkeypatch, a=first, b=second).put(copies=2)
+    assert (TEXT in first.blocks.values(), any(second.blocks.values())) == (is_own_link, not is_own_link)
 
 
 @pytest.mark.parametrize("seed", range(3))

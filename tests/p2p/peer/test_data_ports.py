@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce.copies.closed_ports import is_left_out
+from mapreduce.copies.closed_ports import is_left_out, is_slow
 from membership.features import said_of_us
 from p2p.cli.health import own_problems
-from p2p.core.data_ports import COMPLAINTS, PROBE_EVERY_S
+from p2p.client.files import block_segment
+from p2p.core.data_ports import COMPLAINTS, PROBE_EVERY_S, SLOW_FOR_S, LinkSaturated
+from p2p.messages.files import PutBlock
 from p2p.messages.questions import AskMembers
-from tests.p2p.memory_swarm import MemorySwarm
+from tests.p2p.memory_swarm import Asker, MemorySwarm
 from tests.p2p.memory_transport import MemoryTransport
 from tests.p2p.ring_puts import BLOCK, content, put
 
@@ -70,6 +72,29 @@ def test_a_closed_port_is_named_and_files_get_their_copies_elsewhere(swarm: Fire
     assert own_problems(node.peer.answers.members(AskMembers(number=0), swarm.now)) == [f"it {named}"]
     assert not put(swarm, "file", content(6 * BLOCK)).reason
     assert node.engine.parts.store.bytes_held == 0
+
+
+@pytest.mark.slow
+def test_a_peer_is_known_as_slow_for_a_while(swarm: Firewalled) -> None:
+    swarm.nodes["a"].engine.parts.context.send(swarm.nodes["c"].id, LinkSaturated(peak_bytes_per_s=10**7))
+    for seconds, slow in ((3.0, ["c"]), (SLOW_FOR_S, [])):
+        swarm.run(seconds)
+        assert [one.id for one in swarm.nodes["b"].peer.swim.view if is_slow(one)] == slow
+
+
+def test_a_put_gets_its_copies_without_waiting_for_a_slow_holder(swarm: Firewalled) -> None:
+    swarm.nodes["a"].engine.parts.context.send(swarm.nodes["c"].id, LinkSaturated(peak_bytes_per_s=10**7))
+    swarm.run(3.0)
+    swarm.closed = ["ac", "bc"]  # as slow as can be
+    data, asker = content(BLOCK), Asker(swarm)
+    for block in range(6):
+        header, body = block_segment("a" * 40, block, data, b"", b"")
+        chunk = PutBlock(
+            number=1, upload=f"{block:040x}", header=header, offset=0, data=body, blocks=6, copies=2
+        )
+        asker.say(swarm.nodes["a"], chunk)
+    swarm.run(1.0)
+    assert [answer.copies for answer in asker.heard() if answer.copies] == [2] * 6
 
 
 def test_complaints_that_piled_up_during_a_pause_close_no_port(swarm: Firewalled) -> None:

@@ -15,6 +15,7 @@ from p2p.storage.store import Store
 from p2p.transfers.bulk import Bulk, BulkEvent, Sent
 from p2p.transfers.pace import WINDOW_BYTES, Pace
 from p2p.transfers.packing import pack, unpack
+from p2p.transfers.traffic import Traffic
 from tests.p2p.slow_link import MBIT, SlowLink
 from tests.p2p.transfer_pair import JOB, A, B, source
 
@@ -127,6 +128,34 @@ def test_the_window_recovers_from_a_delay_that_others_cause() -> None:
     link.delay_s = 0.6
     flow(pace, link, 20.0, 0.01, now=1.0)
     assert pace.window_bytes == WINDOW_BYTES
+
+
+@pytest.mark.parametrize(("mbit", "is_saturated"), [(2, True), (1000, False)])
+def test_a_sender_knows_a_saturated_link(mbit: int, is_saturated: bool) -> None:
+    pace = Pace(is_near=False)
+    flow(pace, SlowLink(mbit * MBIT), 3.0, 0.01)
+    assert (pace.saturated_s(3.0) > 1.0) is is_saturated
+    assert not pace.saturated_s(5.0)
+
+
+@pytest.mark.parametrize(
+    ("earlier_mbit", "sender_mbit", "receiver_mbit", "is_slow"),
+    [
+        (100, 2, 2, True),
+        (2, 2, 2, False),
+        (100, 100, 2, False),
+        (100, 2, 100, False),
+        (10_000, 100, 100, False),
+    ],
+)
+def test_a_receiver_is_slow_only_if_it_moves_little_and_its_sender_could_move_much_more(
+    earlier_mbit: int, sender_mbit: int, receiver_mbit: int, is_slow: bool
+) -> None:
+    sender, receiver = Traffic(), Traffic()
+    for step in range(400):
+        sender.add((earlier_mbit if step < 100 else sender_mbit) * MBIT // 100, step / 100)
+        receiver.add(receiver_mbit * MBIT // 100, step / 100)
+    assert receiver.is_slow_beside(sender.unused_peak(4.0), 4.0) is is_slow
 
 
 def test_a_chunk_never_expands_beyond_its_limit(tmp_path: Path) -> None:
