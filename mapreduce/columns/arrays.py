@@ -1,7 +1,8 @@
 """Arrow columns as numpy arrays and back, and tables cut by size.
 
 These functions work on buffers. `pyarrow.array`, `pyarrow.scalar` and `to_numpy` would import pandas where it
-is installed, which costs each process 0.2 s and 30 MB.
+is installed, which costs each process 0.2 s and 30 MB. Methods such as `take` and `cast` import
+`pyarrow.compute`, another 50 ms, so the usual types do without them.
 """
 
 from __future__ import annotations
@@ -12,7 +13,6 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from mapreduce import compiled
 
@@ -21,6 +21,13 @@ Numbers = np.ndarray[Any, Any]
 ROW_BYTES = 12
 # Arrow takes a list item by item. From this mean length on, copying slices is faster.
 LONG_LIST_ITEMS = 256
+
+
+def compute() -> Any:
+    """Import and return `pyarrow.compute`."""
+    import pyarrow.compute
+
+    return pyarrow.compute
 
 
 def contiguous(column: Any) -> pa.Array:
@@ -32,12 +39,39 @@ def contiguous(column: Any) -> pa.Array:
     return column.chunk(0) if column.num_chunks == 1 else pa.concat_arrays(column.chunks)
 
 
+def stored(column: Any) -> pa.Array:
+    """Return a column as one array, without its extension type."""
+    array = contiguous(column)
+    return array.storage if isinstance(array, pa.ExtensionArray) else array
+
+
+def decoded(table: pa.Table) -> pa.Table:
+    """Return a table in which dictionary columns hold their values."""
+    for at, field in enumerate(table.schema):
+        if pa.types.is_dictionary(field.type):
+            array = contiguous(table[at])
+            if array.null_count:
+                values = array.dictionary_decode()
+            else:
+                values = taken(
+                    array.dictionary, numbers(array.indices, f"i{field.type.index_type.byte_width}")
+                )
+            table = table.set_column(at, field.name, values)
+    return table
+
+
 def numbers(column: Any, dtype: Any) -> Numbers:
     """View a column of fixed width as `dtype`, which has that width. The values of nulls are undefined."""
     array = contiguous(column)
     if not len(array):
         return np.zeros(0, dtype)
     return np.frombuffer(array.buffers()[1], dtype, array.offset + len(array))[array.offset :]
+
+
+def dtype_of(kind: pa.DataType) -> str:
+    """Return the numpy type in which numbers or times of this type are stored."""
+    letter = "f" if pa.types.is_floating(kind) else "u" if pa.types.is_unsigned_integer(kind) else "i"
+    return f"{letter}{kind.byte_width}"
 
 
 def flags(column: Any) -> Numbers:
@@ -47,7 +81,31 @@ def flags(column: Any) -> Numbers:
 
 def is_valid(column: Any) -> Numbers:
     """Return which values are not null."""
-    return flags(column.is_valid()) if column.null_count else np.ones(len(column), np.bool_)
+    if column.null_count in (0, len(column)):
+        return np.full(len(column), not column.null_count)
+    array = contiguous(column)
+    if (bitmap := array.buffers()[0]) is None:  # a union has its nulls in its members
+        return flags(array.is_valid())
+    bits = np.unpackbits(
+        np.frombuffer(bitmap, np.uint8, offset=array.offset // 8),
+        count=array.offset % 8 + len(array),
+        bitorder="little",
+    )
+    return bits[array.offset % 8 :].view(np.bool_)
+
+
+def comparable(column: Any) -> Numbers | None:
+    """Return the positions of the values that are neither null nor NaN; None if all are."""
+    can_compare = is_valid(column) if column.null_count else None
+    if pa.types.is_floating(column.type) and (is_nan := nans(column)).any():
+        can_compare = ~is_nan if can_compare is None else can_compare & ~is_nan
+    return None if can_compare is None else np.flatnonzero(can_compare)
+
+
+def nans(column: Any) -> Numbers:
+    """Return which values of a column of floats are NaN."""
+    found: Numbers = np.isnan(numbers(column, f"f{column.type.byte_width}"))
+    return found & is_valid(column) if column.null_count else found
 
 
 def array_of(values: Numbers, valid: Numbers | None = None) -> pa.Array:
@@ -92,7 +150,7 @@ def as_binary(array: pa.Array) -> pa.Array:
     # Casting a slice of fixed-size values would copy the whole buffer that it is cut from.
     if pa.types.is_fixed_size_binary(array.type):
         array = pa.concat_arrays([array])
-    return array.cast(pa.binary())
+    return array.view(pa.binary()) if array.type in (pa.string(), pa.binary()) else array.cast(pa.binary())
 
 
 def offsets_of(lengths: Numbers) -> Numbers:
@@ -104,22 +162,73 @@ def offsets_of(lengths: Numbers) -> Numbers:
 
 def list_lengths(column: Any) -> Numbers:
     """Return the length of each list, 0 for null."""
-    return np.where(is_valid(column), numbers(pc.list_value_length(column), np.int32), 0)
+    array = contiguous(column)
+    if not len(array):
+        return np.zeros(0, np.int32)
+    lengths = (
+        np.diff(_list_offsets(array))
+        if pa.types.is_list(array.type)
+        else np.full(len(array), array.type.list_size)
+    )
+    return lengths * is_valid(array) if array.null_count else lengths
+
+
+def _list_offsets(array: pa.Array) -> Numbers:
+    return np.frombuffer(array.buffers()[1], np.int32, array.offset + len(array) + 1)[array.offset :]
+
+
+def list_items(array: pa.Array) -> pa.Array:
+    """Return the items of all lists."""
+    if array.null_count or not len(array) or not pa.types.is_list(array.type):
+        return array.flatten()
+    offsets = _list_offsets(array)
+    return array.values[offsets[0] : offsets[-1]]
 
 
 def taken(data: Any, positions: Numbers) -> Any:
     """Return the rows of a table or column at these positions."""
     if isinstance(data, pa.Table):
+        if not data.num_columns:
+            return table_of({"": pa.nulls(len(positions))}).select([])
         return pa.Table.from_arrays([taken(column, positions) for column in data.columns], schema=data.schema)
     array = contiguous(data)
     if pa.types.is_list(array.type) and len(positions) and len(array.values) > LONG_LIST_ITEMS * len(array):
         return pa.concat_arrays([array.slice(row, 1) for row in positions.tolist()])
+    if not len(positions):
+        return pa.nulls(0, array.type)
+    if pa.types.is_dictionary(array.type):
+        return pa.DictionaryArray.from_arrays(taken(array.indices, positions), array.dictionary, safe=False)
+    if pa.types.is_list(array.type) and not array.null_count:
+        return _taken_lists(array, positions)
+    if (
+        pa.types.is_primitive(array.type)
+        and not pa.types.is_null(array.type)
+        and array.type.bit_width in (8, 16, 32, 64)
+        and not array.null_count
+    ):
+        values = numbers(array, f"u{array.type.byte_width}").take(positions)
+        return pa.Array.from_buffers(array.type, len(values), [None, pa.py_buffer(values)], 0)
     found = _taken_strings(array, positions) if array.type in (pa.string(), pa.binary()) else None
     return array.take(array_of(positions)) if found is None else found
 
 
+def _taken_lists(array: pa.Array, positions: Numbers) -> pa.Array:
+    before = _list_offsets(array)
+    items = before.take(positions)
+    lengths = np.diff(before).take(positions)
+    offsets = offsets_of(lengths)
+    if offsets[-1] >= 1 << 31:
+        return array.take(array_of(positions))  # which reports it
+    if not (lengths == 1).all():
+        items = np.repeat(items - offsets[:-1], lengths) + np.arange(offsets[-1])
+    buffers = [None, pa.py_buffer(offsets.astype(np.int32))]
+    return pa.Array.from_buffers(
+        array.type, len(positions), buffers, 0, children=[taken(array.values, items)]
+    )
+
+
 def _taken_strings(array: pa.Array, positions: Numbers) -> pa.Array | None:
-    if not (compiled.core and len(positions)):
+    if not compiled.core:
         return None
     found = compiled.core.take_strings(buffers_of(array), np.ascontiguousarray(positions, np.int64))
     if found is None:
@@ -155,9 +264,13 @@ def size_of(table: pa.Table) -> int:
 
 def row_sizes(table: pa.Table) -> Numbers:
     """Estimate each row's bytes from its values alone, whatever their layout in memory."""
-    sizes = np.full(len(table), ROW_BYTES, np.int64)
+    sizes, fixed_bytes = np.zeros(len(table), np.int64), ROW_BYTES
     for column in table.columns:
-        sizes += _sizes(contiguous(column))
+        if pa.types.is_primitive(column.type):
+            fixed_bytes += 8
+        else:
+            sizes += _sizes(contiguous(column))
+    sizes += fixed_bytes
     return sizes
 
 
@@ -169,7 +282,7 @@ def _sizes(array: pa.Array) -> Numbers | int:
     if is_bytes(kind):
         sizes = np.diff(bytes_of(array)[0])
     elif pa.types.is_list(kind) or pa.types.is_fixed_size_list(kind):
-        items, lengths = _sizes(array.flatten()), list_lengths(array)
+        items, lengths = _sizes(list_items(array)), list_lengths(array)
         is_fixed = isinstance(items, int)
         sizes = lengths * items if is_fixed else np.diff(offsets_of(np.asarray(items))[offsets_of(lengths)])
     elif pa.types.is_struct(kind):

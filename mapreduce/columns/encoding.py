@@ -13,7 +13,6 @@ from typing import Any
 import msgpack
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 from pyarrow import types
 
 from mapreduce import compiled
@@ -23,6 +22,7 @@ from mapreduce.columns.arrays import (
     binary_of,
     buffers_of,
     bytes_of,
+    compute,
     constant,
     contiguous,
     is_bytes,
@@ -118,7 +118,7 @@ def _json(array: pa.Array) -> Pieces:
     if types.is_list(array.type) and not array.null_count:
         offsets = array_of(offsets_of(list_lengths(array)).astype(np.int32))
         items = pa.ListArray.from_arrays(offsets, _joined(_json(array.flatten())))
-        return [b"[", pc.binary_join(items, constant(b", ")), b"]"]
+        return [b"[", compute().binary_join(items, constant(b", ")), b"]"]
     return _in_python(array, json_of)
 
 
@@ -128,7 +128,10 @@ def _needs_escapes(array: pa.Array) -> bool:
 
 
 def _cell(array: pa.Array) -> Pieces:
-    is_plain = types.is_string(array.type) and pc.all(pc.match_substring_regex(array, _PLAIN_CELL)).as_py()
+    is_plain = (
+        types.is_string(array.type)
+        and compute().all(compute().match_substring_regex(array, _PLAIN_CELL)).as_py()
+    )
     if is_plain or types.is_integer(array.type):
         return _text(array, null=b"")
     return _in_python(array, lambda value: cell_of(value, text_of))
@@ -144,7 +147,11 @@ def _packed(records: pa.Array) -> Pieces:
 
 
 def _in_python(array: pa.Array, write: Callable[[Any], str]) -> Pieces:
-    if types.is_floating(array.type) and not array.null_count and pc.all(pc.is_finite(array)).as_py():
+    if (
+        types.is_floating(array.type)
+        and not array.null_count
+        and compute().all(compute().is_finite(array)).as_py()
+    ):
         write = repr
     try:
         cells = [text.encode("utf-8", "surrogateescape") for text in map(write, values_of(array))]
@@ -154,7 +161,7 @@ def _in_python(array: pa.Array, write: Callable[[Any], str]) -> Pieces:
 
 
 def _filled(array: pa.Array, null: bytes) -> pa.Array:
-    return pc.coalesce(array, constant(null)) if array.null_count else array
+    return compute().coalesce(array, constant(null)) if array.null_count else array
 
 
 def _joined(pieces: Pieces) -> pa.Array:
@@ -170,7 +177,7 @@ def _joined(pieces: Pieces) -> pa.Array:
         if found is not None:
             return strings_of(found, pa.binary())
     arguments = [constant(piece) if isinstance(piece, bytes) else piece for piece in merged]
-    return pc.binary_join_element_wise(*arguments, constant(b""))
+    return compute().binary_join_element_wise(*arguments, constant(b""))
 
 
 def _buffers(piece: Any) -> tuple[Any, Any]:

@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 from pyarrow import types
 
 from mapreduce import compiled
@@ -21,13 +20,17 @@ from mapreduce.columns.arrays import (
     array_of,
     buffers_of,
     bytes_of,
-    contiguous,
+    compute,
+    dtype_of,
     is_bytes,
     is_valid,
+    nans,
     numbers,
+    stored,
     table_of,
     taken,
 )
+from mapreduce.columns.key_index import grouped
 from mapreduce.columns.rows import Names, check_columns
 from mapreduce.errors import BadKey
 
@@ -67,7 +70,7 @@ def check_key(table: pa.Table, key: Names) -> None:
     for name in key:
         column = table[name]
         check_sortable(name, column.type)
-        if types.is_floating(column.type) and pc.any(pc.is_nan(column)).as_py():
+        if types.is_floating(column.type) and nans(column).any():
             raise BadKey(f"NaN cannot be a key: it equals nothing, not even itself (column {name!r})")
 
 
@@ -76,6 +79,16 @@ def check_sortable(name: str, kind: pa.DataType) -> None:
     kind = getattr(kind, "storage_type", kind)
     if types.is_nested(kind) or types.is_interval(kind):
         raise BadKey(f"column {name!r} is {kind}, which has no order; use one column for each of its fields")
+
+
+def with_one_zero(table: pa.Table, key: Names) -> pa.Table:
+    """Turn -0.0 into 0.0 in the key columns: the two are equal, so they are one group."""
+    for at, field in enumerate(table.schema):
+        if field.name in key and types.is_floating(field.type):
+            with np.errstate(invalid="ignore"):  # the bytes under a null may be any
+                values = numbers(table[at], f"f{field.type.byte_width}") + 0
+            table = table.set_column(at, field, array_of(values, is_valid(table[at])))
+    return table
 
 
 def sort(table: pa.Table, key: Names, then: Names = (), *, only_groups: bool = False) -> Sorted:
@@ -91,27 +104,77 @@ def sort(table: pa.Table, key: Names, then: Names = (), *, only_groups: bool = F
 
 
 def group(table: pa.Table, key: Names) -> tuple[Numbers, Numbers]:
-    """Group rows by hashing. Return each row's group number, and the position of one row of each group."""
-    ids, count = _combined(table, key, _hashed)
-    if len(key) > 1:
-        ids, count = _hashed(array_of(ids))
-    rows = np.zeros(min(count, len(ids)), np.int64)
-    rows[ids] = np.arange(len(ids))
-    return ids, rows
+    """Group rows by hashing. Return each row's group number, and the first row of each group."""
+    return grouped(table.select(key))
 
 
 def stable_order(codes: Codes) -> Numbers:
     """Return the positions that sort the codes; equal ones keep their order."""
     values, bound = codes
+    if bound <= 1 << 8:
+        return np.argsort(values.astype(np.uint8), kind="stable")  # a radix sort
     bits = len(values).bit_length()
     if bound.bit_length() + bits > 63:
-        return np.argsort(values, kind="stable")
-    packed: Numbers = values.astype(np.int64)
-    packed <<= bits
-    packed |= np.arange(len(values))
+        order = np.argsort(values)  # several times as fast as the stable one
+        is_new = changes(values[order])
+        if is_new.all():
+            return order
+        packed: Numbers = np.cumsum(is_new) << bits | order
+    else:
+        packed = values.astype(np.int64)
+        packed <<= bits
+        packed |= np.arange(len(values))
     packed.sort()
     packed &= (1 << bits) - 1
     return packed
+
+
+def best_rows(column: Any, ids: Numbers, n: int, *, smallest: bool) -> Numbers:
+    """Return the positions of each group's `n` best values, by group and then best first.
+
+    Equal values keep their order. The column has neither nulls nor NaN.
+    """
+    if not len(ids):
+        return ids
+    array, n = stored(column), min(n, len(ids))
+    if compiled.core:
+        codes = ordered_codes(array) if _has_codes(array.type) else ranks(array)[0]
+        found = compiled.core.best_rows(ids, codes if smallest else ~codes, int(ids.max()) + 1, n)
+        return np.frombuffer(found, np.int64)
+    codes, bound = ranks(array)
+    codes = ids * bound + (codes if smallest else bound - 1 - codes)
+    order = stable_order((codes, int(codes.max()) + 1))
+    places = np.arange(len(order))
+    group_starts = np.maximum.accumulate(np.where(changes(ids[order]), places, 0))
+    best: Numbers = order[places - group_starts < n]
+    return best
+
+
+def _has_codes(kind: pa.DataType) -> bool:
+    return bool(types.is_integer(kind) or types.is_floating(kind) or types.is_temporal(kind))
+
+
+def ordered_codes(array: pa.Array) -> Numbers:
+    """Return 64-bit integers that compare as these numbers or times do. Those of nulls are undefined."""
+    with np.errstate(invalid="ignore"):
+        values = numbers(array, dtype_of(array.type))
+        return _reordered(values.astype(f"{values.dtype.kind}8", copy=False).view(np.int64), array.type)
+
+
+def values_of_codes(codes: Numbers, valid: Numbers, kind: pa.DataType) -> pa.Array:
+    """Undo `ordered_codes`."""
+    dtype = dtype_of(kind)
+    return array_of(_reordered(codes, kind).view(f"{dtype[0]}8").astype(dtype), valid).view(kind)
+
+
+def _reordered(bits: Numbers, kind: pa.DataType) -> Numbers:
+    """Map the 64 bits of values to integers of the same order, or back."""
+    if types.is_floating(kind):
+        flips: Numbers = bits >> 63
+        flips &= (1 << 63) - 1
+        flips ^= bits
+        return flips
+    return bits ^ np.int64(-(1 << 63)) if types.is_uint64(kind) else bits
 
 
 def changes(values: Numbers) -> Numbers:
@@ -123,7 +186,7 @@ def changes(values: Numbers) -> Numbers:
 
 def ranks(column: Any) -> Codes:
     """Return codes that compare as a column's values do."""
-    array = _stored(column)
+    array = stored(column)
     if array.null_count == len(array):
         return np.zeros(len(array), np.int64), 1
     if array.null_count:
@@ -139,18 +202,7 @@ def ranks(column: Any) -> Codes:
         return codes[ids], bound
     if types.is_decimal(array.type):
         return _compared(array)
-    if types.is_floating(array.type):
-        bits = numbers(array.cast(pa.float64()), np.int64)
-        return _integer_ranks(bits ^ ((bits >> 63) & np.int64((1 << 63) - 1)))
-    if types.is_boolean(array.type):
-        array = array.cast(pa.int8())
-    sign = "u" if types.is_unsigned_integer(array.type) else "i"
-    return _integer_ranks(numbers(array, f"{sign}{array.type.byte_width}").astype(f"{sign}8", copy=False))
-
-
-def _stored(column: Any) -> pa.Array:
-    array = contiguous(column)
-    return array.storage if isinstance(array, pa.ExtensionArray) else array
+    return _integer_ranks(ordered_codes(array.cast(pa.int8()) if types.is_boolean(array.type) else array))
 
 
 def _combined(
@@ -165,22 +217,9 @@ def _combined(
     return first or (np.zeros(len(table), np.int64), 1)
 
 
-def _by_core(function: Callable[[Any], tuple[bytes, int] | None], array: pa.Array) -> Codes | None:
-    is_plain = array.type in (pa.string(), pa.binary()) and not array.null_count
-    found = function(buffers_of(array)) if is_plain else None
-    return found and (np.frombuffer(found[0], np.int64), found[1])
-
-
 def _hashed(column: Any) -> Codes:
-    array = _stored(column)
-    if array.null_count == len(array):
-        return np.zeros(len(array), np.int64), 1
-    if compiled.core and (codes := _by_core(compiled.core.group_strings, array)):
-        return codes
-    if types.is_floating(array.type):
-        array = array.cast(pa.float64()).view(pa.int64())
-    encoded = array.dictionary_encode(null_encoding="encode")
-    return numbers(encoded.indices, np.int32).astype(np.int64), len(encoded.dictionary)
+    ids, rows = grouped(table_of({"value": column}))
+    return ids, max(1, len(rows))
 
 
 def _integer_ranks(values: Numbers) -> Codes:
@@ -201,14 +240,15 @@ def _numbered(order: Numbers, is_new: Numbers) -> Codes:
 def _compared(array: pa.Array) -> Codes:
     """Rank by comparing whole values, each distinct value once."""
     encoded = array.dictionary_encode()
-    order = numbers(pc.sort_indices(encoded.dictionary), np.int64)
+    order = numbers(compute().sort_indices(encoded.dictionary), np.int64)
     codes, bound = _numbered(order, np.ones(len(order), np.bool_))
     return codes[numbers(encoded.indices, np.int32)], bound
 
 
 def _string_ranks(array: pa.Array) -> Codes:
-    if compiled.core and (codes := _by_core(compiled.core.rank_strings, array)):
-        return codes
+    is_plain = array.type in (pa.string(), pa.binary())
+    if compiled.core and is_plain and (found := compiled.core.rank_strings(buffers_of(array))):
+        return np.frombuffer(found[0], np.int64), found[1]
     words = _sort_words(array)
     order = np.argsort(words)
     words = words[order]

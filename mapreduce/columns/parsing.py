@@ -16,15 +16,14 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
-import pyarrow.csv
-import pyarrow.json
 
 from mapreduce import compiled
 from mapreduce.columns.arrays import (
     array_of,
     binary_of,
+    buffers_of,
     bytes_of,
+    compute,
     constant,
     contiguous,
     flags,
@@ -69,6 +68,8 @@ def parse_lines(data: bytes) -> pa.Table | None:
 
 def parse_json(data: bytes, schema: pa.Schema, *, ignore_others: bool) -> pa.Table | None:
     """Return lines that each hold one JSON object as a table of flat columns."""
+    import pyarrow.json
+
     lines = data.count(b"\n")
     is_usual = data.startswith(b"{") and data.endswith(b"}\n") and data.count(b"}\n{") == lines - 1
     if not is_usual or not schema.names or any(kind not in _JSON_TYPES for kind in schema.types):
@@ -137,7 +138,7 @@ class TableParser(Parser):
     def _with_nulls(self, fields: pa.Array) -> pa.Array:
         if not self._nulls:
             return fields
-        matches = (flags(pc.equal(fields.view(pa.binary()), constant(word))) for word in self._nulls)
+        matches = (flags(compute().equal(fields.view(pa.binary()), constant(word))) for word in self._nulls)
         return fields.take(array_of(np.arange(len(fields)), ~reduce(np.logical_or, matches)))
 
     def _fields(self, text: str) -> pa.Table | None:
@@ -155,6 +156,8 @@ class TableParser(Parser):
         return table_of({name: strings_of(buffers, pa.string()) for name, buffers in columns})
 
     def _fields_by_arrow(self, data: bytes) -> pa.Table | None:
+        import pyarrow.csv
+
         quote, delimiter = self.dialect.quotechar, self.beginning.delimiter
         has_quotes = quote is not None and quote.encode() in data
         if b"\0" in data or data.startswith(_BYTE_ORDER_MARK):
@@ -177,9 +180,13 @@ class TableParser(Parser):
         if not (first.all() or reduce(np.bitwise_or, lengths, first).all()):
             return True
         name = self.beginning.header[0].encode() if self.beginning.header else None
-        if name is None or len(name) not in first:
+        if name is None:
             return False
-        return bool(pc.any(pc.equal(contiguous(fields[0]).view(pa.binary()), constant(name))).as_py())
+        offsets, data = bytes_of(fields[0])
+        starts = offsets[:-1][first == len(name)]
+        for at, byte in reversed(list(enumerate(name))):
+            starts = starts[data[starts + at] == byte]
+        return bool(len(starts))
 
 
 def _quotes_enclose_fields(data: bytes, quote: int, delimiter: int) -> bool:
@@ -197,6 +204,10 @@ def converted_fields(fields: pa.Array, kind: type) -> pa.Array:
     """Return strings as this type. Raises one of `NOT_CONVERTIBLE`."""
     if kind is str:
         return fields
+    if compiled.core and kind in (int, float, UndeclaredFloat) and not fields.null_count:
+        parsed = compiled.core.parse_numbers(buffers_of(fields), kind is not int)
+        if parsed is not None:
+            return array_of(np.frombuffer(parsed, np.int64 if kind is int else np.float64))
     offsets, data = bytes_of(fields)
     # Arrow also reads "0x1F" and "nan(1)", so it gets only digits, signs and exponents.
     if kind in (int, float, UndeclaredFloat) and not data.tobytes().translate(None, b"0123456789.eE+-"):

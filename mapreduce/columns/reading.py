@@ -47,9 +47,9 @@ class TableBatch(Batch):
         self._locate = locate
 
     @classmethod
-    def at_row(cls, name: str, size_bytes: int, table: pa.Table, first: int) -> TableBatch:
+    def at_row(cls, name: str, size_bytes: int, table: pa.Table, row_of: Callable[[int], int]) -> TableBatch:
         """Return a batch whose rows are located by number."""
-        return cls(name, size_bytes, table, lambda index: f"{shown(name)}, row {first + index + 1:,}")
+        return cls(name, size_bytes, table, lambda index: f"{shown(name)}, row {row_of(index) + 1:,}")
 
     @property
     def records(self) -> list[Any]:

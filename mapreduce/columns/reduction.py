@@ -14,6 +14,7 @@ from mapreduce.columns.conversion import tables_among
 from mapreduce.columns.ordering import Sorted, check_key, sort
 from mapreduce.columns.rows import Names
 from mapreduce.columns.schemas import concatenated
+from mapreduce.columns.shuffle import rounds
 from mapreduce.columns.table import Table, is_table
 from mapreduce.errors import JobDefinitionError
 from mapreduce.job import Step, identity
@@ -21,6 +22,9 @@ from mapreduce.values.columns import short_repr
 
 # What a combiner or a reducer gets in one call. A constant: user code must not see the memory limit.
 CALL_BYTES = 8 << 20
+
+Observe = Callable[[pa.Table, Numbers | None], None]
+"""Sees each row of a map task once: as it is, or as distinct keys with their numbers of rows."""
 
 
 class Reduction:
@@ -42,6 +46,13 @@ class Reduction:
         """Check a mapper's table and return what is to be shuffled."""
         check_key(table, self.key + self.then)
         return table
+
+    def combined(self, tables: Iterator[pa.Table], size_bytes: int, observe: Observe) -> Iterator[pa.Table]:
+        """Yield what a map task shuffles, given its prepared tables; hold about `size_bytes` of them."""
+        for table in rounds(tables, self.key + self.then, size_bytes):
+            observe(table, None)
+            table = self.combine(table)
+            yield table
 
     def combine(self, table: pa.Table) -> pa.Table:
         """Shorten a round of prepared rows. Each row is combined exactly once."""

@@ -12,15 +12,17 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.compute as pc
 from pyarrow import types
 
+from mapreduce.columns.arrays import compute
 from mapreduce.columns.rows import Names
 from mapreduce.errors import BadValue
 
 
-def imported(given: Any) -> pa.Table:
+def imported(given: Any, encoded: Names = ()) -> pa.Table:
     """Return an object that supports the Arrow PyCapsule interface as a table in the standard layout.
+
+    The `encoded` columns stay dictionaries.
 
     Raises:
         BadValue: it is a single column, or has two columns of one name.
@@ -37,7 +39,10 @@ def imported(given: Any) -> pa.Table:
     names = table.column_names
     if len(set(names)) < len(names):
         raise BadValue(f"a table has two columns named {max(names, key=names.count)!r}; rename one")
-    return conformed(table, pa.schema([(name, _standard(table.field(name).type)) for name in names]))
+    kinds = zip(names, table.schema.types, strict=True)
+    return conformed(
+        table, pa.schema([(name, kind if name in encoded else _standard(kind)) for name, kind in kinds])
+    )
 
 
 def _standard(kind: pa.DataType) -> pa.DataType:
@@ -110,7 +115,7 @@ def with_unsigned(schema: pa.Schema, names: Iterable[str]) -> pa.Schema:
 def beyond_int64(table: pa.Table) -> list[str]:
     """Return the columns with values that only uint64 holds. Among others, `unified` chooses int64."""
     unsigned = [field.name for field in table.schema if types.is_uint64(field.type)]
-    return [name for name in unsigned if (pc.max(table[name]).as_py() or 0) >= 1 << 63]
+    return [name for name in unsigned if (compute().max(table[name]).as_py() or 0) >= 1 << 63]
 
 
 def _family(kind: pa.DataType) -> str:
@@ -133,6 +138,9 @@ def conformed(table: pa.Table, schema: pa.Schema) -> pa.Table:
             columns.append(pa.nulls(len(table), kind))
             continue
         column = table[name]
+        if column.type.equals(kind, check_metadata=True):
+            columns.append(column)
+            continue
         try:
             if types.is_dictionary(column.type):  # Arrow cannot decode a dictionary of string views
                 column = column.cast(pa.dictionary(column.type.index_type, kind))

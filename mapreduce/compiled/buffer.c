@@ -3,6 +3,9 @@
 
 #include <stdatomic.h>
 #include <sys/mman.h>
+#ifdef __GLIBC__
+#include <malloc.h>
+#endif
 
 Outcome grow_buffer(Buffer *buffer, size_t more) {
     size_t needed = buffer->size + more, capacity = needed + buffer->size / 2 + 4096;
@@ -86,6 +89,19 @@ PyObject *core_use_huge_pages(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(a
         PyObject_GetArenaAllocator(&original);
         PyObject_SetArenaAllocator(&(PyObjectArenaAllocator){original.ctx, allocate_arena, original.free});
     }
+#endif
+    Py_RETURN_NONE;
+}
+
+/* -- freed memory ------------------------------------------------------------------------------------ */
+
+/* Tables come and go in buffers of a few MiB.  glibc would return each to the kernel, and fault it in again. */
+PyObject *core_keep_freed_memory(PyObject *Py_UNUSED(module), PyObject *args) {
+    int size_bytes;
+    if (!PyArg_ParseTuple(args, "i", &size_bytes)) return NULL;
+#ifdef __GLIBC__
+    mallopt(M_MMAP_THRESHOLD, Py_MIN(size_bytes / 4, 32 << 20));
+    mallopt(M_TRIM_THRESHOLD, size_bytes);
 #endif
     Py_RETURN_NONE;
 }

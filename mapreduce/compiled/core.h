@@ -65,6 +65,12 @@ static inline uint64_t float_bits(PyObject *exact_float) {
     return bits;
 }
 
+static inline uint64_t word_at(const void *words, size_t index) {
+    uint64_t word;
+    memcpy(&word, (const char *)words + 8 * index, sizeof word);
+    return word;
+}
+
 static inline uint64_t mix(uint64_t bits) {
     bits *= 0x9E3779B97F4A7C15u; /* 2^64 divided by the golden ratio */
     return bits ^ bits >> 32;
@@ -180,6 +186,19 @@ static inline Outcome value_at(const Column *column, uint64_t row, Span *value) 
     return DONE;
 }
 
+/* Values up to this size are copied by one fixed move, which is far cheaper than a call. */
+#define MOVE_BYTES 48
+
+/* Append bytes that lie within `source`. */
+static inline Outcome append(Buffer *buffer, Span value, const Py_buffer *source) {
+    TRY(reserve(buffer, value.size + MOVE_BYTES));
+    if (value.size <= MOVE_BYTES && (unsigned char *)source->buf + source->len - value.data >= MOVE_BYTES)
+        memcpy(buffer->data + buffer->size, value.data, MOVE_BYTES);
+    else if (value.size) memcpy(buffer->data + buffer->size, value.data, value.size);
+    buffer->size += value.size;
+    return DONE;
+}
+
 /* Return (codes, count) if all went well.  Takes the reference to `codes`. */
 static inline PyObject *finish_codes(PyObject *codes, size_t count, Outcome outcome) {
     if (outcome == DONE) return Py_BuildValue("Nn", codes, (Py_ssize_t)count);
@@ -190,13 +209,15 @@ static inline PyObject *finish_codes(PyObject *codes, size_t count, Outcome outc
 typedef PyObject *Function(PyObject *module, PyObject *args);
 Function core_pile, core_kept_pairs, core_kept_lists, core_are_plain_pairs;    /* pairs.c */
 Function core_pack_column, core_encode_msgpack, core_partitions, core_divided; /* packing.c */
-Function core_use_huge_pages;                                                  /* buffer.c */
-Function core_group_strings;                                                   /* grouping.c */
+Function core_use_huge_pages, core_keep_freed_memory;                          /* buffer.c */
+Function core_row_partitions;                                                  /* packing.c */
+Function core_add_integers, core_add_floats, core_best_rows, core_parse_numbers; /* numbers.c */
 Function core_sort, core_rank_strings;                                         /* sorting.c */
 Function core_take_strings, core_join_strings, core_split_fields;              /* strings.c */
 Function core_encode_text, core_encode_jsonl, core_lines;                      /* text.c */
 Function core_large_bytes;                                                     /* sizes.c */
 extern PyType_Spec chunk_spec;                                                 /* sizes.c */
+extern PyType_Spec index_spec;                                                 /* grouping.c */
 extern PyType_Spec table_spec;                                                 /* table.c */
 
 #pragma GCC visibility pop

@@ -43,10 +43,26 @@ class Table(Protocol):
         """See `Groups.take_to_combine`."""
 
 
+class Index(Protocol):
+    """Numbers distinct keys by first appearance. After an error it must not be used again.
+
+    Keys are a column of strings, or a tuple with a column of 64-bit words for each word of a key. Numbers and
+    rows are returned as 64-bit integers.
+    """
+
+    def add(self, keys: tuple[Any, ...], /) -> tuple[bytes, bytes]:
+        """Return each row's number, and the first row of each key that is new."""
+
+    def find(self, keys: tuple[Any, ...], /) -> bytes:
+        """Return each row's number, -1 for a key that was never added."""
+
+
 class Core(Protocol):
     """The module `mapreduce.compiled._core`."""
 
     Table: Callable[[], Table]
+    Index: Callable[[int], Index]
+    """Takes the number of words in a key, 1 to 8, or 0 for strings."""
 
     def Chunk(  # noqa: N802 - it is a class
         self,
@@ -110,11 +126,42 @@ class Core(Protocol):
     def join_strings(self, columns: tuple[tuple[Any, Any], ...], rows: int, /) -> tuple[bytes, bytes] | None:
         """Concatenate columns row by row. A column of one value gives it to every row."""
 
-    def group_strings(self, column: tuple[Any, Any], /) -> tuple[bytes, int] | None:
-        """Number the distinct values by first appearance; return each row's 64-bit number, and the count."""
-
     def rank_strings(self, column: tuple[Any, Any], /) -> tuple[bytes, int] | None:
-        """Like `group_strings`, but number the values in the order of their bytes."""
+        """Number the distinct values in byte order; return each row's 64-bit number, and the count."""
+
+    def row_partitions(
+        self,
+        columns: tuple[Any, ...],
+        rows: int,
+        count: int,
+        digest: Callable[[bytes], int],
+        library: bytes,
+        /,
+    ) -> bytes | None:
+        """Return `partitions` of the rows of key columns, as 64-bit integers.
+
+        Args:
+            columns: each is (kind, (offsets, data), a byte for each row that is 0 for null, or no bytes).
+                Kinds: "i", "u", "f" for 64-bit numbers without offsets, "s" for str, "b" for bytes, and "m"
+                for values that are msgpack already.
+            rows, count, digest: the numbers of rows and partitions, and the hash.
+            library: the path of a loaded library; its `XXH3_64bits`, if it has one, stands in for `digest`.
+        """
+
+    def add_integers(self, state: Any, ids: Any, values: Any, words: int, is_signed: bool, /) -> None:
+        """Add values of 1 to 4 64-bit words to their groups: each 32 bits to a 64-bit sum, lowest first.
+
+        With 0 words, count the rows of each group.
+        """
+
+    def add_floats(self, state: Any, ids: Any, values: Any, /) -> bytes | None:
+        """Add floats exactly to their groups' two floats; return (id, float) of the terms that do not fit."""
+
+    def best_rows(self, ids: Any, codes: Any, groups: int, n: int, /) -> bytes:
+        """Return the rows with each group's `n` least 64-bit codes, sorted by group, code and row."""
+
+    def parse_numbers(self, column: tuple[Any, Any], is_float: bool, /) -> bytes | None:
+        """Return strings as 64-bit numbers, if all are like -12 (up to 18 digits) or -1.5 (up to 15)."""
 
     def split_fields(
         self, text: str, delimiter: int, quote: int, is_wanted: bytes, /
@@ -123,3 +170,6 @@ class Core(Protocol):
 
     def use_huge_pages(self) -> None:
         """Put this process's further small objects on transparent huge pages; Linux only."""
+
+    def keep_freed_memory(self, size_bytes: int, /) -> None:
+        """Have `malloc` keep so much freed memory for this process's later use; glibc only."""

@@ -13,9 +13,9 @@
 
 /* Every C file of this folder, in alphabetical order. */
 __asm__(".pushsection " READ_ONLY_SECTION "\n" LABEL("ringreduce_sources")
-        EMBED("buffer.c") EMBED("core.h") EMBED("grouping.c") EMBED("module.c") EMBED("packing.c")
-        EMBED("pairs.c") EMBED("sizes.c") EMBED("sorting.c") EMBED("strings.c") EMBED("table.c")
-        EMBED("text.c")
+        EMBED("buffer.c") EMBED("core.h") EMBED("grouping.c") EMBED("module.c") EMBED("numbers.c")
+        EMBED("packing.c") EMBED("pairs.c") EMBED("sizes.c") EMBED("sorting.c") EMBED("strings.c")
+        EMBED("table.c") EMBED("text.c")
         ".byte 0\n.popsection\n");
 extern const char sources[] __asm__("ringreduce_sources") __attribute__((visibility("hidden")));
 
@@ -26,21 +26,26 @@ static PyObject *core_sources(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(a
 #define FUNCTION(name) {#name, core_##name, METH_VARARGS, NULL}
 
 static PyMethodDef functions[] = {
+    FUNCTION(add_floats),
+    FUNCTION(add_integers),
     FUNCTION(are_plain_pairs),
+    FUNCTION(best_rows),
     FUNCTION(divided),
     FUNCTION(encode_jsonl),
     FUNCTION(encode_msgpack),
     FUNCTION(encode_text),
-    FUNCTION(group_strings),
     FUNCTION(join_strings),
+    FUNCTION(keep_freed_memory),
     FUNCTION(kept_lists),
     FUNCTION(kept_pairs),
     FUNCTION(large_bytes),
     FUNCTION(lines),
     FUNCTION(pack_column),
+    FUNCTION(parse_numbers),
     FUNCTION(partitions),
     FUNCTION(pile),
     FUNCTION(rank_strings),
+    FUNCTION(row_partitions),
     FUNCTION(sort),
     FUNCTION(sources),
     FUNCTION(split_fields),
@@ -57,7 +62,8 @@ static int add_type(PyObject *module, const char *name, PyType_Spec *spec) {
 }
 
 static int add_types(PyObject *module) {
-    return add_type(module, "Table", &table_spec) < 0 ? -1 : add_type(module, "Chunk", &chunk_spec);
+    if (add_type(module, "Table", &table_spec) < 0 || add_type(module, "Index", &index_spec) < 0) return -1;
+    return add_type(module, "Chunk", &chunk_spec);
 }
 
 static PyModuleDef_Slot slots[] = {{Py_mod_exec, add_types}, {0}};

@@ -1,6 +1,8 @@
 /* msgpack of plain data, byte for byte as the library writes it: columns, parts, and keys to be partitioned. */
 #include "core.h"
 
+#include <dlfcn.h>
+
 /* As in values/columns.py. */
 enum { PLAIN = 0, TUPLES = 1, MARKED = 2 };
 #define EXT_TUPLE 1
@@ -24,9 +26,7 @@ static inline Outcome pack_str(Buffer *buffer, Span text) {
     return put(buffer, text.data, text.size);
 }
 
-static Outcome pack_int(Buffer *buffer, PyObject *value) {
-    int64_t number;
-    TRY(as_int64(value, &number));
+static inline Outcome pack_int(Buffer *buffer, int64_t number) {
     if (number >= -32 && number <= INT8_MAX) return put_byte(buffer, (unsigned char)number);
     if (number > UINT32_MAX) return put_tagged(buffer, 0xCF, number, 8);
     if (number > 0) return put_size(buffer, 0xCC, number);
@@ -38,7 +38,11 @@ static Outcome pack_int(Buffer *buffer, PyObject *value) {
 
 static Outcome pack_scalar(Buffer *buffer, PyObject *value) {
     if (is_str(value)) return put_utf8(buffer, value, pack_str);
-    if (PyLong_CheckExact(value)) return pack_int(buffer, value);
+    if (PyLong_CheckExact(value)) {
+        int64_t number;
+        TRY(as_int64(value, &number));
+        return pack_int(buffer, number);
+    }
     if (PyBytes_CheckExact(value)) {
         TRY(put_size(buffer, 0xC4, PyBytes_GET_SIZE(value)));
         return put(buffer, PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value));
@@ -120,15 +124,20 @@ PyObject *core_encode_msgpack(PyObject *Py_UNUSED(module), PyObject *args) {
 }
 
 /* The hash is the xxhash library's: partitions are a stored format, and must have one definition. */
-static Outcome hash_key(PyObject *key, PyObject *digest, Buffer *scratch, uint64_t *hash) {
-    scratch->size = 0;
-    TRY(pack(scratch, key, false, 0));
-    PyObject *packed = buffer_bytes(scratch), *number = packed ? PyObject_CallOneArg(digest, packed) : NULL;
+static Outcome call_digest(PyObject *digest, Span key, uint64_t *hash) {
+    PyObject *packed = PyBytes_FromStringAndSize((const char *)key.data, key.size);
+    PyObject *number = packed ? PyObject_CallOneArg(digest, packed) : NULL;
     Py_XDECREF(packed);
     if (number == NULL) return FAILED;
     *hash = PyLong_AsUnsignedLongLongMask(number);
     Py_DECREF(number);
     return *hash == UINT64_MAX && PyErr_Occurred() ? FAILED : DONE;
+}
+
+static Outcome hash_key(PyObject *key, PyObject *digest, Buffer *scratch, uint64_t *hash) {
+    scratch->size = 0;
+    TRY(pack(scratch, key, false, 0));
+    return call_digest(digest, (Span){scratch->data, scratch->size}, hash);
 }
 
 PyObject *core_partitions(PyObject *Py_UNUSED(module), PyObject *args) {
@@ -171,4 +180,98 @@ PyObject *core_divided(PyObject *Py_UNUSED(module), PyObject *args) {
     if (outcome == DECLINED) PyErr_SetString(PyExc_ValueError, "each item needs the index of a partition");
     if (outcome != DONE) Py_CLEAR(parts);
     return parts;
+}
+
+/* -- partitions of rows ------------------------------------------------------------------------------ */
+
+#define BATCH_ROWS 64
+
+typedef uint64_t Digest(const void *data, size_t size);
+
+/* A key column; `row_partitions` in interface.py lists the kinds.  Numbers lie in `cells.data`. */
+typedef struct {
+    int kind;
+    Column cells;
+    Py_buffer is_valid;
+} KeyColumn;
+
+/* Return XXH3 of a library that is loaded already, if it exports that: a call through Python takes far longer. */
+static Digest *exported_digest(const char *path) {
+    void *library = dlopen(path, RTLD_LAZY | RTLD_NOLOAD);
+    if (library == NULL) return NULL;
+    Digest *digest = (Digest *)dlsym(library, "XXH3_64bits");
+    dlclose(library);
+    return digest;
+}
+
+static inline Outcome pack_cell(Buffer *buffer, const KeyColumn *column, size_t row) {
+    if (row < (size_t)column->is_valid.len && !((char *)column->is_valid.buf)[row]) return put_byte(buffer, 0xC0);
+    if (column->kind == 'i' || column->kind == 'u' || column->kind == 'f') {
+        if (row >= (size_t)column->cells.data.len / 8) return DECLINED;
+        uint64_t bits = word_at(column->cells.data.buf, row);
+        if (column->kind == 'f') return put_tagged(buffer, 0xCB, bits, 8);
+        return column->kind == 'u' && bits > INT64_MAX ? put_tagged(buffer, 0xCF, bits, 8) : pack_int(buffer, bits);
+    }
+    Span value;
+    TRY(value_at(&column->cells, row, &value));
+    if (column->kind == 's') TRY(value.size < 32 ? put_byte(buffer, 0xA0 | value.size) : put_size(buffer, 0xD9, value.size));
+    if (column->kind == 'b') TRY(put_size(buffer, 0xC4, value.size));
+    return append(buffer, value, &column->cells.data);
+}
+
+typedef struct {
+    KeyColumn *columns;
+    Py_ssize_t width, rows, count;
+    PyObject *digest;
+    const char *library;
+} KeyRows;
+
+static Outcome partition_rows(const KeyRows keys, Buffer *scratch, char *out) {
+    Digest *digest = exported_digest(keys.library);
+    for (Py_ssize_t start = 0; start < keys.rows; start += BATCH_ROWS) {
+        size_t ends[BATCH_ROWS + 1] = {0}, rows = Py_MIN(BATCH_ROWS, keys.rows - start);
+        scratch->size = 0;
+        TRY(reserve(scratch, 1));
+        for (size_t i = 0; i < rows; ends[++i] = scratch->size) {
+            if (keys.width > 1) TRY(put_array_size(scratch, keys.width));
+            for (Py_ssize_t at = 0; at < keys.width; at++) TRY(pack_cell(scratch, &keys.columns[at], start + i));
+        }
+        for (size_t i = 0; i < rows; i++) {
+            Span key = {scratch->data + ends[i], ends[i + 1] - ends[i]};
+            uint64_t hash = digest != NULL ? digest(key.data, key.size) : 0;
+            if (digest == NULL) TRY(call_digest(keys.digest, key, &hash));
+            hash %= keys.count;
+            memcpy(out + (start + i) * sizeof hash, &hash, sizeof hash);
+        }
+    }
+    return DONE;
+}
+
+PyObject *core_row_partitions(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *given, *pair;
+    KeyRows keys;
+    if (!PyArg_ParseTuple(args, "O!nnOy", &PyTuple_Type, &given, &keys.rows, &keys.count, &keys.digest, &keys.library))
+        return NULL;
+    if (keys.count < 1 || keys.rows < 0 || keys.rows > PY_SSIZE_T_MAX / 8)
+        return PyErr_Format(PyExc_ValueError, "there must be at least one partition, and a number of rows");
+    keys.width = PyTuple_GET_SIZE(given);
+    if ((keys.columns = PyMem_Calloc(keys.width, sizeof *keys.columns)) == NULL) return PyErr_NoMemory();
+    PyObject *found = PyBytes_FromStringAndSize(NULL, 8 * keys.rows);
+    Outcome outcome = found != NULL ? DONE : FAILED;
+    for (Py_ssize_t at = 0; outcome == DONE && at < keys.width; at++) {
+        KeyColumn *column = &keys.columns[at];
+        if (!PyArg_Parse(PyTuple_GET_ITEM(given, at), "(COy*)", &column->kind, &pair, &column->is_valid) ||
+            !open_column(pair, &column->cells))
+            outcome = FAILED;
+    }
+    Buffer scratch = {0};
+    if (outcome == DONE) outcome = partition_rows(keys, &scratch, PyBytes_AS_STRING(found));
+    PyMem_Free(scratch.data);
+    for (Py_ssize_t at = 0; at < keys.width; at++) {
+        close_column(&keys.columns[at].cells);
+        PyBuffer_Release(&keys.columns[at].is_valid);
+    }
+    PyMem_Free(keys.columns);
+    if (outcome != DONE) Py_XSETREF(found, none_unless_failed(outcome));
+    return found;
 }

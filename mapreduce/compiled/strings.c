@@ -8,22 +8,9 @@
 #include <emmintrin.h>
 #endif
 
-/* Values up to this size are copied by one fixed move, which is far cheaper than a call. */
-#define MOVE_BYTES 48
-
 typedef struct {
     Buffer offsets, data;
 } Builder;
-
-/* Append bytes that lie within `source`. */
-static inline Outcome append(Buffer *buffer, Span value, const Py_buffer *source) {
-    TRY(reserve(buffer, value.size + MOVE_BYTES));
-    if (value.size <= MOVE_BYTES && (unsigned char *)source->buf + source->len - value.data >= MOVE_BYTES)
-        memcpy(buffer->data + buffer->size, value.data, MOVE_BYTES);
-    else if (value.size) memcpy(buffer->data + buffer->size, value.data, value.size);
-    buffer->size += value.size;
-    return DONE;
-}
 
 static inline Outcome put_offset(Builder *builder) {
     int32_t offset = (int32_t)builder->data.size;
@@ -41,24 +28,18 @@ static PyObject *finish_column(Builder *builder, Outcome outcome) {
 
 /* -- taking and joining ------------------------------------------------------------------------------ */
 
-static inline uint64_t position_at(const Py_buffer *positions, size_t index) {
-    uint64_t position;
-    memcpy(&position, (char *)positions->buf + 8 * index, sizeof position);
-    return position;
-}
-
 /* Each value costs two cache misses, for its offset and its bytes; both are prefetched. */
 static Outcome take(const Column *column, const Py_buffer *positions, Builder *builder) {
     size_t count = positions->len / 8;
     Span value;
     for (size_t i = 0; i < count; i++) {
         if (i + 2 * AHEAD < count) {
-            uintptr_t later = (uintptr_t)column->offsets.buf + 4 * position_at(positions, i + 2 * AHEAD);
+            uintptr_t later = (uintptr_t)column->offsets.buf + 4 * word_at(positions->buf, i + 2 * AHEAD);
             __builtin_prefetch((void *)later);
-            TRY(value_at(column, position_at(positions, i + AHEAD), &value));
+            TRY(value_at(column, word_at(positions->buf, i + AHEAD), &value));
             __builtin_prefetch(value.data);
         }
-        TRY(value_at(column, position_at(positions, i), &value));
+        TRY(value_at(column, word_at(positions->buf, i), &value));
         TRY(put_offset(builder));
         TRY(append(&builder->data, value, &column->data));
     }
@@ -151,11 +132,109 @@ static inline Outcome read_field(const Csv *csv, const unsigned char **at, const
     return DONE;
 }
 
+/* Usually no field holds a delimiter or a quote.  Such lines are split in two passes over a few KiB, which have
+ * few branches: the first notes where fields end, and the second copies one column at a time. */
+#define BLOCK_BYTES 8192
+
+typedef struct {
+    const unsigned char *text;
+    size_t size, fields;
+    uint16_t starts[BLOCK_BYTES + 16]; /* of each field, and of the one that would follow */
+} Block;
+
+static size_t count_of(const Block *block, unsigned char byte) {
+    uint16_t count = 0; /* narrow, so that the loop is vectorized well */
+    for (size_t at = 0; at < block->size; at++) count += block->text[at] == byte;
+    return count;
+}
+
+static void find_starts(Block *block, unsigned char delimiter) {
+    const unsigned char *text = block->text;
+    uint16_t *next = block->starts;
+    size_t at = 0, size = block->size;
+    *next++ = 0;
+#ifdef __SSE2__
+    for (; at + 64 <= size; at += 64) {
+        uint64_t found = 0;
+        for (int part = 0; part < 64; part += 16) {
+            __m128i bytes = _mm_loadu_si128((const __m128i *)(text + at + part));
+            __m128i ends = _mm_or_si128(_mm_cmpeq_epi8(bytes, _mm_set1_epi8(delimiter)), _mm_cmpeq_epi8(bytes, _mm_set1_epi8('\n')));
+            found |= (uint64_t)_mm_movemask_epi8(ends) << part;
+        }
+        uint64_t bits = found - (found >> 1 & 0x5555555555555555u); /* count them, without assuming POPCNT */
+        bits = (bits & 0x3333333333333333u) + (bits >> 2 & 0x3333333333333333u);
+        uint16_t *end = next + (((bits + (bits >> 4)) & 0x0F0F0F0F0F0F0F0Fu) * 0x0101010101010101u >> 56);
+        for (; next < end; next += 8) /* what is written behind `end` is overwritten or never read */
+            for (int i = 0; i < 8; i++, found &= found - 1) next[i] = at + 1 + __builtin_ctzll(found | 1ull << 63);
+        next = end;
+    }
+#endif
+    for (; at < size; at++) {
+        *next = at + 1;
+        next += text[at] == delimiter || text[at] == '\n';
+    }
+    block->fields = next - block->starts - 1;
+}
+
+static inline bool is_enclosed(const Block *block, size_t field, int quote) {
+    size_t start = block->starts[field], end = block->starts[field + 1] - 1;
+    return end - start >= 2 && block->text[start] == quote && block->text[end - 1] == quote;
+}
+
+/* Whether each line has its fields, and each quote is the first or last byte of a field that has both. */
+static bool is_simple(const Block *block, const Csv *csv, size_t quotes) {
+    if (count_of(block, '\n') * csv->width != block->fields) return false;
+    for (size_t field = csv->width; field <= block->fields; field += csv->width)
+        if (block->text[block->starts[field] - 1] != '\n') return false;
+    size_t enclosed = 0;
+    for (size_t field = 0; quotes && field < block->fields; field++) enclosed += is_enclosed(block, field, csv->quote);
+    return 2 * enclosed == quotes;
+}
+
+/* The caller has made sure that 16 bytes can be read behind the block. */
+static Outcome copy_column(const Block *block, size_t first, size_t width, int quote, Builder *builder) {
+    size_t rows = block->fields / width;
+    TRY(reserve(&builder->offsets, 4 * rows));
+    TRY(reserve(&builder->data, block->size + 16));
+    const unsigned char *text = block->text;
+    const uint16_t *starts = block->starts + first;
+    unsigned char *offsets = builder->offsets.data + builder->offsets.size, *data = builder->data.data;
+    uint32_t size = (uint32_t)builder->data.size;
+    for (size_t row = 0; row < rows; row++, starts += width) {
+        size_t quotes = text[starts[0]] == quote, start = starts[0] + quotes, length = starts[1] - 1 - quotes - start;
+        memcpy(offsets + 4 * row, &size, 4);
+        memcpy(data + size, text + start, 16);
+        if (length > 16) memcpy(data + size, text + start, length);
+        size += length;
+    }
+    builder->offsets.size += 4 * rows;
+    builder->data.size = size;
+    return DONE;
+}
+
+/* Split simple lines from `*at` on, and stop before the first block that has others. */
+static Outcome split_simple(const Csv *csv, const unsigned char **at, const unsigned char *end, Builder *builders) {
+    Block block;
+    while (end - *at > 16 && csv->quote != csv->delimiter) {
+        block.text = *at;
+        block.size = Py_MIN(BLOCK_BYTES, end - *at - 16);
+        while (block.size && block.text[block.size - 1] != '\n') block.size--;
+        find_starts(&block, csv->delimiter);
+        size_t quotes = csv->quote < 0 ? 0 : count_of(&block, csv->quote);
+        if (!block.size || !is_simple(&block, csv, quotes)) break;
+        for (Py_ssize_t i = 0; i < csv->width; i++)
+            if (csv->is_wanted[i]) TRY(copy_column(&block, i, csv->width, quotes ? csv->quote : -1, &builders[i]));
+        *at += block.size;
+    }
+    return DONE;
+}
+
 /* `csv` is a copy, so that the compiler keeps it in registers while bytes are written. */
 static Outcome split(const Csv csv, Builder *builders) {
     const unsigned char *at = csv.text.buf, *end = at + csv.text.len;
     if (at == end || end[-1] != '\n' || !csv.width || csv.delimiter == '\n' || csv.quote == '\n') return DECLINED;
     if (memchr(at, '\r', end - at) || memchr(at, 0, end - at)) return DECLINED;
+    TRY(split_simple(&csv, &at, end, builders));
     while (at < end)
         for (Py_ssize_t i = 0; i < csv.width; i++) {
             if (csv.is_wanted[i]) TRY(put_offset(&builders[i]));

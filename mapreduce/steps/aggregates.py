@@ -3,27 +3,99 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain, groupby
 from random import Random
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from mapreduce.columns.arrays import Numbers, array_of, flags, is_valid, numbers, table_of, taken
-from mapreduce.columns.ordering import Sorted, changes, check_key, check_sortable, group, ranks, stable_order
-from mapreduce.columns.reduction import Reduction, whole_groups
+from mapreduce import compiled
+from mapreduce.columns.arrays import (
+    Numbers,
+    array_of,
+    comparable,
+    contiguous,
+    decoded,
+    is_valid,
+    numbers,
+    table_of,
+    taken,
+)
+from mapreduce.columns.key_index import KeyIndex
+from mapreduce.columns.ordering import (
+    Sorted,
+    best_rows,
+    changes,
+    check_key,
+    check_sortable,
+    group,
+)
+from mapreduce.columns.reduction import Observe, Reduction, whole_groups
 from mapreduce.columns.rows import Names, check_columns
-from mapreduce.steps.column_sums import Groups, final_sums, partial_sums
+from mapreduce.columns.shuffle import rounds
+from mapreduce.steps.accumulators import accumulator
+from mapreduce.steps.column_sums import Groups, final_sums, with_room
 from mapreduce.steps.operations import Aggregate, CountDistinct, Distinct, Top, check_same_columns
 
 SAMPLED_FROM_ROWS = 20_000
 # If every row occurs twice, 94% of a sample of one row in eight are distinct.
 MOSTLY_DISTINCT = 0.97
+# If so many rows are mostly distinct, there are millions of keys.
+TRIED_ROWS = 1 << 17
+# Hashing has paid if at most this share of the rows is left. If not, so many times as many rows go unhashed.
+WORTH_HASHING = 0.8
+UNHASHED_FACTOR = 16
+# Sums of 32 bits must fit in 64.
+MAX_COMBINED_ROWS = 1 << 30
+STEP_ROWS = 1 << 16
+STEP_BYTES = 4 << 20
+
+
+class _Partial:
+    """The state of an aggregate for tables of one schema. That of result i is in the columns `#i.…`."""
+
+    def __init__(self, operation: Aggregate, schema: pa.Schema) -> None:
+        self._operation = operation
+        self._rows = np.zeros(0, np.int64)
+        # A sum and a mean of one column share their state.
+        self._wanted = [("sum" if how == "mean" else how, name) for _, how, name in operation.results]
+        self._states = {
+            (how, name): accumulator(how, name, schema.field(name).type)
+            for how, name in self._wanted
+            if name is not None
+        }
+
+    @property
+    def size_bytes(self) -> int:
+        return self._rows.nbytes + sum(state.size_bytes for state in self._states.values())
+
+    def add(self, table: pa.Table, groups: Groups) -> None:
+        self._rows = with_room(self._rows, groups.total)
+        if compiled.core:
+            compiled.core.add_integers(self._rows, groups.ids, b"", 0, False)
+        else:
+            np.add.at(self._rows, groups.ids, 1)
+        for (_, name), state in self._states.items():
+            state.add(groups, contiguous(table[name]))
+
+    def rows(self, count: int) -> Numbers:
+        """Return how many rows each group has."""
+        return self._rows[:count]
+
+    def table(self, keys: pa.Table, count: int) -> pa.Table:
+        states = {wanted: state.columns(self.rows(count)) for wanted, state in self._states.items()}
+        columns = {name: keys[name] for name in self._operation.key}
+        for number, (how, name) in enumerate(self._wanted):
+            state = {"count": array_of(self.rows(count))} if name is None else states[how, name]
+            columns |= {f"#{number}.{part}": column for part, column in state.items()}
+        return table_of(columns)
 
 
 class AggregateColumns(Reduction):
-    """Shuffles one row for each key and round. The state of result i is in the columns `#i.…`."""
+    """Adds rows to the states of their keys as they arrive, and shuffles the states when memory is full.
+
+    If nearly every row has a new key, hashing does not pay. For a while, each row is then a state of its own.
+    """
 
     def __init__(self, operation: Aggregate) -> None:
         super().__init__(operation.key)
@@ -34,40 +106,64 @@ class AggregateColumns(Reduction):
         check_columns(needed, table.column_names)
         return super().prepare(table.select(needed) if needed else _nulls(("rows",), len(table)), input_name)
 
-    def combine(self, table: pa.Table) -> pa.Table:
-        ids, rows = group(table, self.key)
-        groups = Groups(ids, len(rows))
-        columns = {name: taken(table[name], rows) for name in self.key}
-        for number, (_, function, name) in enumerate(self._operation.results):
-            if name is not None and function in ("min", "max"):
-                check_sortable(name, table[name].type)
-                columns[f"#{number}.{name}"] = _best(table[name], groups, function)
-                continue
-            counted = ids if name is None else ids[is_valid(table[name])]
-            state = {"count": array_of(np.bincount(counted, minlength=groups.total))}
-            if name is not None and function != "count":
-                state |= partial_sums(name, table[name], groups)
-            columns |= {f"#{number}.{part}": column for part, column in state.items()}
-        return table_of(columns)
+    def combined(self, tables: Iterator[pa.Table], size_bytes: int, observe: Observe) -> Iterator[pa.Table]:
+        # Sums of two types merge even if their columns do not, whether or not they meet in one task.
+        for _, alike in groupby(tables, _value_types):
+            rest = _steps(alike, self.key, size_bytes)
+            for first in rest:
+                table, rows, has_paid = self._hashed(chain([first], rest), size_bytes, observe)
+                del first
+                yield table
+                if not has_paid:
+                    unhashed = map(decoded, _first_rows(rest, UNHASHED_FACTOR * rows))
+                    yield from (
+                        self._unhashed(some, observe) for some in rounds(unhashed, self.key, size_bytes)
+                    )
+
+    def _hashed(
+        self, tables: Iterator[pa.Table], size_bytes: int, observe: Observe
+    ) -> tuple[pa.Table, int, bool]:
+        """Combine tables while memory lasts and keys repeat. Also return the rows, and whether it paid."""
+        index, partial, rows = KeyIndex(), None, 0
+        for table in tables:
+            partial = partial or _Partial(self._operation, table.schema)
+            ids = index.add(table.select(self.key))
+            partial.add(table, Groups(ids, index.count))
+            rows += len(table)
+            is_futile = rows >= TRIED_ROWS and index.count > MOSTLY_DISTINCT * rows
+            if is_futile or rows >= MAX_COMBINED_ROWS or index.size_bytes + partial.size_bytes > size_bytes:
+                break
+        assert partial is not None
+        observe(index.keys(), partial.rows(index.count))
+        return partial.table(index.keys(), index.count), rows, index.count <= WORTH_HASHING * rows
+
+    def _unhashed(self, table: pa.Table, observe: Observe) -> pa.Table:
+        observe(table, None)
+        partial = _Partial(self._operation, table.schema)
+        partial.add(table, Groups(np.arange(len(table)), len(table)))
+        return partial.table(table, len(table))
 
     def reduce(self, chunks: Iterator[Sorted]) -> Iterator[pa.Table]:
         table = None
         for table, is_first in whole_groups((chunk.rows(), chunk.is_first) for chunk in chunks):
             yield self._results(table, is_first)
         if table is None:
-            yield self._results(self.combine(_nulls(self._operation.needed, 0)), np.zeros(0, np.bool_))
+            nothing = self._unhashed(_nulls(self._operation.needed, 0), lambda *_: None)
+            yield self._results(nothing, np.zeros(0, np.bool_))
 
     def _results(self, table: pa.Table, is_first: Numbers) -> pa.Table:
         firsts = np.flatnonzero(is_first)
         groups = Groups(np.cumsum(is_first) - 1, len(firsts) if self.key else 1)
-        columns = {name: taken(table[name], firsts) for name in self.key}
+        columns = {name: table[name] if is_first.all() else taken(table[name], firsts) for name in self.key}
         for number, (result, function, name) in enumerate(self._operation.results):
             prefix = f"#{number}."
             state = {
                 one.removeprefix(prefix): table[one] for one in table.column_names if one.startswith(prefix)
             }
-            if function in ("min", "max"):
-                columns[result] = _best(state[name], groups, function)
+            if name is not None and function in ("min", "max"):
+                best = accumulator(function, name, state[name].type)
+                best.add(groups, contiguous(state[name]))
+                columns[result] = best.columns(np.zeros(groups.total))[name]
                 continue
             counts = groups.add(numbers(state.pop("count"), np.int64))
             if name is None or function == "count":
@@ -75,6 +171,28 @@ class AggregateColumns(Reduction):
             else:
                 columns[result] = final_sums(name, state, groups, counts, mean=function == "mean")
         return table_of(columns)
+
+
+def _value_types(table: pa.Table) -> list[pa.DataType]:
+    return [kind.value_type if pa.types.is_dictionary(kind) else kind for kind in table.schema.types]
+
+
+def _steps(tables: Iterator[pa.Table], key: Names, size_bytes: int) -> Iterator[pa.Table]:
+    """Cut large tables, so that temporary arrays stay in the processor's cache. An empty table passes."""
+    if not compiled.core:  # see `KeyIndex`
+        yield from rounds(map(decoded, tables), key, size_bytes)
+        return
+    for table in tables:
+        rows = max(1, min(STEP_ROWS, STEP_BYTES * len(table) // (table.nbytes or 1)))
+        yield from (table.slice(start, rows) for start in range(0, len(table) or 1, rows))
+
+
+def _first_rows(tables: Iterator[pa.Table], rows: int) -> Iterator[pa.Table]:
+    """Yield tables until they have so many rows."""
+    for table in tables:
+        yield table
+        if (rows := rows - len(table)) <= 0:
+            return
 
 
 class DistinctColumns(Reduction):
@@ -90,6 +208,16 @@ class DistinctColumns(Reduction):
             check_key(table, tuple(table.column_names))
             return self.receive(table)
         return super().prepare(self.receive(table), input_name).select(self.key)
+
+    def combined(self, tables: Iterator[pa.Table], size_bytes: int, observe: Observe) -> Iterator[pa.Table]:
+        if not self._is_by_name:
+            yield from super().combined(tables, size_bytes, observe)
+            return
+        # A later table may bring more key columns.
+        for names, alike in groupby(tables, lambda table: tuple(table.column_names)):
+            for table in rounds(alike, names, size_bytes):
+                observe(table, None)
+                yield self.combine(table)
 
     def combine(self, table: pa.Table) -> pa.Table:
         return _with_fewer_repeats(table)
@@ -144,8 +272,8 @@ class TopColumns(Reduction):
         check_columns(self._top.needed, table.column_names)
         column = table[self._top.column]
         check_sortable(self._top.column, column.type)
-        rows = _comparable(column)
-        return super().prepare(table if len(rows) == len(table) else taken(table, rows), input_name)
+        rows = comparable(column)
+        return super().prepare(table if rows is None else taken(table, rows), input_name)
 
     def combine(self, table: pa.Table) -> pa.Table:
         return taken(table, self._best_rows(table, group(table, self.key)[0]))
@@ -162,7 +290,7 @@ class TopColumns(Reduction):
         yield from held
 
     def _best_rows(self, table: pa.Table, ids: Numbers) -> Numbers:
-        return _best_rows(table[self._top.column], ids, self._top.n, smallest=self._top.smallest)
+        return best_rows(table[self._top.column], ids, self._top.n, smallest=self._top.smallest)
 
 
 def _with_fewer_repeats(table: pa.Table) -> pa.Table:
@@ -178,27 +306,3 @@ def _with_fewer_repeats(table: pa.Table) -> pa.Table:
 
 def _nulls(names: Names, rows: int) -> pa.Table:
     return table_of({name: pa.nulls(rows) for name in names})
-
-
-def _comparable(column: Any) -> Numbers:
-    """Return the positions of the values that are neither null nor NaN."""
-    return np.flatnonzero(~flags(pc.is_null(column, nan_is_null=True)))
-
-
-def _best_rows(column: Any, ids: Numbers, n: int, *, smallest: bool) -> Numbers:
-    """Return the positions of each group's `n` best values, by group and then best first."""
-    codes, bound = ranks(column)
-    codes = ids * bound + (codes if smallest else bound - 1 - codes)
-    order = stable_order((codes, int(codes.max(initial=0)) + 1))
-    places = np.arange(len(order))
-    group_starts = np.maximum.accumulate(np.where(changes(ids[order]), places, 0))
-    best: Numbers = order[places - group_starts < min(n, len(order))]
-    return best
-
-
-def _best(column: Any, groups: Groups, function: str) -> Any:
-    rows = _comparable(column)
-    rows = rows[_best_rows(taken(column, rows), groups.ids[rows], 1, smallest=function == "min")]
-    positions = np.full(groups.total, -1)
-    positions[groups.ids[rows]] = rows
-    return column.take(array_of(positions, positions >= 0))

@@ -9,12 +9,10 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 from pyarrow import types
 
-from mapreduce.columns.arrays import array_of, contiguous, flags, is_valid, numbers
+from mapreduce.columns.arrays import array_of, compute, contiguous, flags, is_valid
 from mapreduce.columns.parsing import converted_fields
-from mapreduce.columns.rows import Names
 from mapreduce.readers.field_types import Rounded, UndeclaredFloat, exact_float, rounded
 from mapreduce.steps.csv_fields import BLANK, FORMATTED, NUMBER, PADDED, CsvFields, formatted, padded
 
@@ -27,16 +25,6 @@ def with_csv_types(table: pa.Table, fields: CsvFields) -> pa.Table:
     for name in fields.numeric:
         if name in names and types.is_string(table[name].type):
             table = table.set_column(names.index(name), name, _typed(name, contiguous(table[name]), fields))
-    return table
-
-
-def with_one_zero(table: pa.Table, key: Names) -> pa.Table:
-    """Turn -0.0 into 0.0 in the key columns: the two are equal, so they are one group."""
-    for at, field in enumerate(table.schema):
-        if field.name in key and types.is_floating(field.type):
-            with np.errstate(invalid="ignore"):  # the bytes under a null may be any
-                values = numbers(table[at], f"f{field.type.byte_width}") + 0
-            table = table.set_column(at, field, array_of(values, is_valid(table[at])))
     return table
 
 
@@ -66,4 +54,4 @@ def _typed(name: str, texts: pa.Array, fields: CsvFields) -> Any:
 
 
 def _matches(texts: pa.Array, pattern: str) -> Any:
-    return flags(pc.match_substring_regex(texts, rf"\A({pattern})\z"))
+    return flags(compute().match_substring_regex(texts, rf"\A({pattern})\z"))

@@ -1,8 +1,9 @@
 """Exact sums of groups on Arrow columns, equal to those of `mapreduce.steps.sums`.
 
-Integers are added as their upper and lower 32 bits, which cannot overflow. Floats are split without error
+Integers are added as their upper and lower 32 bits, which cannot overflow. A partial sum of floats is a list
+of terms; ordinary data needs two. The compiled core keeps two for each group: a running sum, and the sum of
+its rounding errors. What these cannot hold exactly, or everything without the core, is split without error
 into levels: each level holds multiples of one power of two, small enough to be added exactly in any order.
-A partial sum is the list of its levels' sums; ordinary data needs two.
 """
 
 from __future__ import annotations
@@ -15,11 +16,14 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import types
 
+from mapreduce import compiled
 from mapreduce.columns.arrays import (
     Numbers,
     array_of,
     contiguous,
+    dtype_of,
     is_valid,
+    list_items,
     list_lengths,
     numbers,
     offsets_of,
@@ -27,11 +31,13 @@ from mapreduce.columns.arrays import (
 )
 from mapreduce.columns.ordering import stable_order
 from mapreduce.errors import BadValue
-from mapreduce.steps.sums import not_numbers, too_large, total
+from mapreduce.steps.sums import too_large, total
 
-_LOW = (1 << 32) - 1
+LOW = (1 << 32) - 1
 # Splitting larger floats could overflow, so they stay terms of their own.
 _HUGE = 2.0**960
+# Left-over terms are shortened when there are so many, and twice as many as before.
+_REST_TERMS = 1 << 16
 
 
 class Groups(NamedTuple):
@@ -52,24 +58,62 @@ class Groups(NamedTuple):
         return Groups(self.ids[keep], self.total)
 
 
-def partial_sums(name: str, column: Any, groups: Groups) -> dict[str, Any]:
-    """Return the columns that hold each group's exact sum.
+def with_room(state: Numbers, groups: int, empty: Any = 0) -> Numbers:
+    """Return an array with an entry for at least so many groups; new ones are `empty`."""
+    if len(state) >= groups:
+        return state
+    larger = np.full((max(groups, 2 * len(state)), *state.shape[1:]), empty, state.dtype)
+    larger[: len(state)] = state
+    return larger
 
-    Raises:
-        BadValue: the column does not hold numbers.
-    """
-    kind = column.type
-    if types.is_null(kind):
-        return {}
-    if types.is_floating(kind):
-        return {"floats": _terms(_filled(column, np.float64), groups)}
-    if types.is_decimal(kind) and kind.precision <= 38:
-        return {"decimal": _decimal_sums(column, groups).cast(pa.decimal256(50, kind.scale))}
-    if not (types.is_integer(kind) or types.is_boolean(kind)):
-        raise not_numbers(name, kind)
-    values = _filled(column, np.uint64 if types.is_uint64(kind) else np.int64)
-    high, low = _halves((values >> 32).astype(np.int64), (values & _LOW).astype(np.int64), groups)
-    return {"high": array_of(high), "low": array_of(low)}
+
+class FloatSums:
+    """The exact sum of each group."""
+
+    def __init__(self) -> None:
+        self._pairs = np.zeros((0, 2))
+        self._rest: list[tuple[Numbers, Numbers]] = []  # group numbers, and terms
+        self._rest_count = self._shortened_count = 0
+
+    @property
+    def size_bytes(self) -> int:
+        """About how much memory the sums take."""
+        return self._pairs.nbytes + 16 * self._rest_count
+
+    def add(self, groups: Groups, values: Numbers) -> None:
+        """Add a float for each row."""
+        self._pairs, ids = with_room(self._pairs, groups.total), groups.ids
+        if compiled.core and (left_over := compiled.core.add_floats(self._pairs, ids, values)) is not None:
+            ids, values = np.frombuffer(left_over, np.int64)[::2], np.frombuffer(left_over, np.float64)[1::2]
+        if len(ids):
+            self._rest.append((ids, values))
+            self._rest_count += len(ids)
+        if self._rest_count > 2 * max(self._shortened_count, groups.total) + _REST_TERMS:
+            self._rest = [_shortened(self._rest, groups.total)]
+            self._rest_count = self._shortened_count = len(self._rest[0][0])
+
+    def terms(self, count: int) -> pa.Array:
+        """Return for each of so many groups a short list of floats with exactly its sum."""
+        pairs = with_room(self._pairs, count)[:count]
+        is_term = pairs != 0
+        terms, lengths = pairs[is_term], np.add(is_term[:, 0], is_term[:, 1], dtype=np.int64)
+        if self._rest:
+            ids, terms = _shortened([(np.repeat(np.arange(count), lengths), terms), *self._rest], count)
+            terms, lengths = terms[stable_order((ids, count))], np.bincount(ids, minlength=count)
+        return pa.ListArray.from_arrays(array_of(offsets_of(lengths).astype(np.int32)), array_of(terms))
+
+    def rounded(self, count: int) -> Numbers:
+        """Return the float nearest to each sum. Adding two floats rounds once; more need exact arithmetic."""
+        if not self._rest:
+            pairs = with_room(self._pairs, count)[:count]
+            return pairs[:, 0] + pairs[:, 1]
+        lists = self.terms(count)
+        lengths = list_lengths(lists)
+        sums = Groups(np.repeat(np.arange(count), lengths), count).add(numbers(lists.flatten(), np.float64))
+        long = np.flatnonzero(lengths > 2)
+        sums[long] = list(map(total, lists.take(array_of(long)).to_pylist()))
+        sums[np.isnan(sums)] = math.nan  # the sign of a NaN depends on the order of its terms
+        return sums
 
 
 def final_sums(name: str, state: dict[str, Any], groups: Groups, counts: Numbers, *, mean: bool) -> Any:
@@ -91,7 +135,7 @@ def final_sums(name: str, state: dict[str, Any], groups: Groups, counts: Numbers
     elif mean or "floats" in state:
         sums = _rounded(state, groups)
     elif state:
-        high, low = _halves(_filled(state["high"], np.int64), _filled(state["low"], np.int64), groups)
+        high, low = _halves(filled(state["high"], np.int64), filled(state["low"], np.int64), groups)
         if (high != high.astype(np.int32)).any():
             raise too_large(name)
         sums = high << 32 | low
@@ -100,15 +144,20 @@ def final_sums(name: str, state: dict[str, Any], groups: Groups, counts: Numbers
     return array_of(sums / np.maximum(counts, 1) if mean else sums, counts > 0)
 
 
-def _filled(column: Any, dtype: Any) -> Numbers:
+def filled(column: Any, dtype: Any) -> Numbers:
     """Return a column's numbers, with 0 for null."""
-    values = numbers(column.cast(pa.from_numpy_dtype(dtype)), dtype)
+    kind = column.type
+    if types.is_integer(kind) or types.is_floating(kind):
+        with np.errstate(invalid="ignore"):  # the bytes under a null may be any
+            values = numbers(column, dtype_of(kind)).astype(dtype, copy=False)
+    else:
+        values = numbers(column.cast(pa.from_numpy_dtype(dtype)), dtype)
     return np.where(is_valid(column), values, dtype(0)) if column.null_count else values
 
 
 def _halves(high: Numbers, low: Numbers, groups: Groups) -> tuple[Numbers, Numbers]:
     high, low = groups.add(high), groups.add(low)
-    return high + (low >> 32), low & _LOW
+    return high + (low >> 32), low & LOW
 
 
 def _decimal_sums(column: Any, groups: Groups) -> Any:
@@ -119,11 +168,11 @@ def _decimal_sums(column: Any, groups: Groups) -> Any:
     return grouped.aggregate([("value", "sum")]).sort_by("id")["value_sum"]
 
 
-def _terms(values: Numbers, groups: Groups) -> pa.Array:
-    """Return for each group a short list of floats with exactly the sum of its values."""
-    ids, terms = map(np.concatenate, zip(*_levels(values, groups), strict=True))
-    offsets = offsets_of(np.bincount(ids, minlength=groups.total)).astype(np.int32)
-    return pa.ListArray.from_arrays(array_of(offsets), array_of(terms[stable_order((ids, groups.total))]))
+def _shortened(terms: list[tuple[Numbers, Numbers]], count: int) -> tuple[Numbers, Numbers]:
+    """Return few (group numbers, terms) with the same sums."""
+    ids, values = map(np.concatenate, zip(*terms, strict=True))
+    ids, values = map(np.concatenate, zip(*_levels(values, Groups(ids, count)), strict=True))
+    return ids, values
 
 
 def _levels(values: Numbers, groups: Groups) -> Iterator[tuple[Numbers, Numbers]]:
@@ -145,20 +194,13 @@ def _levels(values: Numbers, groups: Groups) -> Iterator[tuple[Numbers, Numbers]
 
 
 def _rounded(state: dict[str, Any], groups: Groups) -> Numbers:
-    ids, values = [groups.ids[:0]], [np.zeros(0)]
+    sums = FloatSums()
     if "floats" in state:
-        ids.append(np.repeat(groups.ids, list_lengths(state["floats"])))
-        values.append(numbers(contiguous(state["floats"]).flatten(), np.float64))
+        lists = contiguous(state["floats"])
+        owners = Groups(np.repeat(groups.ids, list_lengths(lists)), groups.total)
+        sums.add(owners, numbers(list_items(lists), np.float64))
     if "high" in state:
-        high = _filled(state["high"], np.int64)
-        ids += [groups.ids] * 3
-        values += [(high >> 32) * 2.0**64, (high & _LOW) * 2.0**32, _filled(state["low"], np.float64)]
-    lists = _terms(np.concatenate(values), Groups(np.concatenate(ids), groups.total))
-    lengths = list_lengths(lists)
-    # Adding two floats rounds once. More terms need exact arithmetic.
-    owners = Groups(np.repeat(np.arange(groups.total), lengths), groups.total)
-    sums = owners.add(numbers(lists.flatten(), np.float64))
-    long = np.flatnonzero(lengths > 2)
-    sums[long] = list(map(total, lists.take(array_of(long)).to_pylist()))
-    sums[np.isnan(sums)] = math.nan  # the sign of a NaN depends on the order of its terms
-    return sums
+        high = filled(state["high"], np.int64)
+        for terms in ((high >> 32) * 2.0**64, (high & LOW) * 2.0**32, filled(state["low"], np.float64)):
+            sums.add(groups, terms)
+    return sums.rounded(groups.total)

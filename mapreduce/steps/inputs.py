@@ -104,12 +104,14 @@ class EvolvingParquet:
 
     Attributes:
         seen: the columns of the files that were read.
+        encoded: the columns that may come as dictionaries.
     """
 
     def __init__(self, reader: Any, needed: Names) -> None:
         self._reader = reader
         self._needed = needed
         self.seen: dict[str, None] = {}
+        self.encoded: Names = ()
 
     @property
     def absent(self) -> Names:
@@ -117,7 +119,9 @@ class EvolvingParquet:
         return tuple(name for name in self._needed if name not in self.seen)
 
     def batches(self, split: Split, batch_bytes: int) -> Iterator[Batch]:
-        batches: Iterator[Batch] = self._reader.batches_with(split, batch_bytes, self._needed, self.seen)
+        batches: Iterator[Batch] = self._reader.batches_with(
+            split, batch_bytes, self._needed, self.seen, self.encoded
+        )
         return batches
 
 

@@ -19,11 +19,10 @@ from mapreduce.columns.arrays import (
     taken,
 )
 from mapreduce.columns.key_index import KeyIndex
-from mapreduce.columns.ordering import check_key, stable_order
+from mapreduce.columns.ordering import check_key, stable_order, with_one_zero
 from mapreduce.columns.rows import Names
 from mapreduce.columns.schemas import concatenated, conformed, unified
 from mapreduce.errors import BadValue
-from mapreduce.steps.column_fields import with_one_zero
 from mapreduce.steps.operations import RIGHT, Join
 
 OUTPUT_BYTES = 8 << 20
@@ -66,8 +65,9 @@ class TableLookup:
         if keys.equals(self._keys):
             return
         self._keys = keys
-        self._index = KeyIndex(conformed(self._right.select(join.key), keys))
-        ids, count = self._index.ids, self._index.count
+        self._index = KeyIndex()
+        ids = self._index.add(conformed(self._right.select(join.key), keys))
+        count = self._index.count
         self._is_unique = count == len(ids)
         self._order = stable_order((ids, count))
         # One more group without rows, for the number -1 of a key that is not found.

@@ -14,7 +14,16 @@ from datetime import datetime, time
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from mapreduce.columns import has_arrow
-from mapreduce.columns.rows import Names, Row, bare_row, check_columns, names_of, row_of, rows_of_block
+from mapreduce.columns.rows import (
+    Names,
+    Row,
+    bare_row,
+    check_columns,
+    missing_column,
+    names_of,
+    row_of,
+    rows_of_block,
+)
 from mapreduce.context import task
 from mapreduce.errors import EnvironmentFailed, JobDefinitionError
 from mapreduce.job import Mapper, Step, identity
@@ -215,7 +224,7 @@ def _rows_of_pairs(codec: int, payload: bytes) -> list[Row]:
 
 
 class _RowLookup:
-    """The right table as a dict. A row that lacks a key column has a null key."""
+    """The right table as a dict. A right row that lacks a key column has a null key."""
 
     def __init__(self, join: Join, chunks: Iterable[tuple[Names, list[Row]]], blank_keys: Names) -> None:
         self._join = join
@@ -239,7 +248,12 @@ class _RowLookup:
     def joined(self, row: Row) -> list[Row]:
         join = self._join
         key = _key_of(row, join.key)
-        if None not in key and tuple(map(type, key)) not in self._checked:
+        if None in key:
+            # No task sees all left rows, so none could tell a misspelt key from an optional one.
+            for name in (name for name in join.key if row.get(name, self) is self):
+                remedy = "in a broadcast join every left row needs the key, which may be None"
+                raise JobDefinitionError(f"join: {missing_column(name, row)}; {remedy}")
+        elif tuple(map(type, key)) not in self._checked:
             self._check_types(key)
         matches = self._rights.get(key)
         if join.anti:

@@ -31,7 +31,7 @@ from mapreduce.values.columns import pack_column, unpack_column
 from mapreduce.values.keeping import ATOMS, kept_lists
 from mapreduce.values.keys import in_key_order
 from mapreduce.values.sizes import large_bytes, next_chunk
-from tools.core import strings
+from tools.core import groups, strings
 from tools.core.data import Data
 
 Check = Callable[[list[Any]], Any]
@@ -189,7 +189,8 @@ def check_memory(seed: int) -> None:
     blocks = []
     for _ in range(6):
         # New objects each time, so that a leaked reference is leaked memory.
-        for call in _direct_calls(Data(Random(seed)).pairs()) + strings.direct_calls(Random(seed)):
+        calls = strings.direct_calls(Random(seed)) + groups.direct_calls(Random(seed))
+        for call in _direct_calls(Data(Random(seed)).pairs()) + calls:
             call()
             if hooks is not None:
                 failing = int(2 ** rng.uniform(0, 9))
@@ -212,5 +213,6 @@ def run_case(seed: int) -> None:
     for check in CHECKS:
         compare(check, pairs)
     strings.compare(seed)
+    groups.compare(seed)
     if seed % 20 == 0:  # slow in pure Python
         compare(sorting_many, pairs)

@@ -6,6 +6,7 @@ Shell: runs user code on files.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from importlib import import_module
 from itertools import chain, groupby, islice
 from random import Random
 from typing import Any, BinaryIO
@@ -13,12 +14,13 @@ from typing import Any, BinaryIO
 import numpy as np
 import pyarrow as pa
 
-from mapreduce.columns.arrays import resized, table_of, taken
+from mapreduce import compiled
+from mapreduce.columns.arrays import Numbers, resized, table_of, taken
 from mapreduce.columns.blocks import read_tables, write_block
 from mapreduce.columns.checks import writes_tables
 from mapreduce.columns.conversion import keys_of, rows_in_chunks
 from mapreduce.columns.encoding import encoded_tables
-from mapreduce.columns.ordering import group
+from mapreduce.columns.ordering import group, with_one_zero
 from mapreduce.columns.reduction import CALL_BYTES, Reduction, UserReduction
 from mapreduce.columns.rows import Names, key_among, names_of
 from mapreduce.columns.schemas import empty_table
@@ -29,16 +31,15 @@ from mapreduce.columns.shuffle import (
     divide_by_function,
     divide_by_hash,
     divide_whole_rows,
-    rounds,
 )
 from mapreduce.job import Job, TotalOrder
 from mapreduce.outputs.part_writing import write_encoded
 from mapreduce.outputs.styles import PARQUET, style_of
 from mapreduce.plan import Split
-from mapreduce.shuffle.heavy_keys import LEAST_IN_SAMPLE, SAMPLE_KEYS, HeavyKeys
+from mapreduce.shuffle.heavy_keys import LEAST_IN_SAMPLE, REPORTED_KEYS, SAMPLE_KEYS, HeavyKeys
 from mapreduce.shuffle.run_format import BLOCK_BYTES, RunWriter
 from mapreduce.steps import aggregates, joins, operations
-from mapreduce.steps.column_fields import with_csv_types, with_one_zero
+from mapreduce.steps.column_fields import with_csv_types
 from mapreduce.system.failpoints import failpoint
 from mapreduce.tasks.attempts.row_attempt import RowAttempt
 from mapreduce.tasks.orders import MapOrder, ReduceOrder, SampleOrder
@@ -47,6 +48,8 @@ from mapreduce.values.keys import Pair
 
 MAX_ROUND_BYTES = 32 << 20
 MAX_HELD_BYTES = 256 << 20
+# With this much memory, a task keeps some of what it has freed.
+ROOMY_BYTES = 512 << 20
 # Of a task's memory, the libraries take this much before any row is read.
 LIBRARY_BYTES = 128 << 20
 # A map task whose files lack columns says so in a table without rows, whose column names begin with these.
@@ -73,10 +76,19 @@ class TableAttempt(RowAttempt):
             self._reduction = joins.JoinColumns(step.operation, self._fields.blank_keys, self._fields.remedy)
         elif step.operation is not None:
             self._reduction = _REDUCTIONS[type(step.operation)](step.operation)
+        if self._evolving and isinstance(aggregate := step.operation, operations.Aggregate):
+            values = {column for _, _, column in aggregate.results}
+            self._evolving.encoded = tuple(name for name in aggregate.key if name not in values)
         self._has_whole_rows = getattr(step.operation, "by_name", False)
         # Sorting or grouping rows takes about ten times their size.
         memory_bytes = self._setup.memory_bytes
         self._held_bytes = min(MAX_HELD_BYTES, max(memory_bytes - LIBRARY_BYTES, memory_bytes // 2) // 16)
+        is_own_process = self._cores is not None
+        if compiled.core and is_own_process and memory_bytes >= ROOMY_BYTES:
+            compiled.core.keep_freed_memory(min(MAX_HELD_BYTES, memory_bytes // 8))
+        if self._setup.reports_imports:  # a peer then preloads what later jobs on tables may need
+            for module in ("pyarrow.compute", "mapreduce.columns.parquet_io", "mapreduce.columns.reading"):
+                import_module(module)
 
     def _tables(self, split: Split) -> Iterator[pa.Table]:
         for file in split.files or (split,):
@@ -112,13 +124,18 @@ class TableAttempt(RowAttempt):
             return
         label = f"{self._setup.step}/{self._name}"
         output = TableOutput(self._setup.partitions, self._divide, self._files, label, self._held_bytes)
-        reduction, heavy, rows = self._reduction, HeavyKeys(), 0
-        for table in self._rounds(order.split):
-            rows += len(table)
-            heavy.observe(
-                *_frequent_keys(table, tuple(table.column_names) if self._has_whole_rows else reduction.key)
-            )
-            table = reduction.combine(table)
+        heavy, rows = HeavyKeys(), 0
+
+        def observe(table: pa.Table, counts: Numbers | None) -> None:
+            nonlocal rows
+            rows += len(table) if counts is None else int(counts.sum())
+            key = tuple(table.column_names) if self._has_whole_rows else self._reduction.key
+            heavy.observe(*_frequent_keys(table, key, counts))
+
+        tables = _begun(self._tables(order.split))  # `distinct` of whole rows learns its key from the first
+        # A user's combiner may round floats, so its rounds must not depend on memory.
+        round_bytes = CALL_BYTES if self._step.combiner else min(MAX_ROUND_BYTES, self._held_bytes)
+        for table in self._reduction.combined(tables, round_bytes, observe):
             if table.num_columns:
                 output.add(table)
         if self._evolving and (absent := self._evolving.absent) and not output.is_empty:
@@ -126,21 +143,6 @@ class TableAttempt(RowAttempt):
             output.announce(table_of({name: pa.nulls(0) for name in names}))
         heavy.pairs = rows
         self._write_runs(output, self._splitter(), heavy)
-
-    def _rounds(self, split: Split) -> Iterator[pa.Table]:
-        tables = _begun(self._tables(split))  # `distinct` of whole rows learns its key from the first
-        key = self._reduction.key + self._reduction.then
-        if self._has_whole_rows:  # a later table may bring more key columns
-            stretches = groupby(tables, lambda table: tuple(table.column_names))
-            round_bytes = min(MAX_ROUND_BYTES, self._held_bytes)
-            return chain.from_iterable(rounds(alike, names, round_bytes) for names, alike in stretches)
-        # A user's combiner may round floats, so its rounds must not depend on memory.
-        round_bytes = CALL_BYTES if self._step.combiner else min(MAX_ROUND_BYTES, self._held_bytes)
-        if not isinstance(self._step.operation, operations.Aggregate):
-            return rounds(tables, key, round_bytes)
-        # Sums of two types merge even if their columns do not, whether or not they meet in one task.
-        stretches = groupby(tables, lambda table: table.schema)
-        return chain.from_iterable(rounds(alike, key, round_bytes) for _, alike in stretches)
 
     def _divide(self, table: pa.Table) -> list[pa.Table]:
         key, count, partitioner = self._reduction.key, self._setup.partitions, self._step.partitioner
@@ -195,7 +197,7 @@ class TableAttempt(RowAttempt):
         elif style.format == PARQUET:
             from mapreduce.columns.parquet_io import write_parquet
 
-            write_parquet(tables, file, style.compress)
+            write_parquet(tables, file, style.compress, 4 * self._held_bytes)
         else:
             write_encoded(encoded_tables(style.format, tables, self._key_of), style.compress, file)
 
@@ -233,10 +235,13 @@ def _begun(items: Iterator[Any]) -> Iterator[Any]:
     return chain(iter(list(islice(items, 1))), items)
 
 
-def _frequent_keys(table: pa.Table, key: Names) -> tuple[list[Any], list[int]]:
-    """Estimate frequent keys and their numbers of rows from a sample, for the job's report."""
+def _frequent_keys(table: pa.Table, key: Names, counts: Numbers | None) -> tuple[list[Any], list[int]]:
+    """Return frequent keys and their numbers of rows, for the job's report; without counts, from a sample."""
     if not (key and len(table)):
         return [], []
+    if counts is not None:
+        most = np.sort(np.argpartition(-counts, min(len(counts), REPORTED_KEYS) - 1)[:REPORTED_KEYS])
+        return keys_of(taken(table, most), key), counts[most].tolist()
     positions = Random(0).sample(range(len(table)), min(len(table), SAMPLE_KEYS))
     sample = taken(table.select(key), np.array(positions))
     ids, rows = group(sample, key)

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from mapreduce.columns.arrays import resized, taken
 from mapreduce.columns.conversion import keys_of, rows_of
 from mapreduce.columns.encoding import encoded_table
-from mapreduce.columns.hashing import CACHED_ROWS, partitions_of
+from mapreduce.columns.hashing import partitions_of
 from mapreduce.columns.ordering import group, sort
 from mapreduce.columns.shuffle import divide_by_hash
 from mapreduce.outputs.formats import encoded
@@ -63,7 +63,7 @@ def test_block_borders_do_not_depend_on_how_rows_arrive(table: pa.Table) -> None
 
 def test_strings_of_every_length_go_to_the_partition_of_their_pair() -> None:
     random = Random(1)
-    words = ["".join(random.choices("abcxyz\0\x7fé😀", k=number % 19)) for number in range(CACHED_ROWS + 99)]
+    words = ["".join(random.choices("abcxyz\0\x7fé😀", k=number % 300)) for number in range(2_000)]
     table = pa.table({"k": pa.chunked_array([["cut off", None], words])}).slice(1)
     assert partitions_of(table, ("k",), 99_991).tolist() == Partitions(99_991).of([None, *words])
 

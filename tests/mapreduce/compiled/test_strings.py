@@ -30,9 +30,9 @@ def test_every_short_line_is_split_as_the_csv_module_splits_it(quote: str | None
             (row,) = csv.reader([line], quotechar=quote, quoting=quoting, strict=True)
         except csv.Error:
             row = []
-        found = core.split_fields(f"{line}\n" * 2, ord(","), ord(quote) if quote else -1, b"\1\0\1")
+        found = core.split_fields(f"{line}\n" * 24, ord(","), ord(quote) if quote else -1, b"\1\0\1")
         columns = found and [strings_of(one, pa.string()).to_pylist() for one in found]
-        assert columns == ([[row[0]] * 2, [row[2]] * 2] if len(row) == 3 else None), line
+        assert columns == ([[row[0]] * 24, [row[2]] * 24] if len(row) == 3 else None), line
 
 
 @pytest.mark.parametrize("text", ["", "a", "a\r\n", "a\0\n", '"a\nb"\n'])
@@ -57,7 +57,9 @@ def test_offsets_outside_the_data_are_declined(offsets: list[int]) -> None:
     column = array("i", offsets), b"ab"
     assert core.take_strings(column, array("q", [0])) is None
     assert core.join_strings((column,), 1) is None
-    assert core.group_strings(column) is None
+    if len(offsets) > 1:
+        with pytest.raises(ValueError, match="outside its column"):
+            core.Index(0).add(column)
     assert core.rank_strings(column) is None
 
 

@@ -113,3 +113,10 @@ def test_an_empty_csv_key_matches_only_if_it_is_declared_as_text(tmp_path: Path)
     for reader, count in ((Csv(), 0), (Csv(types={"k": str}), 1)):
         join = BroadcastJoin(["right"], "k", reader=reader)
         assert len(join.row({"k": ""})) == len(join.table(pa.table({"k": [""]}))) == count
+
+
+def test_a_misspelt_left_key_is_refused(tmp_path: Path) -> None:
+    join = broadcast([{"id": 2}], False, tmp_path, "id", how="anti")
+    assert join.row({"id": None}) == [{"id": None}]
+    with pytest.raises(JobError, match="no column 'id'"):
+        join.row({"ident": 2})
