@@ -96,6 +96,8 @@ class Recorder:
         job = outlook(kinds, self._stage, share, now - self._stage_began_at, now - self._began_at, running)
         return replace(
             progress,
+            # Other engines pass on only a task's last report, which may have replaced that of its status.
+            status=progress.status or next((live.status for _, live in lives if live.status), ""),
             stage_number=self._stage + 1,
             stages=len(kinds),
             job_fraction=job.share_done,

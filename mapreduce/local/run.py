@@ -40,6 +40,7 @@ from mapreduce.specs.options import (
 )
 from mapreduce.specs.step_inputs import all_sources
 from mapreduce.system.machine import MIN_MEMORY_BYTES, room_for_tasks, usable_cores
+from mapreduce.system.plain_text import size_text
 from mapreduce.system.work_directory import WorkDirectory
 
 if TYPE_CHECKING:
@@ -104,7 +105,8 @@ def _resources(workers: int | None, memory_bytes: int | None) -> tuple[int, int]
         return workers, room_for_tasks(workers).memory_bytes
     if memory_bytes < MIN_MEMORY_BYTES:
         raise UsageError(
-            f"{memory_bytes:,} bytes of memory are too few for a task: give it {MIN_MEMORY_BYTES >> 20} MiB"
+            f"{size_text(memory_bytes)} of memory is too little for a task: give it"
+            f" {MIN_MEMORY_BYTES >> 20} MiB"
         )
     return workers or usable_cores(), memory_bytes
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from mapreduce.copies.eligibility import MAX_HAS_CHARS, has_meta
 from mapreduce.needs import MAX_NAMES
 from mapreduce.system.machine import MIN_MEMORY_BYTES, room_for_tasks
+from mapreduce.system.plain_text import size_text
 from mapreduce.system.resources import Resources, find_resources
 from membership.ring import MAX_WEIGHT
 from membership.swim.config import LAN, LOCAL, WAN, SwimConfig
@@ -89,7 +90,7 @@ class PeerConfig:
             raise BadConfig(f"a peer has 1 to {MAX_SLOTS} slots, not {self.slots}")
         if self.memory_bytes < MIN_MEMORY_BYTES:
             raise BadConfig(
-                f"{self.memory_bytes:,} bytes of memory are too few for a task:"
+                f"{size_text(self.memory_bytes)} of memory is too little for a task:"
                 f" give it {MIN_MEMORY_BYTES >> 20} MiB (--memory)"
             )
         if not 0 <= self.weight <= MAX_WEIGHT:

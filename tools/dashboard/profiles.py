@@ -10,10 +10,12 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 import click
 
+from mapreduce.examples.wordcount import job as wordcount
 from mapreduce.traces.journal import MAX_PROFILE_BYTES, Journal
 from mapreduce.traces.sampler import SWITCH
 from mapreduce.traces.stack_times import StackTimes
@@ -83,7 +85,11 @@ def cost(work: Path, rounds: int, megabytes: int) -> None:
         after = resource.getrusage(resource.RUSAGE_CHILDREN)
         return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 
-    cpu_s("on")  # warms the caches
+    # Rounds are noisy on a busy machine; this figure is not. The run also warms the caches.
+    before = time.process_time(), time.thread_time()
+    wordcount.run([work / "words"], inline=True, history=False).close()
+    all_s, own_s = time.process_time() - before[0], time.thread_time() - before[1]
+    click.echo(f"the sampling threads take {1 - own_s / all_s:.2%} of an inline run's CPU time")
     ratios = []
     for number in range(rounds):
         took_s = {switch: cpu_s(switch) for switch in sorted(("on", "off"), reverse=number % 2 == 1)}

@@ -116,7 +116,7 @@ def test_paths_may_be_path_objects(place: Place) -> None:
             {"out_format": "xml"},
             "no output format 'xml'; there are: text, lines, csv, csv-header, jsonl, objects",
         ),
-        ({"memory_bytes": 1 << 20}, "1,048,576 bytes of memory are too few for a task: give it 256 MiB"),
+        ({"memory_bytes": 1 << 20}, "1.0 MiB of memory is too little for a task: give it 256 MiB"),
     ],
 )
 def test_options_that_make_no_sense_are_refused(place: Place, options: dict[str, Any], message: str) -> None:

@@ -95,6 +95,12 @@ def descriptors(collected: None) -> Iterator[None]:
     assert len(os.listdir("/proc/self/fd") if before else []) == before
 
 
+@pytest.fixture(autouse=True)
+def without_sampling(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These tests list a child's events, and samples would come at random moments."""
+    monkeypatch.setenv("RINGREDUCE_SAMPLING", "off")
+
+
 pytestmark = pytest.mark.usefixtures("descriptors")
 
 
