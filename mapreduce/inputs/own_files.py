@@ -105,7 +105,8 @@ def _described(path: str, listed_as: tuple[int, int], machine: str) -> OwnFile:
     after = os.stat(path)
     if not listed_as == (status.st_dev, status.st_ino) == (after.st_dev, after.st_ino):
         raise FileNotFoundError(0, "it is replaced again and again", path)
-    identity = Identity(status.st_size, status.st_ino, status.st_mtime_ns, 0, sample)
+    changed_ns = status.st_ctime_ns if status.st_ctime_ns % 10**9 else 0  # whole seconds prove nothing
+    identity = Identity(status.st_size, status.st_ino, status.st_mtime_ns, changed_ns, sample)
     disk = network_source(status.st_dev) or (machine, status.st_dev)
     place = xxhash.xxh3_128_digest(ascii((disk, status.st_ino)).encode())
     return OwnFile(os.path.abspath(path), identity, place, head)

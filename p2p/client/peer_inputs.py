@@ -127,7 +127,7 @@ class PeerSources:
 
     def _source(self, file: _File) -> Source:
         row, path = file.row, os.fsdecode(file.row.path)
-        identity = Identity(row.size_bytes, row.inode, row.modified_ns, 0, row.sample)
+        identity = Identity(row.size_bytes, row.inode, row.modified_ns, row.changed_ns, row.sample)
         # Cloned machines have equal identities, so the key is numbered.
         key = f"{Identified(identity, str(len(self._files)))}{path}"
         self._files[key], self._paths[key] = file, str(Identified(identity, path))

@@ -105,6 +105,7 @@ def _list(listing: _Listing, question: ListOwnFiles) -> None:
                 sample=file.identity.sample,
                 place=file.place,
                 head=file.head,
+                changed_ns=file.identity.changed_ns,
             )
             for file in files
         ]

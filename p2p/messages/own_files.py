@@ -37,6 +37,7 @@ class OwnFileRow(Struct, frozen=True, kw_only=True, array_like=True):
     sample: Hex
     place: _Bytes
     head: _Bytes
+    changed_ns: Int64 = 0
 
 
 class RemarkRow(Struct, frozen=True, kw_only=True, array_like=True):

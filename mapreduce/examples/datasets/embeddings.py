@@ -7,6 +7,7 @@ Each process loads the model once. With --gpu the tasks run only where a GPU is 
 """
 
 import argparse
+import os
 from collections.abc import Iterator
 from typing import Any
 
@@ -28,7 +29,7 @@ class Embedder:
         from sentence_transformers import SentenceTransformer
 
         self.model = SentenceTransformer(MODEL)
-        print(f"loaded {MODEL} on {self.model.device}")
+        print(f"loaded {MODEL} on {self.model.device}; visible GPUs: {os.getenv('CUDA_VISIBLE_DEVICES')}")
 
     def __call__(self, rows: list[Row]) -> list[Row]:
         vectors = self.model.encode([row["text"] for row in rows], normalize_embeddings=True)
