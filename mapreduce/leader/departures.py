@@ -45,7 +45,7 @@ class Departures:
     def left_out(self, peer: PeerState, reason: str, now: float) -> None:
         """Follow whether a worker is left out ("": it is not). It may be unable to finish what it holds."""
         if reason and not peer.is_left_out:
-            self.out.event("warning", peer.node, f"is left out: it {reason}", now)
+            self.out.event("warning", peer.node, f"{reason}, so it is left out", now)
             if self.stage.run is not None:
                 self.stage.run.leave(peer)
         peer.is_left_out = bool(reason)

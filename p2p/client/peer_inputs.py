@@ -46,7 +46,7 @@ from mapreduce.specs.spec import MAX_TASKS, InputFile, InputSplit, JobSpec, Step
 from mapreduce.system.plain_text import counted, size_text
 from membership.features import LEVELS, level_of
 from membership.view import Member, NodeId, Status
-from p2p.client.connection import PATIENCE_S, RENEW_S, Client
+from p2p.client.connection import PATIENCE_S, RENEW_S, Client, Timeout
 from p2p.errors import NoPeerReached
 from p2p.messages.own_files import ListOwnFiles, OwnFileRow, OwnFilesAre
 from p2p.messages.questions import AskMembers, MembersAre
@@ -257,7 +257,8 @@ class _ListingClient(Client):
         while waiting:
             now = time.monotonic()
             for node, listed in list(waiting.items()):
-                if self._failed.get(listed.member.address) or now - heard_at[node] > PATIENCE_S:
+                failure = self._failed.pop(listed.member.address, None)
+                if (failure and not isinstance(failure, Timeout)) or now - heard_at[node] > PATIENCE_S:
                     listings.remove(waiting.pop(node))
                     if all(_machine(one.member) != _machine(listed.member) for one in listings):
                         raise _unreachable(given, listed.member, "does not answer", members)

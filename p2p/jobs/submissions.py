@@ -410,7 +410,7 @@ class OpenSubmissions:
         if text := refusal(plan, view):
             return self._answer(submission, reason=SubmitReason.SPEC, text=text[:MAX_MESSAGE_CHARS])
         for node, reason in left_out(plan, view).items():
-            submission.warnings.append(f"peer {node} is left out of the job: it {reason}")
+            submission.warnings.append(f"peer {node} {reason}, so it is left out of the job")
         if len(willing) >= plan.replicas and (warning := shortfall(members, plan.replicas, view)):
             submission.warnings.append(warning)
         return self._answer(submission, reason=SubmitReason.GROUP, group=members)

@@ -43,7 +43,7 @@ def test_a_peer_that_is_left_out_may_lead_but_runs_and_holds_nothing() -> None:
     swarm.commit()
     assert runners(swarm) == {node(0), node(2)}
     assert not swarm.peers[node(1)].stored
-    assert "warning n1: is left out: it is unfit" in swarm.events
+    assert "warning n1: is unfit, so it is left out" in swarm.events
 
 
 @pytest.mark.parametrize("task_s", [0.05, 3.0])
