@@ -42,6 +42,7 @@ from mapreduce.inputs.remarks import Remarks
 __all__ = ["MAX_OWN_FILES", "OwnFile", "find_again", "host_name", "list_own_files"]
 
 MAX_OWN_FILES = 100_000
+FEW_FILES = 16  # a dataset cuts an input of few files into smaller splits
 # A log may be rotated between the listing of its directory and the reading of its metadata.
 LISTING_TRIES = 3
 
@@ -60,8 +61,12 @@ def host_name() -> str:
     return os.uname().nodename
 
 
-def list_own_files(pattern: str, hidden: bool) -> tuple[list[OwnFile], Remarks]:
+def list_own_files(pattern: str, hidden: bool, split_bytes: int = 0) -> tuple[list[OwnFile], Remarks]:
     """Return the files that a path, a directory or a glob stands for here, which may be none.
+
+    Args:
+        pattern, hidden: as of `mapreduce.inputs.local_files.local_files`.
+        split_bytes: no file of up to this size will be split, unless there are few; so it needs no head.
 
     Raises:
         InputError: one cannot be read, or there are too many.
@@ -81,7 +86,8 @@ def list_own_files(pattern: str, hidden: bool) -> tuple[list[OwnFile], Remarks]:
                 return [], remarks
             if len(found) > MAX_OWN_FILES:
                 raise InputError(f"{len(found):,} files match, but at most {MAX_OWN_FILES:,} are allowed")
-            return [_described(file.path, file.place, machine) for file in found], remarks
+            least_bytes = split_bytes if len(found) > FEW_FILES else 0
+            return [_described(file.path, file.place, machine, least_bytes) for file in found], remarks
         except OSError as error:
             if not tries_left or not isinstance(error, FileNotFoundError):
                 raise InputError(f"{shown(str(error.filename or pattern))}: {error.strerror}") from None
@@ -97,10 +103,10 @@ def _check_directories(pattern: str) -> None:
                 raise PermissionError(0, "no permission to list it", directory)
 
 
-def _described(path: str, listed_as: tuple[int, int], machine: str) -> OwnFile:
+def _described(path: str, listed_as: tuple[int, int], machine: str, least_bytes: int) -> OwnFile:
     with open(path, "rb") as file:
         status = os.fstat(file.fileno())
-        head = file.read(HEAD_BYTES) if status.st_size > HEAD_BYTES else b""
+        head = file.read(HEAD_BYTES) if status.st_size > least_bytes else b""
     sample = sample_of(path, status.st_size)
     after = os.stat(path)
     if not listed_as == (status.st_dev, status.st_ino) == (after.st_dev, after.st_ino):

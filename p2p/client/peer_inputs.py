@@ -42,6 +42,8 @@ from mapreduce.inputs.names import PEERS, codec_of, shown
 from mapreduce.inputs.planning import Source
 from mapreduce.inputs.remarks import Remark, Remarks
 from mapreduce.job import Job
+from mapreduce.plan import SAMPLE_SPLIT_BYTES
+from mapreduce.specs.options import SubmitOptions
 from mapreduce.specs.spec import MAX_TASKS, InputFile, InputSplit, JobSpec, StepPlan
 from mapreduce.system.plain_text import counted, size_text
 from membership.features import LEVELS, level_of
@@ -97,17 +99,25 @@ class PeerSources:
         self._files: dict[str, _File] = {}  # by the path of its source, and by that of its head
         self._paths: dict[str, str] = {}  # on the peer, by the same keys
 
-    def expand(self, given: str, hidden: bool, remarks: Remarks) -> list[Source]:
+    def expand(self, given: str, job: Job, options: SubmitOptions, remarks: Remarks) -> list[Source]:
         """Return the files that ``peers:…`` stands for; otherwise like `mapreduce.inputs.planning.expand`.
 
         Raises:
             InputError: no file matches, or a peer cannot list its files.
             NoPeerReached: a machine is down or does not answer.
         """
-        _, pattern = _parsed(given)
+        of_steps = [getattr(step.inputs, "split_bytes", 0) for step in job.steps.values()]
+        question = ListOwnFiles(
+            number=0,
+            listing=os.urandom(16).hex(),
+            pattern=os.fsencode(_parsed(given)[1]),
+            hidden=options["hidden"],
+            first=0,
+            split_bytes=min(options["split_bytes"], SAMPLE_SPLIT_BYTES, *filter(None, of_steps)),
+        )
         with _ListingClient(self._client.keys, self._client.addresses) as client:
             members = client.ask(AskMembers(number=0), MembersAre).members
-            listings = client.listings(given, chosen(given, members, self._warn), pattern, hidden)
+            listings = client.listings(given, chosen(given, members, self._warn), question)
         return self.sources(given, listings, remarks)
 
     def sources(self, given: str, listings: Sequence[Listed], remarks: Remarks) -> list[Source]:
@@ -244,11 +254,8 @@ def _unreachable(given: str, member: Member, problem: str, living: Sequence[Memb
 class _ListingClient(Client):
     topics = frozenset({"own_files"})
 
-    def listings(self, given: str, members: Sequence[Member], pattern: str, hidden: bool) -> list[Listed]:
+    def listings(self, given: str, members: Sequence[Member], question: ListOwnFiles) -> list[Listed]:
         """Ask all members at once, each until it has sent its last page."""
-        question = ListOwnFiles(
-            number=0, listing=os.urandom(16).hex(), pattern=os.fsencode(pattern), hidden=hidden, first=0
-        )
         listings = [Listed(member) for member in members]
         waiting = {one.member.id: one for one in listings}
         began = time.monotonic()

@@ -268,7 +268,7 @@ class _Inputs:
                 if given.startswith(RING):
                     found += self._opened_ring().expand(given, hidden, remarks)
                 elif is_on_peers(given) and not os.path.lexists(given):
-                    own = self._opened_peers().expand(given, hidden, remarks)
+                    own = self._opened_peers().expand(given, job, self._options, remarks)
                     self._not_in_place.update(source.path for source in own)
                     found += own
                 else:

@@ -95,7 +95,7 @@ class Listings(JobPart):
 
 def _list(listing: _Listing, question: ListOwnFiles) -> None:
     try:
-        files, remarks = list_own_files(os.fsdecode(question.pattern), question.hidden)
+        files, remarks = list_own_files(os.fsdecode(question.pattern), question.hidden, question.split_bytes)
         listing.rows = [
             OwnFileRow(
                 path=os.fsencode(file.path),

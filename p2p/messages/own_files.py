@@ -25,6 +25,7 @@ class ListOwnFiles(Struct, frozen=True, kw_only=True, array_like=True):
     pattern: _Bytes
     hidden: bool
     first: UInt
+    split_bytes: UInt = 0
 
 
 class OwnFileRow(Struct, frozen=True, kw_only=True, array_like=True):

@@ -55,3 +55,12 @@ def test_a_directory_that_cannot_be_listed_is_an_error(
 def test_without_a_swarm_the_input_is_refused_with_the_remedy() -> None:
     with pytest.raises(InputError, match="only on a swarm; submit the job"):
         expand(["peers:/var/log/*.log"])
+
+
+@pytest.mark.parametrize(("count", "heads"), [(2, [b"large", b"x"]), (20, [b"large", b""])])
+def test_only_files_that_may_be_split_bring_their_beginning(
+    tmp_path: Path, count: int, heads: list[bytes]
+) -> None:
+    for number in range(count):
+        (tmp_path / f"{number:02d}").write_text("x" if number else "large")
+    assert [file.head for file in list_own_files(str(tmp_path), False, split_bytes=4)[0][:2]] == heads
