@@ -2,7 +2,7 @@
 
 Theory of operation
 -------------------
-Two threads do it.  One reads the stack about 50 times a second (`mapreduce.traces.stack_readers`).  The other
+Two threads do it.  One reads the stack about 25 times a second (`mapreduce.traces.stack_readers`).  The other
 turns the samples into `StackTimes` and reports.  They serve all tasks of a process, so tasks that are shorter
 than a pause are sampled in proportion too.
 

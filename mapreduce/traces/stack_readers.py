@@ -30,7 +30,7 @@ Place = tuple[str, int, str]
 Sample = tuple[tuple[Place, ...], float, float]
 """A stack, innermost first; the seconds that it stands for; those among them in which it computed."""
 
-INTERVAL_S = 0.02
+INTERVAL_S = 0.04
 KEPT_FRAMES = 128  # of a deeper stack: the innermost half and the outermost half
 MAX_WALKED = 2_048
 MAX_KNOWN_PLACES = 20_000
