@@ -44,6 +44,7 @@ class HeldAttempts(Executor):
             is_alive=True,
             takes_more=True,
             killed_for="",
+            reservation=None,
             busy_since=time.monotonic(),
         )
         self.children.append(child)
