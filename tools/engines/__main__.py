@@ -9,13 +9,14 @@ import sys
 from tools.engines.clusters import CLUSTERS, ENGINE_VARIABLE
 from tools.release.environments import ROOT, environment, lowest, requirements, run
 
-TESTS = "tests/mapreduce/backends/test_jobs_on_engines.py"
-SHORT = "wordcount or top_words or traceback or interrupt or on_s3 or killed_spark"
+TESTS = [f"tests/mapreduce/backends/test_{kind}_on_engines.py" for kind in ("datasets", "jobs")]
+SHORT = "wordcount or sessions or traceback or interrupt or on_s3 or killed_spark"
 EXTRAS = ("arrow", "warc")
 MEASUREMENTS = {
     "overhead": ("MB", "measure overhead on this much input instead"),
     "requests": ("N", "count the S3 requests of N maps and N partitions instead"),
     "driver": ("MB", "measure the driver's traffic and memory for this much output instead"),
+    "costs": ("N", "measure costs of tasks, runs and requests with N maps and N partitions instead"),
     "rdd": ("MB", "compare a word count of this much input with PySpark's RDDs instead"),
 }
 
@@ -42,7 +43,7 @@ def main() -> None:
                 run(python, "-m", f"tools.engines.{module[0]}", *module[1:], size, env=variables)
             if not sizes:  # the engines' own warnings are not errors of ours
                 options = ("-q", "-o", "filterwarnings=ignore", "-k", SHORT if arguments.short else "")
-                run(python, "-m", "pytest", *options, TESTS, env=variables)
+                run(python, "-m", "pytest", *options, *TESTS, env=variables)
 
 
 if __name__ == "__main__":

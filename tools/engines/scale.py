@@ -6,6 +6,7 @@ It also compares a word count with the same functions on PySpark's RDDs. Linux o
 from __future__ import annotations
 
 import argparse
+import io
 import json
 import os
 import resource
@@ -23,6 +24,8 @@ from statistics import median
 from typing import Any
 
 from mapreduce import Job
+from mapreduce.backends import executor
+from mapreduce.backends.store import UrlStore
 from tools.engines.clusters import CLUSTERS, WORKERS, local_s3
 from tools.engines.samples import sample_input
 
@@ -92,6 +95,43 @@ def measured_run(address: str, output: str, megabytes: str) -> None:
     print(json.dumps(found))
 
 
+def costs(engine: str, tasks: int) -> bool:
+    """Measure what a task, a run and a request cost, for the calculation in docs/engines.md."""
+    with local_s3(), CLUSTERS[engine]() as cluster, tempfile.TemporaryDirectory() as directory:
+        code = "import sys; from tools.engines.scale import measured_costs; measured_costs(*sys.argv[1:])"
+        subprocess.run([sys.executable, "-c", code, cluster.address, directory, str(tasks)], check=True)
+    return True
+
+
+def measured_costs(address: str, directory: str, size: str) -> None:
+    """Be the driver of `costs`."""
+    executor.TARGET_CALL_S = 0.0  # long tasks do not share calls
+    tasks = int(size)
+
+    def cost(maps: int, partitions: int) -> tuple[float, int]:
+        job = Job(lambda _line: [(key, 1) for key in range(5 * partitions)], lambda _key, _ones: [])
+        Path(directory, "in").write_text("x\n" * maps)
+        before_s = time.process_time()
+        options: dict[str, Any] = {"on": address, "temp_dir": Path(directory).as_uri(), "history": False}
+        job.run(f"{directory}/in", split_bytes=2, partitions=partitions, **options).close()
+        return time.process_time() - before_s, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss << 10
+
+    _, (fixed_s, _), (tasks_s, before), (runs_s, after) = map(
+        cost, (1, 1, 2 * tasks, tasks), (1, 1, 1, tasks)
+    )
+    print(f"driver, each task: {(tasks_s - fixed_s) / (2 * tasks) * 1e3:.1f} ms")
+    print(
+        f"driver, each run: {(runs_s - tasks_s) / tasks**2 * 1e6:.1f} us, {(after - before) / tasks**2:.0f} B"
+    )
+    store = UrlStore("s3://bkt/costs")
+    store.write("object", bytes(8 << 20))
+    for size_bytes, count in ((100, 200), (8 << 20, 20)):
+        before_s = time.process_time()
+        for _ in range(count):
+            store.download(store.path("object"), 0, size_bytes, io.BytesIO())
+        print(f"worker, a read of {size_bytes:,} B: {(time.process_time() - before_s) / count * 1e3:.1f} ms")
+
+
 def _file_bytes() -> int:
     fields = dict(line.split(": ") for line in Path("/proc/self/io").read_text().splitlines())
     return int(fields["rchar"]) + int(fields["wchar"])
@@ -156,7 +196,7 @@ def rdd(engine: str, megabytes: int) -> bool:
     return median(seconds["ringreduce"]) < median(seconds["RDDs"])
 
 
-CHECKS = {"requests": requests, "driver": driver, "rdd": rdd}
+CHECKS = {"requests": requests, "driver": driver, "costs": costs, "rdd": rdd}
 
 
 def main() -> int:

@@ -23,6 +23,7 @@ from tools.engines.samples import KINDS, sample_input
 
 # A cluster must start before `place` marks new processes as the test's own.
 pytestmark = pytest.mark.usefixtures("on")
+JVM_END_S = 60  # the JVM of a Spark driver ends after its Python process
 
 
 @pytest.fixture(params=["directory", "url"])
@@ -261,6 +262,31 @@ def test_the_command_line_connects_by_address(cluster: RunningCluster, place: Pl
     done = subprocess.run(command, input="b a b", capture_output=True, text=True, check=False)
     assert done.stdout == "a\t1\nb\t2\n", done.stderr
     assert '"COMMITTED"' in report.read_text()
+    place.await_ends(JVM_END_S)
+
+
+@pytest.mark.slow
+def test_a_killed_driver_leaves_the_old_output(cluster: RunningCluster, s3: Any, place: Place) -> None:
+    old = {"bkt/replaced/_SUCCESS": b"", "bkt/replaced/part-00007": b"old"}
+    s3.objects.update(old)
+    path, output = place.lines("a"), "s3://bkt/replaced"
+    # The driver dies at its last look at the marker: all parts are staged.
+    script = (
+        "import os, sys; from mapreduce.outputs.remote_outputs import RemoteOutput as R; "
+        "R._check_marker = lambda _: os.kill(os.getpid(), 9); from p2p.cli import main; main()"
+    )
+    options = ["--on", cluster.address, "--temp-dir", str(place.temp), "-o", output, "--overwrite", "-q"]
+    done = subprocess.run([sys.executable, "-c", script, "run", "wordcount", path, *options], check=False)
+    assert done.returncode == -signal.SIGKILL
+
+    def found() -> dict[str, bytes]:
+        return {name: data for name, data in s3.objects.items() if "/replaced/" in name}
+
+    assert b"a\t1\n" in found().values()
+    assert {name: data for name, data in found().items() if "_temporary" not in name} == old
+    wordcount.run(path, on=cluster.on, temp_dir=place.temp, output=output, overwrite=True)
+    assert found() == {"bkt/replaced/_SUCCESS": b"", "bkt/replaced/part-00000": b"a\t1\n"}
+    place.await_ends(JVM_END_S)
 
 
 @pytest.mark.slow
