@@ -39,7 +39,7 @@ from mapreduce.backends.backend import ClusterUnavailable, connect, resolve
 from mapreduce.backends.lock_use import refuse_locks
 from mapreduce.backends.merge_step import MergeStep
 from mapreduce.backends.messages import HEARTBEAT, Call, Manifest, Outcome, Status, status_name
-from mapreduce.backends.needs import backends_for_needs
+from mapreduce.backends.needs import backends_for_needs, tasks_by_memory
 from mapreduce.backends.packages import stored_archives
 from mapreduce.backends.store import Store, unique_name
 from mapreduce.backends.transfers import output_path
@@ -191,6 +191,7 @@ class ClusterExecutor:
             self._needy_backends = backends_for_needs(self._job, backend)
             facts = preparation.check_workers(backend, store, inputs)
             self._cores = sum(cores.values())
+            self._task_limits = tasks_by_memory(self._job, backend, facts)
             self._memory_bytes = self._memory_bytes or preparation.task_memory_bytes(facts, cores)
             copies = preparation.copy_missing_inputs(store, facts, tell)
             self._paths = preparation.paths_for_workers(sources, copies)
@@ -226,12 +227,13 @@ class ClusterExecutor:
             self._has_probed = True  # a step that samples begins twice
             self._staging = preparation.direct_staging(self._backend, self._output, self._tell)
         for path in self._merges.paths() if self._merges else ():
-            self._store.remove(path)
+            self._store.discard(path)
         self._merges = MergeStep(self._backend, self._store, self._tell, lambda: self._finished.put(None))
 
     def child_with_room(self, waiting: int, among: Sequence[Slot] | None = None) -> Slot | None:
         """Return the slot that should get the next order, or None if all are full."""
         count = self._workers or max(1, self._cores)
+        count = min(count, self._task_limits.get(self._step, count))
         while len(self.children) < count:
             self.children.append(Slot(pid=len(self.children), stop=self._stop_call))
         collecting = (slot for slot in among or self.children[:count] if slot.future is None)
@@ -270,7 +272,7 @@ class ClusterExecutor:
     def discard(self, path: str) -> None:
         """Remove an output that no later task reads."""
         if path and self._step != self._job.last_step:  # the last step's files go faster with the store
-            self._store.remove(path)
+            self._store.discard(path)
 
     def upload(self, path: str) -> str:
         """Copy a kept part into the store, under a name like that of a task's output."""

@@ -11,6 +11,7 @@ import os
 import re
 import shutil
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from hashlib import blake2b
 from typing import Any, BinaryIO
@@ -19,6 +20,7 @@ from mapreduce.errors import EnvironmentFailed
 from mapreduce.inputs.names import is_url, one_line, shown
 
 CHUNK_BYTES = 8 << 20
+PARALLEL_REMOVALS = 4
 
 
 def unique_name() -> str:
@@ -36,9 +38,10 @@ class Store:
 
     Attributes:
         poll_s: how often to look at the files that signal progress and cancellation.
+        max_status_s: a long task writes its progress ever more rarely, down to once in this time.
     """
 
-    poll_s = 0.2
+    poll_s = max_status_s = 0.2
 
     def __init__(self, root: str) -> None:
         self.root = root
@@ -72,6 +75,10 @@ class Store:
         """Remove a file if possible; `destroy` removes what remains."""
         with suppress(OSError):
             os.unlink(path)
+
+    def discard(self, path: str) -> None:
+        """Like `remove`, but it may return earlier."""
+        self.remove(path)
 
     def add_blob(self, data: bytes) -> str:
         """Store bytes under their digest, and return it."""
@@ -121,10 +128,12 @@ class UrlStore(Store):
     """A prefix at an fsspec URL.  Errors of the service are raised as `EnvironmentFailed`."""
 
     poll_s = 1.0
+    max_status_s = 30.0  # writes are the dearest requests
 
     def __init__(self, root: str) -> None:
         super().__init__(root)
         self._shared: tuple[Any, str] | None = None
+        self._removals = ThreadPoolExecutor(PARALLEL_REMOVALS, thread_name_prefix="ringreduce-remove")
 
     @property
     def is_concurrent(self) -> bool:
@@ -140,6 +149,7 @@ class UrlStore(Store):
 
     def destroy(self) -> None:
         """Remove everything below the prefix."""
+        self._removals.shutdown(cancel_futures=True)
         with self._service(self.root) as (system, inner), suppress(FileNotFoundError):
             system.rm(inner, recursive=True)
 
@@ -155,6 +165,13 @@ class UrlStore(Store):
         """See `Store.remove`."""
         with suppress(EnvironmentFailed), self._service(path) as (system, inner):
             system.rm_file(inner)
+
+    def discard(self, path: str) -> None:
+        """Remove a file in the background: a step may leave thousands, and the next one need not wait."""
+        if self.is_concurrent:
+            self._removals.submit(self.remove, path)
+        else:
+            self.remove(path)
 
     def fetch(self, path: str, target: str) -> None:
         """Download a file."""

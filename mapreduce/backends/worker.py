@@ -170,7 +170,8 @@ class _Execution:
 
     def _write_status(self) -> None:
         now = time.monotonic()
-        if now - self._status_at < self._store.poll_s:
+        pause_s = min(max(self._store.poll_s, (now - self._started) / 4), self._store.max_status_s)
+        if now - self._status_at < pause_s:
             return
         self._status_at = now
         encoded = msgspec.msgpack.encode(self._outcome.status)

@@ -11,11 +11,17 @@ import pytest
 import ringreduce
 
 from mapreduce.examples import datasets
-from mapreduce.examples.datasets import kmeans, near_duplicates, pagerank, sessions
+from mapreduce.examples.datasets import embeddings, kmeans, near_duplicates, pagerank, sessions
 from tests.mapreduce.backends.conftest import ENGINE
 from tools.engines.samples import KINDS, sample_input
 
 real_engine = pytest.mark.skipif(not ENGINE, reason="runs many jobs: python -m tools.engines dask")
+FAKE_MODEL = """
+import numpy
+class SentenceTransformer:
+    def __init__(self, name): self.device = "cpu"
+    def encode(self, texts, **options): return numpy.array([[len(text) / 7, 1.0] for text in texts])
+"""
 
 
 def centres(inputs: Path, output: Path) -> None:
@@ -40,7 +46,15 @@ def visits(inputs: Path, output: Path) -> None:
     sessions.write_sessions(sample_input("log_hits", 10_000, inputs)[0], str(output))
 
 
+def vectors(inputs: Path, output: Path) -> None:
+    """A module beside the program stands in for the model's library."""
+    (inputs.parent / "sentence_transformers.py").write_text(FAKE_MODEL)
+    (inputs / "text").write_text("\n\n".join(f"paragraph {at}" for at in range(100)))
+    embeddings.embeddings(str(inputs), gpu=False).keep("embeddings").write(output)
+
+
 EXAMPLES: dict[str, Callable[[Path, Path], None]] = {
+    "embeddings": vectors,
     "kmeans": centres,
     "near_duplicates": documents,
     "pagerank": ranks,

@@ -129,7 +129,8 @@ def test_a_cluster_that_stops_answering_fails_the_job(
 @pytest.mark.slow
 def test_shuffle_data_goes_through_s3_and_is_removed(place: Place, threads: Threads, bucket: Any) -> None:  # noqa: F811
     options = {"split_bytes": 900, "partitions": 2, "on": threads, "temp_dir": "s3://bkt/temp/"}
-    assert dict(place.run(wordcount, place.write("in", TEXT), **options).pairs) == COUNTS
+    job = wordcount.then(Job(lambda word, count: [(word, count)]))
+    assert dict(place.run(job, place.write("in", TEXT), **options).pairs) == COUNTS
     assert any("/output-" in request for request in bucket.asked)
     assert list(bucket.objects) == ["bkt"]
 

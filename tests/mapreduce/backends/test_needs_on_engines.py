@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from mapreduce import Job, task
-from mapreduce.backends.needs import own_devices
+from mapreduce.backends.messages import WorkerFacts
+from mapreduce.backends.needs import own_devices, tasks_by_memory
 from mapreduce.errors import UsageError
 from tests.mapreduce.backends.conftest import Threads
 
@@ -48,3 +49,18 @@ def test_maps_take_the_engines_resources_under_its_names_and_reduces_none(
         ["map"],
         ["reduce"],
     ]
+
+
+def test_memory_that_an_engine_cannot_schedule_limits_the_tasks_at_a_time(threads: Threads) -> None:
+    def limits(*free_gib: int) -> list[int]:
+        facts = {
+            f"w{at}": WorkerFacts(
+                host=f"h{at // 2}", memory_bytes=gib << 30, store_problem="", missing_inputs=[]
+            )
+            for at, gib in enumerate(free_gib)
+        }
+        return list(tasks_by_memory(Job(lambda line: [], needs={"memory": "3G"}), threads, facts).values())
+
+    assert limits(7, 7, 4) == [3]
+    with pytest.raises(UsageError, match="needs memory=3G, but no Threads worker has that free"):
+        limits(2)

@@ -64,6 +64,7 @@ def s3_server(store: Store) -> Iterator[Store]:
 
 class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True  # or each small body waits 40 ms behind its head
     held: Store
 
     def log_message(self, *_: object) -> None:
