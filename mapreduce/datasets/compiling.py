@@ -49,6 +49,8 @@ if TYPE_CHECKING:
 
 __all__ = ["Compiler", "Flow", "is_plain_file"]
 
+# Each function of a chain is a level of recursion in the task.
+MAX_FUSED = 200
 _ROW_FORMATS: Mapping[str, tuple[Gives, str]] = {
     "jsonl": ("json", "lines"),
     "objects": ("objects", "lines"),
@@ -199,6 +201,8 @@ class Compiler:
         ):
             flow = self._mapped(flow, "tables")
         elif flow.stages and (flow.takes_tables != takes_tables or flow.settings or settings):
+            flow = self.closed(flow)
+        if len(flow.stages) == MAX_FUSED:
             flow = self.closed(flow)
         return replace(flow, stages=(*flow.stages, stage), takes_tables=takes_tables, settings=settings)
 

@@ -75,7 +75,7 @@ class WarmWorkers:
         if job.fresh or any(getattr(step, "needs", None) for step in job.steps.values()):
             self._end()
             return None
-        started_with = workers, code.sys_path, dict(os.environ), _directory()
+        started_with = workers, code.sys_path, code.environment, dict(os.environ), _directory()
         if self._have_modules_changed() or started_with != self._started_with:
             self._end()
         if self._executor is None:
