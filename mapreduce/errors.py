@@ -77,6 +77,10 @@ class EnvironmentFailed(JobError):
     may_retry = True
 
 
+class KeptLost(EnvironmentFailed):
+    """Every copy of a kept part was lost while a job read it.  The next run computes it again."""
+
+
 class Interrupted(JobError):
     """The user pressed Ctrl-C, or the process was told to end."""
 
@@ -116,6 +120,7 @@ _BY_NAME: dict[str, type[JobError]] = {
         TooManyBadRecords,
         RanTooLong,
         EnvironmentFailed,
+        KeptLost,
     )
 }
 

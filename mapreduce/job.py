@@ -365,6 +365,11 @@ class Job:
         return last_step(self.steps)
 
     @property
+    def kept_names(self) -> list[str]:
+        """The names under which it keeps steps."""
+        return sorted({step.keep.name for step in self.steps.values() if step.keep and step.keep.name})
+
+    @property
     def keeps(self) -> bool:
         """Whether it keeps steps, or reads kept ones."""
         return any(step.keep for step in self.steps.values())

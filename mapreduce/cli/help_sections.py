@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 COMMAND_SECTIONS = {
     "Run jobs": ("run", "submit", "streaming", "mrjob", "new", "demo"),
-    "Manage jobs": ("jobs", "status", "attach", "result", "cancel", "restart"),
+    "Manage jobs": ("jobs", "status", "attach", "result", "cancel", "restart", "kept"),
     "Inspect jobs": ("logs", "tasks", "profile", "history", "report", "dashboard"),
     "Files": ("put", "get", "ls", "rm", "forget-absent"),
     "Ring": ("up", "down", "peer", "swarm", "members", "health", "drain", "where", "why", "monitor", "scrub"),

@@ -31,7 +31,7 @@ ENVIRONMENT_PREFIX = "RINGREDUCE_"
 SETTINGS_FILE = "ringreduce.toml"
 
 # What may stand above the tables of the settings file; a command without such an option ignores it.
-SHARED = frozenset({"cluster", "data", "keys", "peers", "quiet", "temp_dir", "traceback", "via"})
+SHARED = frozenset({"cluster", "data", "keep_in", "keys", "peers", "quiet", "temp_dir", "traceback", "via"})
 _OPTION_OF = {"peers": "peer"}
 
 # The tables there may be; which of them there are is known in `p2p.cli` alone, and a test compares the two.
@@ -49,6 +49,7 @@ TABLES = frozenset(
         "history",
         "init",
         "jobs",
+        "kept",
         "keys",
         "logs",
         "ls",

@@ -81,8 +81,8 @@ def resources_of(member: Member) -> dict[str, int]:
 
 
 def _lacks_placement(plan: JobPlan, member: Member, _view: View) -> str:
-    is_earlier = level_of(member) < LEVELS["placement"]
-    return "runs an earlier release" if is_earlier and plan.placement else ""
+    is_earlier = level_of(member) < LEVELS["kept" if plan.reuse else "placement"]
+    return "runs an earlier release" if is_earlier and (plan.placement or plan.reuse) else ""
 
 
 def _lacks_resources(step: StepPlan, member: Member) -> str:
@@ -122,7 +122,11 @@ def view_for_places(plan: JobPlan, view: View) -> View:
 def earlier_releases(plan: JobPlan, view: View) -> str:
     """Name the members whose release would run a job wrongly; "" if there are none."""
     earlier = {one.id: why for one in view.ring_members if (why := _lacks_placement(plan, one, view))}
-    return f"{plan.placement}, but {_reasons(earlier)}: upgrade or stop it" if earlier else ""
+    return (
+        f"{plan.placement or 'the job keeps steps'}, but {_reasons(earlier)}: upgrade or stop it"
+        if earlier
+        else ""
+    )
 
 
 def refusal(plan: JobPlan, view: View) -> str:

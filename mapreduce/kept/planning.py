@@ -42,7 +42,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, NamedTuple, Protocol
@@ -166,18 +166,25 @@ def lineage(job: Job, names: Collection[str]) -> list[str]:
 class Recipes:
     """The fingerprints of the steps that lead to a named keep, taken once for a job.
 
+    `ring_identity` identifies a side file that is not on this machine, or gives "".
+
     Attributes:
         watched: the source files and side files that have gone into them.
     """
 
-    def __init__(self, job: Job, code: Code | None, options: JobOptions) -> None:
+    def __init__(
+        self, job: Job, code: Code | None, options: JobOptions, ring_identity: Callable[[str], str]
+    ) -> None:
         self.watched = Watched()
         named = [name for name, step in job.steps.items() if step.keep and step.keep.name is not None]
         steps = [] if options["limit"] else lineage(job, named)
         self.of_step: dict[str, Fingerprint] = {}
         if not steps:
             return
-        side_files = {name: self._side_file(path) for name, path in sorted(job.side_files.items())}
+        side_files = {
+            name: self._side_file(path) or ring_identity(path)
+            for name, path in sorted(job.side_files.items())
+        }
         own = [name for name in side_files if name.startswith(OWN_SIDE_FILE)]
         params = {"a parameter": {**job.params, **(options["params"] or {})}}
         shared = fingerprint(params, (), self.watched, sees_tasks_view=True)
@@ -226,6 +233,7 @@ class ReusePlan:
         done: by `Keep.id`, the steps that the session has; None: it ends with this job.
         out_format: of the last step's parts.
         only: the one step that is wanted; default: all ends.
+        splits: returns those of a first step, if the caller has planned them.
 
     Attributes:
         every: all steps, in execution order.
@@ -245,6 +253,7 @@ class ReusePlan:
         done: Mapping[str, Done] | None,
         out_format: str,
         only: str = "",
+        splits: Callable[[str], list[Split]] | None = None,
     ) -> None:
         self.job = job
         self.recipes = recipes
@@ -255,6 +264,9 @@ class ReusePlan:
         self._options = options
         self._store = store
         self._done = done
+        self._splits = splits or (
+            lambda name: splits_of(job, job.steps[name], sources, options["split_bytes"])
+        )
         for name in execution_order(job.steps):
             self.every[name] = self._planned(
                 name, job.steps[name], out_format if name == job.last_step else ""
@@ -287,8 +299,8 @@ class ReusePlan:
             planned.doubt = recipe.doubt
             return planned
         before = [self.every[one] for one in step.after]
-        if not step.after and not step.limit:
-            planned.splits = splits_of(self.job, step, self._sources, self._options["split_bytes"])
+        if not step.after:
+            planned.splits = self._splits(name)
         if keep.side == "reduce":
             size_bytes = sum(split.size_bytes for split in before[0].splits)
             planned.partitions = (
@@ -358,6 +370,9 @@ class ReusePlan:
         else:
             step.parts = {task: found[key] for task, key in enumerate(step.task_keys) if key in found}
         step.parts = dict(sorted(step.parts.items()))
+        if note is None and step.task_keys is not None and not self.job.steps[step.name].after:
+            tally = summed(part.tally for part in step.parts.values())  # nothing else has counted for it
+            note = {step.key: {**tally, PARTS: len(step.task_keys)}}
         if note is not None and list(step.parts) == list(range(note[step.key][PARTS])):
             step.is_whole, self.reused[step.name] = True, note[step.key]
             return note
@@ -385,11 +400,6 @@ class ReusePlan:
     def reused_tasks(self) -> int:
         """How many tasks need not run."""
         return sum(tally.get(TASKS, 0) for tally in self.reused.values())
-
-    @property
-    def names(self) -> list[str]:
-        """The names under which the job keeps steps."""
-        return sorted({step.keep.name for step in self.job.steps.values() if step.keep and step.keep.name})
 
     @property
     def has_names(self) -> bool:

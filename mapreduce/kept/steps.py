@@ -28,11 +28,11 @@ from mapreduce.kept.fingerprints import own_definitions
 from mapreduce.kept.planning import OWN_SIDE_FILE, Done, Part, Recipes, ReusePlan, Store, lineage
 from mapreduce.loading.code import Code
 from mapreduce.outputs.styles import style_of
-from mapreduce.plan import DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S
+from mapreduce.plan import DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S, Split
 from mapreduce.protocol.tallies import BAD_RECORDS, Tally, counters_of, summed
 from mapreduce.specs.options import RunOptions, checked
 
-__all__ = ["KeptJob", "KeptSteps"]
+__all__ = ["KeptJob", "KeptSteps", "fetcher"]
 
 # These have been applied to the job, or concern only its end.
 _NOT_AGAIN = (
@@ -70,7 +70,7 @@ class KeptSteps:
         ttl_s: named steps are removed when they were not used for so long.
 
     Attributes:
-        stores: those of swarms, by their addresses.
+        stores: this machine's, and that of the swarm once a job has run there.
     """
 
     def __init__(
@@ -78,7 +78,7 @@ class KeptSteps:
     ) -> None:
         self.ttl_s = ttl_s
         self.directory = KeptDirectory(keep_in, ttl_s)
-        self.stores: dict[object, Store] = {None: self.directory}
+        self.stores: dict[str, Store] = {"here": self.directory}
         self._kept: dict[str, _Kept] = {}
         self._released: deque[str] = deque()
         self._close = weakref.finalize(self, _close, self.stores, os.getpid())
@@ -167,7 +167,25 @@ class KeptSteps:
                 kept.done = None
 
 
-def _close(stores: Mapping[object, Store], pid: int) -> None:
+def fetcher(job: Job, given: object) -> Callable[[str], list[str]] | None:
+    """Return what copies a job's result into a directory, if the session `given` as `kept=` keeps it."""
+    if isinstance(given, _Again):
+        return lambda _directory: []  # nobody reads it
+    keep = job.steps[job.last_step].keep
+    if not (isinstance(given, KeptSteps) and keep and keep.id):
+        return None
+
+    def fetch(directory: str) -> list[str]:
+        parts = [part for part in given.done(keep.id).parts if part.records]
+        paths = [os.path.join(directory, f"part-{number:05d}") for number in range(len(parts))]
+        for part, path in zip(parts, paths, strict=True):
+            given._kept[keep.id].store.copy(part, path)
+        return paths
+
+    return fetch
+
+
+def _close(stores: Mapping[str, Store], pid: int) -> None:
     if os.getpid() == pid:  # a forked process leaves them to its parent
         for store in stores.values():
             store.close()
@@ -180,12 +198,20 @@ class KeptJob:
         job: after `mapreduce.kept.marking.marked`.
         code: the same for other processes; None if tasks run in this one.
         inputs, options: as they were given.
+        ring_identity: see `Recipes`.
 
     Attributes:
         is_alone: no session has passed `kept=`, so nothing outlives the job without a name.
     """
 
-    def __init__(self, job: Job, code: Code | None, inputs: Sequence[str], options: RunOptions) -> None:
+    def __init__(
+        self,
+        job: Job,
+        code: Code | None,
+        inputs: Sequence[str],
+        options: RunOptions,
+        ring_identity: Callable[[str], str] = lambda _path: "",
+    ) -> None:
         given = options["kept"]
         self.is_alone = given is None
         self._again = given if isinstance(given, _Again) else None
@@ -196,7 +222,7 @@ class KeptJob:
         self.session: KeptSteps = given.session if isinstance(given, _Again) else given
         self.session._free_released()
         self._job, self._code, self._inputs, self._options = job, code, inputs, options.copy()
-        self._recipes = self._again.recipes if self._again else Recipes(job, code, options)
+        self._recipes = self._again.recipes if self._again else Recipes(job, code, options, ring_identity)
         self._reads = [step.keep.id for step in job.steps.values() if step.keep and step.keep.is_done]
 
     def restore(self, store: Store) -> None:
@@ -207,14 +233,21 @@ class KeptJob:
         for one in self._reads:
             self.session.done(one)
 
-    def plan(self, sources: Sequence[Source], store: Store, out_format: str) -> ReusePlan:
-        """Decide what runs; `out_format` is that of the job's output."""
+    def plan(
+        self,
+        sources: Sequence[Source],
+        store: Store,
+        out_format: str,
+        splits: Callable[[str], list[Split]] | None = None,
+    ) -> ReusePlan:
+        """Decide what runs; see `ReusePlan`."""
         done = {one: self.session._kept[one].done or Done((), False, "") for one in self._reads}
         return ReusePlan(
             *(self._job, self._recipes, sources, self._options, store),
             done=None if self.is_alone else done,
             out_format=out_format,
             only=self._again.step if self._again else "",
+            splits=splits,
         )
 
     def completed(

@@ -72,7 +72,9 @@ def note_chosen(journal: Journal, proposal: Proposal, plan: JobPlan, record: Job
         reads = {step.name: [plan.steps[before].name for before in step.after] for step in plan.steps}
         journal.began(proposal.leader, reads, record.totals.leader_changes)
         # The leader before may have died between a commit and its row.
-        journal.committed([one.attempt for stage in record.stages for one in stage.winners if one])
+        journal.committed(
+            [one.attempt for stage in record.stages for one in stage.winners if one and one.attempt]
+        )
     for change in proposal.changes:
         if isinstance(change, CommitTasks):
             journal.committed([commit.attempt for commit in change.commits])

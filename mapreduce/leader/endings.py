@@ -1,8 +1,8 @@
 """Announces a job's end to all workers for a while; then its last leader steps down.
 
-On `Dissolve` a worker drops all its data of the job except the result. The message may be lost, and a worker
-may be cut off for longer than it is repeated. Such a worker sends `AskFate` and gets the same answer from any
-keeper of the job's record.
+On `Dissolve` a worker drops all its data of the job except the result and kept steps. The message may be
+lost, and a worker may be cut off for longer than it is repeated. Such a worker sends `AskFate` and gets the
+same answer from any keeper of the job's record.
 """
 
 from __future__ import annotations
@@ -20,15 +20,16 @@ from membership.view import View
 __all__ = ["Ending", "dissolve_of"]
 
 
-def dissolve_of(plan: JobPlan, record: JobRecord) -> Dissolve:
+def dissolve_of(plan: JobPlan, record: JobRecord, keep_s: float | None = None) -> Dissolve:
     """Return the message by which the last leader or a record keeper announces a job's end."""
-    keep_stage = StageGraph(plan).result_stage if record.status is JobStatus.COMMITTED else -1
+    graph = StageGraph(plan)
     return Dissolve(
         job=record.job,
         ballot=record.ballot,
         status=record.status,
-        keep_stage=keep_stage,
-        keep_s=plan.ttl_s,
+        keep_stage=graph.result_stage if record.status is JobStatus.COMMITTED else -1,
+        keep_s=plan.ttl_s if keep_s is None else keep_s,
+        kept_stages=graph.kept_stages,
     )
 
 

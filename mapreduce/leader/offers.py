@@ -44,7 +44,7 @@ def local_homes(
         holders = [keeper.reducers(stage.index - 1, partition) for partition in range(opened.tasks)]
     elif plan.steps[stage.step].after:
         pieces = [piece for piece in inputs if isinstance(piece, Piece)]
-        holders = [keeper.holders(piece.stage, piece.part) for piece in pieces]
+        holders = [one.holders if one.job else keeper.holders(one.stage, one.part) for one in pieces]
     elif stage.is_parts:
         rows = keeper.rows(stage.index)
         holders = [rows.of(task) for task in range(opened.tasks)]

@@ -16,7 +16,7 @@ from mapreduce.context import MAX_COUNTERS
 from mapreduce.copies.placement import Rows, draw_rows, holders_ring
 from mapreduce.protocol.changes import Change, DropStages, Fail, Finish, OpenStage, changed
 from mapreduce.protocol.outcome import FailureKind
-from mapreduce.protocol.record import Failure, JobRecord, StageKind
+from mapreduce.protocol.record import Failure, JobRecord, StageKind, StageTallies
 from mapreduce.protocol.stages import Stage, StageGraph
 from mapreduce.shuffle.partitioner import borders_of
 from mapreduce.specs.spec import MAX_TASKS, JobPlan, PackedColumn, too_many_runs
@@ -121,6 +121,9 @@ def _opening(
         if len(borders.data) > MAX_BORDER_BYTES:
             message = f"step {plan.steps[stage.step].name!r}: the keys between its parts are too long"
             return Failure(kind="JobDefinitionError", message=message)
+    step, tallies = plan.steps[stage.step], None
+    if plan.reuse is not None and stage.kind is not StageKind.SAMPLE:
+        tallies = StageTallies(by_task=((),) * tasks if step.keep and stage.is_parts else ())
     return OpenStage(
         stage=stage.index,
         kind=stage.kind,
@@ -128,6 +131,8 @@ def _opening(
         partitions=partitions,
         places=places,
         borders=borders,
+        reused=tuple([(one.task, one.bad_records) for one in step.reused]) if stage.is_parts else (),
+        tallies=tallies,
     )
 
 

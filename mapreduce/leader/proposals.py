@@ -217,7 +217,8 @@ class Proposals:
         """Whether the job, which is done, should not end yet: its result has fewer copies than it could."""
         new = [commit for change in changes if isinstance(change, CommitTasks) for commit in change.commits]
         enough = self._keeper.copies_possible
-        if not self._keeper.is_short(self._graph.result_stage) and all(
+        lasting = (self._graph.result_stage, *self._graph.kept_stages)
+        if not any(map(self._keeper.is_short, lasting)) and all(
             commit.result.is_empty or len(commit.places) >= enough for commit in new
         ):
             return False

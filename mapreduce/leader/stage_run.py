@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from mapreduce.copies.eligibility import Eligibility
 from mapreduce.copies.keeper import Keeper
+from mapreduce.errors import KeptLost
 from mapreduce.leader.counts import LeaderCounts
 from mapreduce.leader.missing_inputs import MissingInputs
 from mapreduce.leader.running_attempts import RunningAttempts
@@ -238,7 +239,7 @@ class StageRun:
             peer.attempts[attempt] = None
             self._journal.granted(attempt, task, peer.node, self._inputs[task].name if self._inputs else "")
             self._counts.moves += tried == 1
-            items.append(GrantItem(task=task, attempt=attempt, number=tried, piece=self._piece(task)))
+            items.append(GrantItem(task=task, attempt=attempt, number=tried, piece=self._piece(task, tried)))
         return peer.node, Grant(
             job=self._counts.job,
             ballot=self._counts.ballot,
@@ -249,9 +250,14 @@ class StageRun:
             is_isolated=bool(self.suspects),
         )
 
-    def _piece(self, task: int) -> Piece | None:
+    def _piece(self, task: int, tried: int) -> Piece | None:
         if not self._inputs or not isinstance(piece := self._inputs[task], Piece):
             return None
+        if piece.job:  # its copies may have moved since the submission; each try asks other peers
+            others = [peer.node for peer in self._peers if peer.node not in piece.holders]
+            turn = 4 * (tried - 1) % max(1, len(others))
+            holders = [node for node in piece.holders if self._peers.get(node) is not None]
+            return replace(piece, holders=(*holders, *(others[turn:] + others[:turn])[:8]))
         return replace(piece, holders=self._keeper.holders(piece.stage, piece.part)[:8])
 
     # -- reports -----------------------------------------------------------------------------------------
@@ -359,6 +365,11 @@ class StageRun:
         max_attempts = step.max_attempts or self._plan.max_attempts
         if missing.final is not None:
             failure = missing.final
+            if (piece := self._piece(report.task, tried)) is not None and piece.job:
+                text = (
+                    f"{piece.name}, which an earlier job has kept, is lost; run the job again to compute it"
+                )
+                return Failure(kind=KeptLost.__name__, message=text)
         elif may_retry(failure) and tried < max_attempts:
             return None
         return final_failure(failure, step.name, self.stage.kind, report.task, tried, max_attempts)

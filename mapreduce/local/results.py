@@ -31,7 +31,7 @@ class LocalResult(Result):
 
     Args:
         report: of the job.
-        parts: paths of the runs that hold its pairs.
+        parts: paths of the runs that hold its pairs, or a function that fetches them.
         work: their directory; removed with the result.
         output: the output directory, if the parts were written to one instead.
         trace: returns the job's trace.
@@ -40,14 +40,14 @@ class LocalResult(Result):
     def __init__(
         self,
         report: dict[str, Any],
-        parts: Sequence[str],
+        parts: Sequence[str] | Callable[[], Sequence[str]],
         work: WorkDirectory,
         output: str | os.PathLike[str] | None,
         trace: Callable[[], JobTrace],
     ) -> None:
         self._report = report
         self._trace = trace
-        self._parts = list(parts)
+        self._parts = parts
         self.counters = dict(report["counters"])
         self.output = None if output is None else os.fspath(output)
         self._clean_up = weakref.finalize(self, work.remove)
@@ -57,7 +57,9 @@ class LocalResult(Result):
     def _blocks(self) -> Iterator[tuple[int, bytes]]:
         if self.output is not None:
             raise UsageError(f"the output was written to {self.output}; run without output= to iterate it")
-        for path in self._parts:
+        if callable(self._parts) and self._clean_up.alive:
+            self._parts = self._parts()
+        for path in [""] if callable(self._parts) else self._parts:
             if not self._clean_up.alive:
                 raise UsageError("the result was closed and its pairs are gone; iterate it before that")
             with open(path, "rb") as file:

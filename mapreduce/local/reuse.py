@@ -42,7 +42,7 @@ def keeping(job: Job, inputs: Sequence[str], options: RunOptions, tell: Any) -> 
     kept = KeptJob(job, None if options["inline"] else options["code"], inputs, options)
     session, directory = kept.session, kept.session.directory
     directory.temp_dir = options["temp_dir"]
-    directory.used.update(step.keep.name for step in job.steps.values() if step.keep and step.keep.name)
+    directory.used.update(job.kept_names)
     try:
         with ExitStack() as locks:
             for name in sorted(directory.used):
@@ -107,7 +107,7 @@ class ReusingEngine(Engine):
             raise
         report, parts = super().run(sources)
         if "reuse" in report and not self._kept.is_alone:  # a command has its summary
-            self._on_message(f"{', '.join(self._plan.names)}: {reuse_text(report)}")
+            self._on_message(f"{', '.join(self._job.kept_names)}: {reuse_text(report)}")
         return report, parts
 
     def _order(self) -> list[str]:

@@ -68,7 +68,8 @@ from msgspec.structs import replace
 from mapreduce.protocol.left_out import merged as merged_lines
 from mapreduce.protocol.messages import AttemptResult
 from mapreduce.protocol.outcome import EventRecord, Failure, JobStatus, StageKind, Totals
-from mapreduce.protocol.record import MAX_EVENTS, JobRecord, PeerDeath, StageRecord, Winner
+from mapreduce.protocol.record import MAX_EVENTS, JobRecord, PeerDeath, StageRecord, StageTallies, Winner
+from mapreduce.protocol.tallies import Tally, tally_of
 from mapreduce.specs.spec import PackedColumn
 from membership.view import NodeId
 
@@ -102,7 +103,8 @@ ROUTINE_KINDS = frozenset({"claimed", "granted", "pushed", "committed", "copied"
 class OpenStage(Struct, frozen=True, kw_only=True):
     """Make `stage` the current one, with its places; for one that was opened before, go on with it.
 
-    `at_s` is the ring's time: with its first stage a job begins to run.
+    `at_s` is the ring's time: with its first stage a job begins to run. `reused` are the tasks that have
+    won from the start, without an output, each with its number of bad records.
     """
 
     stage: int
@@ -113,6 +115,8 @@ class OpenStage(Struct, frozen=True, kw_only=True):
     borders: PackedColumn | None = None
     is_last: bool = False
     at_s: float = 0.0
+    reused: tuple[tuple[int, int], ...] = ()
+    tallies: StageTallies | None = None
 
 
 class Commit(Struct, frozen=True, kw_only=True):
@@ -314,13 +318,18 @@ def _open(record: JobRecord, change: OpenStage) -> JobRecord:
     if change.stage < len(record.stages):  # opened before a loss sent the job back
         return replace(record, stage=change.stage)
     nodes, index_of = _named(record.nodes, (node for row in change.places for node in row))
+    reused = {
+        task: Winner(attempt=0, worker=0, bad_records=bad_records, is_empty=True)
+        for task, bad_records in change.reused
+    }
     opened = StageRecord(
         kind=change.kind,
         tasks=change.tasks,
         partitions=change.partitions,
         places=tuple([tuple([index_of[node] for node in row]) for row in change.places]),
-        winners=(None,) * change.tasks,
+        winners=tuple(map(reused.get, range(change.tasks))),
         borders=change.borders,
+        tallies=change.tallies,
     )
     return replace(
         record,
@@ -359,6 +368,8 @@ def _commit(record: JobRecord, change: CommitTasks) -> JobRecord:
         )
     again = frozenset(stage.again)
     first = [commit for commit in fresh if commit.task not in again]
+    if stage.tallies is not None:
+        stage = replace(stage, tallies=stage.tallies.added({one.task: _tally(one.result) for one in first}))
     return replace(
         record,
         nodes=nodes,
@@ -367,6 +378,10 @@ def _commit(record: JobRecord, change: CommitTasks) -> JobRecord:
         totals=_added(totals, stage.kind, first, is_result=change.is_result),
         left_out=merged_lines(record.left_out, change.stage, ((c.task, c.result.left_out) for c in first)),
     )
+
+
+def _tally(result: AttemptResult) -> Tally:
+    return tally_of(result.counters, result.bad_records, lists_records=bool(result.left_out))
 
 
 def _without_winner(stage: StageRecord, commits: Sequence[Commit]) -> list[Commit]:

@@ -219,11 +219,12 @@ class Drop(Struct, frozen=True, kw_only=True):
 
 
 class DropJob(Struct, frozen=True, kw_only=True):
-    """Remove everything of a job; the outputs of `keep_stage` (-1: none) stay for `keep_s` seconds."""
+    """Remove all of a job; the outputs of `keep_stage` (-1: none) and `kept_stages` stay for `keep_s`."""
 
     job: str
     keep_stage: int
     keep_s: float
+    kept_stages: tuple[int, ...] = ()
 
 
 # -- of both --------------------------------------------------------------------------------------------

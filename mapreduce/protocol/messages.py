@@ -109,6 +109,7 @@ class Piece(Struct, frozen=True, kw_only=True, array_like=True):
         start, end: bytes of the part.
         name: the part as it is named in messages to people.
         holders: the part's holders when the message was sent, best first.
+        job: the earlier job that has kept it; "" for a part of this one. With attempt 0 a piece is empty.
     """
 
     stage: Stage
@@ -118,6 +119,7 @@ class Piece(Struct, frozen=True, kw_only=True, array_like=True):
     end: UInt
     name: Text
     holders: Few[MaybeNode]
+    job: Hex = ""
 
 
 # -- leader to worker -----------------------------------------------------------------------------------
@@ -245,13 +247,17 @@ class DropOutputs(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class Dissolve(Struct, frozen=True, kw_only=True, array_like=True):
-    """The job is over: drop everything but the outputs of `keep_stage` (-1: nothing), those for `keep_s`."""
+    """The job is over: drop all but the outputs of `keep_stage` (-1: none) and `kept_stages`.
+
+    Those stay for `keep_s`.
+    """
 
     job: JobId
     ballot: UInt
     status: JobStatus
     keep_stage: MaybeStage
     keep_s: Finite
+    kept_stages: Annotated[tuple[Stage, ...], Meta(max_length=MAX_STEPS)] = ()
 
 
 # -- worker to leader -----------------------------------------------------------------------------------

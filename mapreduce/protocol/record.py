@@ -5,18 +5,21 @@ the ways that `mapreduce.protocol.changes` knows."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Annotated
 
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
 from mapreduce.protocol.outcome import NOBODY, EventRecord, Failure, JobStatus, LeftOut, StageKind, Totals
+from mapreduce.protocol.tallies import Tally, summed
 from mapreduce.specs.bounds import (
     MAX_STEPS,
     Count,
     Counters,
     Hex,
     Index,
+    Int64,
     JobId,
     MaybeStage,
     OutputDigest,
@@ -37,6 +40,7 @@ __all__ = [
     "RecordHead",
     "StageKind",
     "StageRecord",
+    "StageTallies",
     "Totals",
     "Winner",
     "born",
@@ -51,7 +55,7 @@ class Winner(Struct, frozen=True, kw_only=True, array_like=True):
     """The one attempt of a task that counts.
 
     Attributes:
-        attempt: its number, unique among all attempts of the job.
+        attempt: its number, unique among all attempts of the job; 0 if a kept part stands for the task.
         worker: the peer that ran it, as an index into `JobRecord.nodes`.
         digest: of a part's bytes; empty for map outputs, whose runs carry their own.
         size_bytes: of the output.
@@ -73,6 +77,37 @@ class Winner(Struct, frozen=True, kw_only=True, array_like=True):
     places: Few[Index] = ()
 
 
+class StageTallies(Struct, frozen=True, kw_only=True, array_like=True):
+    """What the winners of a stage have counted, in a job that keeps steps; see `mapreduce.protocol.tallies`.
+
+    Attributes:
+        names: each once, so that thousands of tasks fit into the record.
+        counts: in their order, of all tasks.
+        by_task: the same of each task, in a kept stage; None for a name that a task does not have.
+    """
+
+    names: Most[Text] = ()
+    counts: Most[Int64] = ()
+    by_task: Most[Most[Int64 | None]] = ()
+
+    @property
+    def total(self) -> dict[str, int]:
+        """The tally of the stage."""
+        return dict(zip(self.names, self.counts, strict=False))
+
+    def of_task(self, task: int) -> dict[str, int]:
+        """Return the tally of a kept stage's task."""
+        counts = zip(self.names, self.by_task[task], strict=False)
+        return {name: count for name, count in counts if count is not None}
+
+    def added(self, tallies: Mapping[int, Tally]) -> StageTallies:
+        """Return these with the tallies of some more tasks."""
+        total, by_task = summed((self.total, *tallies.values())), list(self.by_task)
+        for task, tally in tallies.items() if by_task else ():
+            by_task[task] = tuple(map(tally.get, total))
+        return StageTallies(names=tuple(total), counts=tuple(total.values()), by_task=tuple(by_task))
+
+
 class StageRecord(Struct, frozen=True, kw_only=True, array_like=True):
     """A stage that was opened.
 
@@ -86,6 +121,7 @@ class StageRecord(Struct, frozen=True, kw_only=True, array_like=True):
         again: tasks, ascending, whose counters were merged by an earlier winner that is lost.
         borders: between the partitions of a `TotalOrder`; None for every other partitioner.
         is_dropped: complete, and its outputs no longer needed.
+        tallies: None unless the job keeps steps.
     """
 
     kind: StageKind
@@ -96,6 +132,7 @@ class StageRecord(Struct, frozen=True, kw_only=True, array_like=True):
     again: Most[Index] = ()
     borders: PackedColumn | None = None
     is_dropped: bool = False
+    tallies: StageTallies | None = None
 
     @property
     def is_complete(self) -> bool:

@@ -6,18 +6,23 @@ is the one whose outputs are the step's parts: its reduce stage, or the map stag
 
 Everything here is a function of the plan and the record, so that every leader, whenever it takes over,
 finds the same tasks with the same numbers; and the same that `mapreduce.local.run` would give the job.
+
+*Kept steps.*  The parts of a kept step are never dropped, and outlive the job like its result.  A *reused*
+task has won when its stage is opened, without an output: the plan names a part of an earlier job in its
+place.  This job neither copies nor recomputes such a part; if it is lost, the job fails with `KeptLost`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 
 from mapreduce.plan import default_partitions, sampled
 from mapreduce.protocol.changes import Change, Redo
 from mapreduce.protocol.messages import Piece
-from mapreduce.protocol.record import JobRecord, StageKind
-from mapreduce.specs.spec import InputSplit, JobPlan
+from mapreduce.protocol.record import JobRecord, StageKind, Winner
+from mapreduce.specs.spec import InputSplit, JobPlan, KeptPart
 
 __all__ = ["Stage", "StageGraph", "TaskInput"]
 
@@ -45,6 +50,9 @@ class StageGraph:
         self.plan = plan
         self.stages = tuple(_stages(plan))
         self._parts_stage = {stage.step: stage.index for stage in self.stages if stage.is_parts}
+        self.kept_stages = tuple(
+            [index for step, index in self._parts_stage.items() if plan.steps[step].keep]
+        )
 
     def __len__(self) -> int:
         return len(self.stages)
@@ -60,8 +68,8 @@ class StageGraph:
     def inputs_of(self, record: JobRecord, stage: Stage) -> list[TaskInput]:
         """Return what the tasks of a map or sample stage read, by task.
 
-        The stages it reads from must be complete and not dropped. The pieces name no holders, because these
-        change; the leader tracks them.
+        The stages it reads from must be complete and not dropped. Pieces of this job name no holders, because
+        these change; the leader tracks them.
         """
         step = self.plan.steps[stage.step]
         if stage.kind is StageKind.REDUCE:
@@ -70,7 +78,9 @@ class StageGraph:
             if stage.kind is StageKind.MAP:
                 return list(step.splits)
             return list(step.samples) if self.partitions_of(record, stage.step) > 1 else []
-        pieces = [piece for before in step.after for piece in self._pieces(record, before)]
+        pieces = [
+            piece for before in step.after for piece in self._pieces(record, before, step.reads_whole_parts)
+        ]
         if stage.kind is StageKind.MAP:
             return list(pieces)
         if self.partitions_of(record, stage.step) == 1:
@@ -112,7 +122,7 @@ class StageGraph:
             return False
         if stage.has_shuffle:
             return not is_complete(record, stage.index + 1)
-        if stage.step == self.plan.last_step:
+        if stage.step == self.plan.last_step or self.plan.steps[stage.step].keep:
             return True
         readers = (number for number, step in enumerate(self.plan.steps) if stage.step in step.after)
         return any(not is_complete(record, self._parts_stage[reader]) for reader in readers)
@@ -153,20 +163,28 @@ class StageGraph:
             return [stage.index - 1]
         return [self._parts_stage[before] for before in self.plan.steps[stage.step].after]
 
-    def _pieces(self, record: JobRecord, step: int) -> Iterator[Piece]:
-        """A step's parts, cut at the places where their writer said they can be cut."""
-        stage = self._parts_stage[step]
-        for part, winner in enumerate(record.stages[stage].winners):
-            assert winner is not None
-            for start, end in zip(winner.cuts, winner.cuts[1:], strict=False):
+    def parts_of(self, record: JobRecord, step: int) -> list[Winner | KeptPart]:
+        """Return the parts of a complete step, in order."""
+        winners = record.stages[self._parts_stage[step]].winners
+        parts: dict[int, Winner | KeptPart] = {task: one for task, one in enumerate(winners) if one}
+        parts.update((one.task, one) for one in self.plan.steps[step].reused)
+        return [parts[task] for task in sorted(parts)]
+
+    def _pieces(self, record: JobRecord, step: int, is_whole: bool = False) -> Iterator[Piece]:
+        """A step's parts, whole or cut at the places where their writer said they can be cut."""
+        for number, part in enumerate(self.parts_of(record, step)):
+            kept = part if isinstance(part, KeptPart) else None
+            cuts = ((part.cuts[0], part.cuts[-1]) if part.cuts else (0, 0)) if is_whole else part.cuts
+            for start, end in pairwise(cuts):
                 yield Piece(
-                    stage=stage,
-                    part=part,
-                    attempt=winner.attempt,
+                    stage=kept.stage if kept else self._parts_stage[step],
+                    part=number,
+                    attempt=part.attempt if part.cuts else 0,
                     start=start,
                     end=end,
-                    name=self.part_name(step, part),
-                    holders=(),
+                    name=self.part_name(step, number),
+                    holders=kept.holders if kept else (),
+                    job=kept.job if kept else "",
                 )
 
 

@@ -65,7 +65,7 @@ def spec_of(
     Raises:
         UsageError: the options make no job, or one that is too large for a swarm.
     """
-    if not sources:
+    if not sources and (job.needs_inputs or not job.keeps):
         raise InputError("a job needs at least one input")
     options = with_defaults(options)
     partitions, split_bytes, name = options["partitions"], options["split_bytes"], options["name"]
@@ -121,7 +121,7 @@ def _step(
     splits: list[Split] = []
     samples: list[Split] = []
     sample_keys = step.partitioner.sample if isinstance(step.partitioner, TotalOrder) else 0
-    if not step.after:
+    if not (step.after or (step.keep and step.keep.is_done)):
         if step.limit:
             whole_files = plan_splits(sources_of(job, step, sources), step.reader or Text(), sys.maxsize)
             splits = [_one_split(whole_files)]

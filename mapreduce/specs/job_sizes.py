@@ -7,7 +7,7 @@ changes.
 
 from __future__ import annotations
 
-from mapreduce.specs.spec import JobPlan
+from mapreduce.specs.spec import InputSplit, JobPlan, KeptPart
 
 __all__ = ["SMALL_BYTES", "SMALL_TASKS", "is_small"]
 
@@ -17,5 +17,8 @@ SMALL_TASKS = 64
 
 def is_small(plan: JobPlan) -> bool:
     """Tell whether a job reads at most `SMALL_BYTES` in at most `SMALL_TASKS` map tasks."""
-    splits = [split for step in plan.steps for split in step.splits[: SMALL_TASKS + 1]]
+    splits: list[InputSplit | KeptPart] = [
+        one for step in plan.steps for one in step.splits[: SMALL_TASKS + 1]
+    ]
+    splits += [one for step in plan.steps[:-1] if not step.splits for one in step.reused[: SMALL_TASKS + 1]]
     return len(splits) <= SMALL_TASKS and sum(split.size_bytes for split in splits) <= SMALL_BYTES

@@ -26,8 +26,20 @@ from msgspec import Meta, Struct, field
 from mapreduce.needs import MAX_NAMES
 from mapreduce.outputs.styles import STYLES
 from mapreduce.plan import DEFAULT_REPLICAS, DEFAULT_TTL_S, Split
-from mapreduce.specs.bounds import MAX_PARTITIONS, MAX_RUNS, MAX_STEPS, MAX_TASKS, Hex, Path
-from membership.bounds import Finite, Many, MemberId, Most, Text, UInt
+from mapreduce.specs.bounds import (
+    MAX_PARTITIONS,
+    MAX_RUNS,
+    MAX_STEPS,
+    MAX_TASKS,
+    Counters,
+    Hex,
+    Index,
+    JobId,
+    OutputDigest,
+    Path,
+    Stage,
+)
+from membership.bounds import Few, Finite, Many, MemberId, Most, Text, UInt
 
 __all__ = [
     "MAX_CODE_BYTES",
@@ -45,7 +57,9 @@ __all__ = [
     "JobEnvironment",
     "JobPlan",
     "JobSpec",
+    "KeptPart",
     "PackedColumn",
+    "Reuse",
     "SideInput",
     "StepPlan",
     "job_id_of",
@@ -159,6 +173,42 @@ class InputSplit(Struct, frozen=True, kw_only=True, array_like=True):
         )
 
 
+class KeptPart(Struct, frozen=True, kw_only=True, array_like=True):
+    """A part that an earlier job has kept, and that stands for a task of this one.
+
+    Attributes:
+        job, stage, attempt: whose output it is; with attempt 0 it is empty, and is not stored.
+        digest, size_bytes, cuts, bad_records: as in `mapreduce.protocol.record.Winner`.
+        holders: at submission.
+    """
+
+    task: Index
+    job: JobId
+    stage: Stage
+    attempt: UInt
+    digest: OutputDigest = b""
+    size_bytes: UInt = 0
+    cuts: Most[UInt] = ()
+    bad_records: UInt = 0
+    holders: Few[MemberId] = ()
+
+
+class Reuse(Struct, frozen=True, kw_only=True, array_like=True):
+    """What the tasks that a job does not run would have added to its report.
+
+    Attributes:
+        tally: see `mapreduce.protocol.tallies`.
+        has_names: the job has asked for reuse, so its report says how much there was.
+        input_bytes: of the whole job.
+    """
+
+    tally: Counters = field(default_factory=dict)
+    has_names: bool = False
+    input_bytes: UInt = 0
+    output_bytes: UInt = 0
+    output_records: UInt = 0
+
+
 class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
     """One step, in numbers.
 
@@ -175,6 +225,11 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
             so a peer that would ignore them refuses the job.
         needs: of each map task, see `mapreduce.needs`.
         backups: whether slow tasks get a second attempt.
+        keep: its committed parts outlive the job, however that ends.
+        reused: the parts of tasks that do not run; their splits are blank. A step without tasks has all here.
+        out_format: the style of a kept step's parts; "" for runs.
+        reads_whole_parts: it has one map task for each part before it, even for an empty one.
+        regroups: its map tasks only pass on a kept map side, and are not counted.
     """
 
     name: Text
@@ -191,6 +246,11 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
         default_factory=dict
     )
     backups: bool = True
+    keep: bool = False
+    reused: Most[KeptPart] = ()
+    out_format: Text = ""
+    reads_whole_parts: bool = False
+    regroups: bool = False
 
     def __post_init__(self) -> None:
         _check(0 <= self.max_attempts <= MAX_ATTEMPTS, f"{self.max_attempts} attempts a task")
@@ -198,6 +258,7 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
         _check(0 <= self.partitions <= MAX_PARTITIONS, f"{self.partitions} partitions")
         _check(len(self.splits) <= MAX_TASKS, f"{len(self.splits):,} splits")
         _check(self.sample_keys >= 0 and self.skip_limit >= 0, "a negative number of keys or records")
+        _check(not self.out_format or self.out_format in STYLES, f"the output format {self.out_format!r}")
         _check(not (self.after and self.splits), f"step {self.name!r} reads both inputs and steps")
 
 
@@ -244,6 +305,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         max_runtime_s: a job that runs longer, from its first stage on, fails; None: no limit.
         environment: the digest of the job's packages, else "variables" if it has any, else "".
         side_inputs: the side files that are not in the spec.
+        reuse: None unless the job keeps or reads steps.
     """
 
     name: Text
@@ -261,6 +323,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
     max_runtime_s: Finite | None = None
     environment: Text = ""
     side_inputs: Annotated[tuple[SideInput, ...], Meta(max_length=MAX_SIDE_FILES)] = ()
+    reuse: Reuse | None = None
 
     def __post_init__(self) -> None:
         _check(1 <= len(self.steps) <= MAX_STEPS, f"{len(self.steps)} steps")

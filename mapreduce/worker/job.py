@@ -288,7 +288,8 @@ class WorkerJob:
         for item in grant.items:
             if item.attempt in self.hands.attempts or item.attempt in self._reports:
                 continue
-            is_here = item.piece is None or self._me in item.piece.holders
+            piece = item.piece
+            is_here = piece is None or not piece.attempt or (self._me in piece.holders and not piece.job)
             self.hands.take(Held(item.task, item.attempt, item.number, item.piece, is_here))
             if item.piece is not None and not is_here:
                 self.out.append(Fetch(job=self.job, attempt=item.attempt, piece=item.piece))
@@ -360,7 +361,7 @@ class WorkerJob:
             return
         self._drop(held, cancel=False)
         piece = held.piece
-        if failure.kind == INPUT_GONE and piece is not None and self._me in piece.holders:
+        if failure.kind == INPUT_GONE and piece is not None and self._me in piece.holders and not piece.job:
             # It was to be read from our own store: the leader should not count on our copy any more.
             parts = {"tasks": (piece.part,), "attempts": (piece.attempt,)}
             self._say(Missing(job=self.job, ballot=self.ballot, stage=piece.stage, **parts))

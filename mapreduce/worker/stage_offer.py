@@ -60,7 +60,9 @@ class StageOffer:
                 kind=stage.kind,
                 partitions=offer.partitions,
                 borders=offer.borders,
-                out_format=plan.out_format if stage.index == graph.result_stage else "",
+                out_format=plan.out_format
+                if stage.index == graph.result_stage
+                else step.out_format * stage.is_parts,
                 map_only=step.map_only,
                 needs={} if stage.kind is StageKind.REDUCE else step.needs,
             )

@@ -185,7 +185,14 @@ class Worker:
             out += job.out
             self._share_out()
         self._asked.pop(message.job, None)
-        out.append(DropJob(job=message.job, keep_stage=message.keep_stage, keep_s=message.keep_s))
+        out.append(
+            DropJob(
+                job=message.job,
+                keep_stage=message.keep_stage,
+                keep_s=message.keep_s,
+                kept_stages=message.kept_stages,
+            )
+        )
         if known is None or known.status is not message.status:
             out.append(Announce(event=JobEnded(job=message.job, status=message.status)))
         return out + self._fill(now)

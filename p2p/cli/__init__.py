@@ -33,6 +33,7 @@ COMMANDS = {
     "attach": ("p2p.cli.jobs.manage:attach", "Follow a job, and fetch its result."),
     "result": ("p2p.cli.jobs.manage:result", "Fetch a finished job's result."),
     "cancel": ("p2p.cli.jobs.manage:cancel", "Cancel a job."),
+    "kept": ("p2p.cli.kept:kept", "List or remove kept steps."),
     "restart": ("p2p.cli.jobs.restart:restart", "Restart a job whose record keepers are lost."),
     "logs": ("p2p.cli.jobs.logs:logs", "Show what a job's functions printed."),
     "tasks": ("p2p.cli.jobs.traces:tasks", "List the attempts of a job's tasks."),

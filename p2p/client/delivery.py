@@ -9,14 +9,15 @@ from __future__ import annotations
 import os
 import sys
 import weakref
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
-from functools import cache
-from typing import TYPE_CHECKING, Any
+from functools import cache, partial
+from typing import TYPE_CHECKING, Any, TypeVar
 
+from mapreduce.errors import KeptLost
 from mapreduce.inputs.names import is_ring, is_url
 from mapreduce.report.job_report import check_reports, is_page, write_bad_records, write_report
-from mapreduce.specs.options import JobOptions, output_style
+from mapreduce.specs.options import JobOptions, SubmitOptions, output_style
 from p2p.client.jobs import ID_CHARS, JobClient, JobEvent, JobHandle
 from p2p.errors import PeerError
 
@@ -26,7 +27,10 @@ if TYPE_CHECKING:
     from p2p.client.results import SwarmResult
     from p2p.messages.jobs import JobView
 
-__all__ = ["DeliveringHandle", "check_destinations", "print_message", "run_to_end"]
+__all__ = ["DeliveringHandle", "again_if_lost", "check_destinations", "print_message", "run_to_end"]
+
+T = TypeVar("T")
+MAX_RUNS_AGAIN = 3
 
 
 def check_destinations(options: JobOptions, inputs: Sequence[str], client: JobClient) -> None:
@@ -145,8 +149,28 @@ def print_message(text: str) -> None:
     print(text, file=sys.stderr)
 
 
-def run_to_end(handle: JobHandle, temp_dir: str | os.PathLike[str] | None) -> Result:
-    """Wait for a job and fetch its pairs, so that the result outlives the swarm. Ctrl-C cancels the job."""
+def again_if_lost(
+    run: Callable[[], T], inputs: Sequence[str], options: SubmitOptions, tell: Callable[[str], object]
+) -> T:
+    """Run a job, and again if it has lost a kept part and its input can be read again."""
+    is_once = "-" in inputs or options["job_id"] or isinstance(options["lines"], Iterator)
+    for _ in range(0 if is_once else MAX_RUNS_AGAIN):
+        try:
+            return run()
+        except KeptLost:
+            tell("warning: every copy of a kept part is lost, so the job runs again")
+    return run()
+
+
+def run_to_end(
+    handle: JobHandle,
+    temp_dir: str | os.PathLike[str] | None,
+    fetch_later: Callable[[str], list[str]] | None = None,
+) -> Result:
+    """Wait for a job and fetch its pairs, so that the result outlives the swarm. Ctrl-C cancels the job.
+
+    With `fetch_later`, that fetches them into a directory when they are first read.
+    """
     from mapreduce.local.results import LocalResult
     from mapreduce.system.work_directory import WorkDirectory
 
@@ -165,7 +189,9 @@ def run_to_end(handle: JobHandle, temp_dir: str | os.PathLike[str] | None) -> Re
     with ExitStack() as undo:
         work = WorkDirectory(temp_dir)
         undo.callback(work.remove)
-        parts = result.fetch_parts(work.path) if result.output is None else []
+        parts: Sequence[str] | Callable[[], Sequence[str]] = []
+        if result.output is None:
+            parts = partial(fetch_later, work.path) if fetch_later else result.fetch_parts(work.path)
         fetched = LocalResult(result.report(), parts, work, result.output, trace)
         undo.pop_all()
     return fetched

@@ -15,7 +15,7 @@ line. Nothing else changes, because any peer can answer for any job.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING, Any
@@ -139,6 +139,9 @@ class JobHandle:
         self._took_s: float | None = None
         self._brought = list(brought)
         self._left_out = dict(left_out or {})
+        # Set by `p2p.client.reuse`.
+        self.reuse_reasons: list[str] = []
+        self.at_end: Callable[[q.JobView], None] | None = None
 
     def __enter__(self) -> JobHandle:
         return self
@@ -303,6 +306,13 @@ class JobHandle:
                 for event in view.events
             ],
         }
+        if view.reused_tasks >= 0:
+            tasks = view.reused_tasks + totals.map_tasks + totals.reduce_tasks
+            report["reuse"] = {
+                "tasks": tasks,
+                "reused_tasks": view.reused_tasks,
+                "reasons": self.reuse_reasons,
+            }
         return {**report, "inputs_left_out": self._left_out} if self._left_out else report
 
     def _take(self, view: q.JobView) -> None:
@@ -314,6 +324,9 @@ class JobHandle:
 
             names, self._brought = self._brought, []
             remove_all(self.client, names)
+        if view.state.is_final and self.at_end is not None:
+            at_end, self.at_end = self.at_end, None
+            at_end(view)
 
 
 class JobClient(PartClient):

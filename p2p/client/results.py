@@ -272,6 +272,7 @@ class PartClient(PacedClient):
         """
         if not row.attempt or not row.size_bytes:
             return
+        job = row.job or job
         # The one we talk to already needs no new connection.
         holders = sorted(row.holders, key=lambda address: address != self._addresses[0])
         silent = self._silent_last(holders)

@@ -82,6 +82,7 @@ from p2p.reasons import SubmitReason
 if TYPE_CHECKING:
     from p2p.client.inputs import RingSources
     from p2p.client.peer_inputs import PeerSources
+    from p2p.client.reuse import SwarmReuse
 
 __all__ = [
     "InputsNotThere",
@@ -89,6 +90,7 @@ __all__ = [
     "SubmissionRefused",
     "SubmitClient",
     "SubmittedJob",
+    "planned_reuse",
     "submit_job",
 ]
 
@@ -198,6 +200,8 @@ def submit_job(
         try:
             if job.side_files:
                 given.bring_side_files(job)
+            if job.keeps:
+                given.plan_reuse(job, code, inputs)
             submit = partial(client.submit, nonce=os.urandom(16).hex(), on_move=on_move, job=job_id)
             offer = partial(given.submitted, job, submit=submit)
             answer = submitted_with_packages(client, code, offer, tell, on_progress)
@@ -218,10 +222,27 @@ def submit_job(
         brought=brought,
         left_out=given.remarks.report(),
     )
+    if given.reuse is not None:
+        given.reuse.submitted(handle, spec_digest(given.packed))
     where = _where(in_place, given.on_ring, uploads)
     if given.peers is not None and not (given.on_ring or uploads):
         where = "its inputs are read in place"
     return SubmittedJob(handle, where, reads_stdin)
+
+
+def planned_reuse(
+    client: SubmitClient, job: Job, code: JobCode, inputs: Sequence[str], options: SubmitOptions
+) -> SwarmReuse:
+    """Find out what a submission would reuse, and submit nothing."""
+    with contextlib.ExitStack() as stack:
+        given = _Inputs(client, options, lambda _line: None, lambda _bytes, _total: None, stack)
+        try:
+            given.expand(job, inputs, None, checks_columns=True)
+            given.bring_side_files(job)
+            return given.plan_reuse(job, code, inputs, runs=False)
+        finally:
+            if given.ring is not None:
+                given.ring.take_back()
 
 
 class _Inputs:
@@ -231,6 +252,7 @@ class _Inputs:
         on_ring: how many of `sources` were given as files of the ring.
         ring: None until an input lies on the ring, or has to be put there.
         peers: None unless an input lies on the peers' own disks.
+        reuse, packed: None unless the job keeps or reads steps; the spec that was sent last.
         side_inputs, side_uploads: the side files on the ring, and how many of them were put there.
     """
 
@@ -255,6 +277,8 @@ class _Inputs:
         self.peers: PeerSources | None = None
         self.side_inputs: tuple[SideInput, ...] = ()
         self.side_uploads = 0
+        self.reuse: SwarmReuse | None = None
+        self.packed = b""
 
     def expand(
         self, job: Job, inputs: Sequence[str], stdin_path: str | None, *, checks_columns: bool
@@ -285,7 +309,7 @@ class _Inputs:
                 remarks=remarks,
                 warn=self._warn,
             )
-        if items := [source for source in self.sources if is_from_memory(source)]:
+        if not job.keeps and (items := list(filter(is_from_memory, self.sources))):
             self.bring(items)
         for line in remarks.lines():
             self._warn(line)
@@ -303,18 +327,21 @@ class _Inputs:
 
     def submitted(self, job: Job, code: JobCode, submit: Callable[[bytes], q.Submitted]) -> q.Submitted:
         """Submit the job until all peers can read its inputs, adding digests or uploads as they ask."""
-        local = InPlace([source for source in self.sources if source.path not in self._not_in_place])
+        needed = self.sources if self.reuse is None else self.reuse.needed(self.sources)
+        local = InPlace([source for source in needed if source.path not in self._not_in_place])
         rounds_left = MAX_INPUT_ROUNDS
         while True:
             try:
-                return submit(_packed(local.identified(self._spec(job, code))))
+                spec = self._spec(job, code)
+                self.packed = _packed(local.identified(self.reuse.applied(spec) if self.reuse else spec))
+                return submit(self.packed)
             except InputsNotThere as error:
                 lacking, unproven = local.sort_out(error.paths)
                 if not rounds_left:
                     raise
                 rounds_left -= 1
                 reason = local.plain(str(error))
-                if not self._opened_ring().bring_lacking(self.sources, lacking, reason) and not unproven:
+                if not self._opened_ring().bring_lacking(needed, lacking, reason) and not unproven:
                     raise
                 local.add_digests(unproven, self._tell)
 
@@ -331,6 +358,19 @@ class _Inputs:
             if text := earlier_releases(spec.plan, View.of(members)):
                 raise JobDefinitionError(f"not submitted: {text}")
         return spec
+
+    def plan_reuse(self, job: Job, code: JobCode, inputs: Sequence[str], *, runs: bool = True) -> SwarmReuse:
+        """Find out which tasks need not run."""
+        from p2p.client.reuse import SwarmReuse
+
+        def ring_identity(name: str) -> str:
+            return ascii([(one.name, one.path) for one in self._opened_ring().expand(name, hidden=True)])
+
+        self.reuse = SwarmReuse(self._client, job, inputs, self._options, ring_identity, self._tell)
+        self.reuse.plan(self._spec(job, code), self.sources, runs=runs)
+        if runs and (items := list(filter(is_from_memory, self.reuse.needed(self.sources)))):
+            self.bring(items)
+        return self.reuse
 
     def bring_side_files(self, job: Job) -> None:
         """Put the side files on the ring that do not fit into the spec."""

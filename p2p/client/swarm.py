@@ -29,6 +29,7 @@ from mapreduce.inputs.standard_input import spool_stdin
 from mapreduce.job import Job
 from mapreduce.loading.code import name_of
 from mapreduce.plan import DEFAULT_REPLICAS
+from mapreduce.report.job_report import reuse_text
 from mapreduce.specs.bundling import bundle
 from mapreduce.specs.configuring import check_call, configured, for_swarm
 from mapreduce.specs.options import (
@@ -39,9 +40,9 @@ from mapreduce.specs.options import (
     checked,
     without_effect,
 )
-from p2p.client.delivery import DeliveringHandle, check_destinations, print_message, run_to_end
+from p2p.client.delivery import DeliveringHandle, again_if_lost, check_destinations, print_message, run_to_end
 from p2p.client.jobs import JobHandle
-from p2p.client.submission import SubmitClient, submit_job
+from p2p.client.submission import SubmitClient, planned_reuse, submit_job
 from p2p.errors import BadAddress
 from p2p.messages import jobs as q
 from p2p.transport import tunnel
@@ -51,6 +52,7 @@ from p2p.transport.keys import KeySet
 from p2p.transport.saved_ring import default_ring
 
 if TYPE_CHECKING:
+    from mapreduce.kept.planning import ReusePlan
     from mapreduce.report.result import Result
     from mapreduce.traces.trace import JobSummary
     from p2p.client.files import FileClient
@@ -147,11 +149,27 @@ class Swarm:
             tell(warning)
         from mapreduce.local.notebook import shown_in_notebook
 
-        with (
-            shown_in_notebook(options["on_progress"]) as options["on_progress"],
-            self._submit(job, inputs, options, _only_warnings(tell)) as handle,
-        ):
-            return run_to_end(handle, options["temp_dir"])
+        def run() -> Result:
+            with self._submit(job, inputs, options, _only_warnings(tell)) as handle:
+                return run_to_end(handle, options["temp_dir"], fetch_later)
+
+        fetch_later = None
+        if options["kept"] is not None and options["output"] is None and not options["limit"]:
+            from mapreduce.kept.steps import fetcher
+
+            fetch_later = fetcher(job, options["kept"])  # a loop's state does not pass through this machine
+        with shown_in_notebook(options["on_progress"]) as options["on_progress"]:
+            result = again_if_lost(run, inputs, options, tell)
+        if options["kept"] is not None and "reuse" in (report := result.report()):
+            tell(f"{', '.join(job.kept_names)}: {reuse_text(report)}")
+        return result
+
+    def plan_reuse(self, job: Job, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
+        """Return what a run would reuse. Call it as `dataset.explain()`."""
+        job, code = for_swarm(*configured(job, options), None)
+        options["code"] = code
+        with self.client() as client:
+            return planned_reuse(client, job, bundle(code), inputs, options).planned
 
     def _submit(
         self, job: Job, inputs: Sequence[str], options: RunOptions, tell: Callable[[str], Any]
@@ -182,12 +200,14 @@ class Swarm:
             client.connect()
             job, code = for_swarm(job, code if options["records"] is None else None, options["limit"])
             options["name"] = options["name"] or (name_of(code.file) if code.file is not None else "")
+            packed = options.copy()  # a second run packs the job again
+            packed["code"] = code
             submitted = submit_job(
                 client,
                 job,
                 bundle(code),
                 inputs,
-                options,
+                packed,
                 stdin_path=stdin_path,
                 brings_stdin=True,
                 on_move=lambda moved: tell(str(moved)),

@@ -50,10 +50,18 @@ class JobArrivals(JobPart):
         self._fetches = Fetches()
 
     def want(
-        self, job: str, stage: int, attempt: int, holders: Sequence[NodeId], sought: Sought, now: float
+        self,
+        job: str,
+        stage: int,
+        attempt: int,
+        holders: Sequence[NodeId],
+        sought: Sought,
+        now: float,
+        *,
+        is_kept: bool = False,
     ) -> None:
-        """Begin to fetch an output; `sought` is told how that ended."""
-        self._fetches.want(job, stage, attempt, holders, sought, now)
+        """Begin to fetch an output; `sought` is told how that ended. See `Fetches.want`."""
+        self._fetches.want(job, stage, attempt, holders, sought, now, is_kept=is_kept)
         self.tick(now)
 
     def want_spec(self, job: str, holders: Sequence[NodeId], sought: Sought, now: float) -> None:

@@ -29,6 +29,9 @@ peer with both record and spec computes the expiry itself and ignores reports of
 *A peer with a stored final record* (`p2p.jobs.result_records`) knows that the job has ended and when it
 expires, with or without a vote.
 
+*A job with kept steps* stays beyond its time to live while it has a lease (`p2p.jobs.leases`), and a client
+may remove it earlier.
+
 Expiry uses ring time (`p2p.core.ring_clock`). Nothing is forgotten while that clock is unsure. At most
 `MAX_EXPIRING` jobs are forgotten in one tick.
 """
@@ -55,6 +58,7 @@ from p2p.core.part import JobPart
 from p2p.core.queue import EffectQueue
 from p2p.core.registers import JobRegisters
 from p2p.core.table import JobTable
+from p2p.jobs.leases import LEASE_STAGE, Leases
 from p2p.jobs.result_records import ResultRecords
 from p2p.messages.keys import JOB_KEY, LOCK_KEY
 from p2p.storage.segments import SPEC_STAGE
@@ -67,6 +71,7 @@ ORPHAN_S = 3600.0
 SPEC_AGAIN_S = 30.0
 LISTENS_S = 3.0
 MAX_EXPIRING = 256
+REMOVAL_S = 3.0  # lets the end of a job that has only just ended be announced and traced
 KEPT_STAGES = 2  # of an ended job: the spec's and the result's
 
 
@@ -127,6 +132,8 @@ class JobLifetimes:
         # Jobs whose end we know only from a peer that maintains their results.
         self._over: set[str] = set()
         self._listens_until = -inf
+        self.leases = Leases(store)
+        self._removals = Deadlines()
 
     def start(self, now: float) -> None:
         """Examine the data left from before the restart."""
@@ -211,7 +218,25 @@ class JobLifetimes:
     def _end_of(self, job: str, ended_at_s: float) -> float | None:
         """Return when a job's time to live ends; None without its spec."""
         plan = self._table.plan(job)
-        return None if plan is None else self._context.clock.moment(ended_at_s + plan.ttl_s)
+        if plan is None:
+            return None
+        lease_s = self.leases.end_s(job) if plan.reuse else 0.0
+        return self._context.clock.moment(max(ended_at_s + plan.ttl_s, lease_s))
+
+    def lease(self, job: str, keep_s: float, now: float) -> None:
+        """Keep a job for at least so long from now."""
+        self.leases.extend(job, self._context.clock.at(now), keep_s)
+        if job in self._expiry:
+            self.expires(job, now + keep_s)
+
+    def remove_soon(self, job: str, now: float) -> None:
+        """Forget a job before its time to live is over, if it has ended."""
+        if any(self._store.held(job)):
+            self._removals.setdefault(job, now + REMOVAL_S)
+
+    def is_being_removed(self, job: str) -> bool:
+        """Whether a client has just removed a job."""
+        return job in self._removals
 
     def own_end(self, job: str) -> float | None:
         """Return a job's expiry according to our own record and spec; None if they do not determine it."""
@@ -303,11 +328,18 @@ class JobLifetimes:
         for job in self._without_spec.pop_due(now, MAX_EXPIRING):
             self._without_spec[job] = now
             self._retry_spec(job, now)
+        for job in self._removals.pop_due(now, MAX_EXPIRING):
+            if self.is_over(job):
+                self._expiry.pop(job, None)
+                self._forget(job)
         if not self._context.clock.is_sure:
             return
         for job in self._expiry.pop_due(now, MAX_EXPIRING):
             if self._runs(job):
                 self._expiry[job] = now + ORPHAN_S
+                continue
+            if (lease_s := self.leases.end_s(job)) > self._context.clock.at(now):
+                self._expiry[job] = self._context.clock.moment(lease_s)
                 continue
             end = self.own_end(job)
             may_go_on = now < self._listens_until and len(self._context.member_ids()) > 1
@@ -332,7 +364,7 @@ class JobLifetimes:
             if is_over:
                 part.end_job(job)
         keep = {SPEC_STAGE, effect.keep_stage} if effect.keep_stage >= 0 else {SPEC_STAGE}
-        self._store.drop_job(job, keep)
+        self._store.drop_job(job, {*keep, *effect.kept_stages, LEASE_STAGE})
         self._expiry[job] = now + effect.keep_s
         if effect.keep_stage >= 0 or is_over:
             self.remains.job_is_over(job, now)
@@ -346,6 +378,7 @@ class JobLifetimes:
         self._table.forget(job)
         self._worker.forget(job)
         self._over.discard(job)
+        self.leases.forget(job)
         if is_over:
             self._table.are_gone([job])
             self._registers.forget(JOB_KEY + job)

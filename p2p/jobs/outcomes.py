@@ -7,9 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from mapreduce.protocol.messages import Dissolve
-from mapreduce.protocol.record import JobStatus
-from mapreduce.protocol.stages import StageGraph
+from mapreduce.leader.endings import dissolve_of
 from mapreduce.worker.worker import Worker
 from membership.view import NodeId
 from p2p.core.context import Context
@@ -53,13 +51,4 @@ class JobOutcomes:
     def _tell_from_record(self, job: str, sender: NodeId, asked_at: float) -> None:
         record, plan = self.finals.get(job), self.table.plan(job)
         if record is not None and plan is not None:
-            committed = record.status is JobStatus.COMMITTED
-            keep = StageGraph(plan).result_stage if committed else -1
-            over = Dissolve(
-                job=job,
-                ballot=record.ballot,
-                status=record.status,
-                keep_stage=keep,
-                keep_s=self._left_s(job, plan.ttl_s, asked_at),
-            )
-            self.context.send(sender, over)
+            self.context.send(sender, dissolve_of(plan, record, self._left_s(job, plan.ttl_s, asked_at)))

@@ -24,10 +24,9 @@ from typing import Any, assert_never
 
 from msgspec.structs import replace
 
+from mapreduce.leader.endings import dissolve_of
 from mapreduce.protocol.generations import MAX_GENERATION, is_another_generation, restarted
-from mapreduce.protocol.messages import Dissolve
-from mapreduce.protocol.record import MAX_EVENTS, EventRecord, JobRecord, JobStatus
-from mapreduce.protocol.stages import StageGraph
+from mapreduce.protocol.record import MAX_EVENTS, EventRecord, JobRecord
 from mapreduce.worker.worker import Worker
 from membership.consensus.acceptor import Vote
 from membership.consensus.messages import Accept, Birth, Hearing, Heartbeat
@@ -285,12 +284,8 @@ class JobPairs(JobPart):
         record, plan = self._table.record_in(vote.record), self._table.plan(job)
         assert plan is not None
         self._watched[job].has_news = False
-        end = Dissolve(
-            job=job,
-            ballot=record.ballot,
-            status=record.status,
-            keep_stage=StageGraph(plan).result_stage if record.status is JobStatus.COMMITTED else -1,
-            keep_s=max(0.0, self._context.clock.moment(record.ended_at_s + plan.ttl_s) - now),
+        end = dissolve_of(
+            plan, record, max(0.0, self._context.clock.moment(record.ended_at_s + plan.ttl_s) - now)
         )
         self._queue.perform(self._worker.receive(end, self._context.me, now))
         self._context.router.on_job_moved(job, now)

@@ -5,7 +5,7 @@ See `p2p.jobs.result_keeper` for the protocol. All requests may be repeated.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 
 from mapreduce.protocol.stages import StageGraph
@@ -74,23 +74,25 @@ class ResultHolder:
 
     def parts(self, job: str) -> dict[int, int]:
         """Return {attempt: part} for the parts of a job's result that are stored here."""
-        plan = self._table.plan(job)
-        return {} if plan is None else self._outputs(job, StageGraph(plan).result_stage)
+        if (plan := self._table.plan(job)) is None:
+            return {}
+        graph = StageGraph(plan)
+        return self._outputs(job, (graph.result_stage, *graph.kept_stages))
 
     def report(self, ask: r.AskKept, sender: NodeId, now: float) -> None:
         """Reply with what is stored here, and keep it until the result expires."""
         job = ask.job
         if not ask.record or not self._records.is_superseded(job, ask.record):
             self._lifetimes.keep_result(job, now + ask.left_s)
-        attempts = tuple(sorted(self._outputs(job, ask.stage)))
+        attempts = tuple(sorted(self._outputs(job, (ask.stage, *ask.kept_stages))))
         record = self._records.stored_number(job)
         self._context.send(sender, r.KeptHere(number=ask.number, job=job, attempts=attempts, record=record))
 
-    def _outputs(self, job: str, stage: int) -> dict[int, int]:
+    def _outputs(self, job: str, stages: Collection[int]) -> dict[int, int]:
         return {
             attempt: part
             for of, covers in self._store.held(job)
-            if of == stage and not covers.partitions
+            if of in stages and not covers.partitions
             for attempt, part in zip(covers.attempts, covers.tasks, strict=True)
         }
 
@@ -98,7 +100,9 @@ class ResultHolder:
 
     def send_part(self, order: r.SendKept, sender: NodeId, now: float) -> None:
         """Send a part to another peer, and report the outcome."""
-        sources = self._store.sources(order.job, order.stage, (order.attempt,), ())
+        held = self._store.held(order.job)  # an attempt's number is unique in its job
+        stage = next((of for of, covers in held if of >= 0 and order.attempt in covers.attempts), order.stage)
+        sources = self._store.sources(order.job, stage, (order.attempt,), ())
         if not sources or order.to not in self._context.member_ids():
             self._part_sent(order, sender, "the part is not stored here, or its receiver has left")
             return
@@ -107,7 +111,7 @@ class ResultHolder:
         self._sending[copy] = (order, sender)
         if not is_under_way:  # a repeated request, from any peer, gets the outcome of the first
             key, ended = ("kept", *copy), partial(self._copy_ended, *copy)
-            self._transfers.send(order.job, order.stage, sources, order.to, key, ended, now, is_repair=True)
+            self._transfers.send(order.job, stage, sources, order.to, key, ended, now, is_repair=True)
 
     def _copy_ended(self, job: str, attempt: int, to: NodeId, event: BulkEvent, _now: float) -> None:
         order, sender = self._sending.pop((job, attempt, to))

@@ -3,7 +3,8 @@
 Theory
 ------
 An ended job has no leader. What remains of it is immutable: its spec, its final record
-(`p2p.jobs.result_records`) and, if it was committed, its parts. So it needs copies, not agreement:
+(`p2p.jobs.result_records`) and the parts of its result and of its kept steps. So it needs copies, not
+agreement:
 
 =================  =========================================================================================
 each part          R copies; new ones go to the first owners of the part's key
@@ -421,8 +422,15 @@ class ResultKeeper(JobPart):
             return
         here = self._context.member_ids()
         check = self._checks[job] = _Check(self._context.fresh_number(), now + ANSWER_LIMIT_S, set(here))
-        stage = StageGraph(plan).result_stage
-        ask = r.AskKept(number=check.number, job=job, stage=stage, left_s=until - now, record=result.record)
+        graph = StageGraph(plan)
+        ask = r.AskKept(
+            number=check.number,
+            job=job,
+            stage=graph.result_stage,
+            left_s=until - now,
+            record=result.record,
+            kept_stages=graph.kept_stages,
+        )
         for node in sorted(here):
             self._context.send(node, ask)
 
@@ -568,11 +576,15 @@ class ResultKeeper(JobPart):
 
 
 def _parts_of(record: JobRecord, plan: JobPlan) -> dict[int, int]:
-    """Return {attempt: part} for the parts that are not empty; only a committed job has any."""
-    if record.status is not JobStatus.COMMITTED:
-        return {}
-    winners = record.stages[StageGraph(plan).result_stage].winners
-    return {one.attempt: part for part, one in enumerate(winners) if one is not None and not one.is_empty}
+    """Return {attempt: part} for the parts that are not empty: of kept steps, and of a result."""
+    graph = StageGraph(plan)
+    stages = [*graph.kept_stages, *[graph.result_stage] * (record.status is JobStatus.COMMITTED)]
+    return {
+        one.attempt: part
+        for stage in stages
+        for part, one in enumerate(record.stages[stage].winners if stage < len(record.stages) else ())
+        if one is not None and not one.is_empty
+    }
 
 
 def _stays(member: Member) -> bool:

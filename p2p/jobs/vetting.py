@@ -385,7 +385,7 @@ def _local_inputs(plan: JobPlan) -> tuple[tuple[str, int], ...]:
         for split in step.splits:
             for file in () if split.peers else split.each:
                 path = file.path
-                if path.startswith(RING):
+                if not path or path.startswith(RING):  # a reused task has none
                     continue
                 if path[:1] == "/" or not is_url(path):
                     end = file.end if file.end >= 0 else file.size_bytes

@@ -10,9 +10,10 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec.structs import replace
 
 from mapreduce.protocol.messages import HeldAttempt
-from mapreduce.protocol.record import JobRecord, JobStatus
+from mapreduce.protocol.record import JobRecord, JobStatus, Totals
 from mapreduce.protocol.stages import StageGraph
-from mapreduce.specs.spec import JobPlan
+from mapreduce.protocol.tallies import BAD_RECORDS, TASKS, counters_of, summed
+from mapreduce.specs.spec import JobPlan, KeptPart, Reuse
 from membership.view import NodeId
 from p2p.messages.jobs import ROWS_AT_A_TIME, JobRow, JobView, PartRow, RunningView, StageView
 from p2p.reasons import Condition
@@ -25,6 +26,7 @@ Waits = tuple[Condition, str]
 
 MOVES: Waits = (Condition.NONE, "")
 MAX_LEFT_OUT = 4_096
+MAX_KEPT_HOLDERS = 12
 
 
 def quorum_lost(job: str, text: str) -> Waits:
@@ -54,9 +56,12 @@ def view_of(
         plan: the job's; None where the spec is not here: then its name and stages are not known.
         waits: why it gets no further.
     """
-    counters = dict(record.counters)
-    if record.totals.bad_records:
-        counters["bad_records"] = record.totals.bad_records
+    counters, totals = dict(record.counters), record.totals
+    reuse = plan.reuse if plan is not None else None
+    if plan is not None and reuse is not None:
+        counters, totals = summed((counters, counters_of(reuse.tally))), _with_reuse(record, plan, reuse)
+    if totals.bad_records:
+        counters["bad_records"] = totals.bad_records
     return JobView(
         job=record.job,
         name=plan.name if plan is not None else "",
@@ -67,7 +72,7 @@ def view_of(
         members=tuple(members),
         stages=_stages(record, plan),
         counters=dict(sorted(counters.items())),
-        totals=record.totals,
+        totals=totals,
         failure=replace(record.failure, left_out=()) if record.failure is not None else None,
         events=record.events,
         born_at_s=record.born_at_s,
@@ -79,10 +84,26 @@ def view_of(
         condition=Condition.NONE if record.status.is_final else waits[0],
         left_out=_left_out(record) if record.status.is_final else (),
         task_status="" if record.status.is_final else task_status,
+        reused_tasks=reuse.tally.get(TASKS, 0) if reuse is not None and reuse.has_names else -1,
         running=tuple(
             RunningView(task=one.task, attempt=one.attempt, peer=peer, live=one.live)
             for peer, one in (() if record.status.is_final else running)
         ),
+    )
+
+
+def _with_reuse(record: JobRecord, plan: JobPlan, reuse: Reuse) -> Totals:
+    """Return a job's totals as if it had also run the tasks that it reuses; those tasks are not counted."""
+    totals, opened = record.totals, zip(StageGraph(plan).stages, record.stages, strict=False)
+    regrouping = sum(
+        one.done for stage, one in opened if stage.has_shuffle and plan.steps[stage.step].regroups
+    )
+    return replace(
+        totals,
+        map_tasks=max(0, totals.map_tasks - regrouping),
+        bad_records=totals.bad_records + reuse.tally.get(BAD_RECORDS, 0),
+        output_bytes=totals.output_bytes + reuse.output_bytes,
+        output_records=totals.output_records + reuse.output_records,
     )
 
 
@@ -127,12 +148,14 @@ def parts_of(
     """
     if record.status is not JobStatus.COMMITTED:
         return -1, ()
-    stage = StageGraph(plan).result_stage
-    winners = record.stages[stage].winners
+    graph = StageGraph(plan)
+    stage, winners = graph.result_stage, graph.parts_of(record, plan.last_step)
     rows: list[PartRow] = []
     for part in range(first, min(len(winners), first + ROWS_AT_A_TIME)):
         winner = winners[part]
-        assert winner is not None, "a committed job has all its parts"
+        if isinstance(winner, KeptPart):
+            rows.append(_kept_row(winner, addresses))
+            continue
         recorded = [record.nodes[index] for index in winner.places]
         rows.append(
             PartRow(
@@ -145,6 +168,20 @@ def parts_of(
             )
         )
     return len(winners), tuple(rows)
+
+
+def _kept_row(part: KeptPart, addresses: Mapping[NodeId, str]) -> PartRow:
+    """Its copies may have moved since the submission, so other peers follow its holders."""
+    nodes = [node for node in dict.fromkeys((*part.holders, *addresses)) if node in addresses]
+    return PartRow(
+        part=part.task,
+        stage=part.stage,
+        attempt=part.attempt,
+        digest=part.digest,
+        size_bytes=part.size_bytes,
+        holders=tuple(addresses[node] for node in nodes[:MAX_KEPT_HOLDERS]),
+        job=part.job,
+    )
 
 
 def _left_out(record: JobRecord) -> tuple[str, ...]:
@@ -170,4 +207,6 @@ def _stages(record: JobRecord, plan: JobPlan | None) -> tuple[StageView, ...]:
 
 
 def _input_bytes(plan: JobPlan) -> int:
+    if plan.reuse is not None:
+        return plan.reuse.input_bytes
     return sum(split.size_bytes for step in plan.steps for split in step.splits)

@@ -14,7 +14,7 @@ from p2p.messages.wire import Kind, WireFormat
 
 __all__ = ["Topic", "client_wire_format"]
 
-Topic = Literal["ring", "jobs", "files", "restarts", "traces", "deliveries", "own_files"]
+Topic = Literal["ring", "jobs", "files", "restarts", "traces", "deliveries", "own_files", "kept"]
 
 
 @cache
@@ -50,4 +50,8 @@ def client_wire_format(topics: frozenset[Topic]) -> WireFormat:
         from p2p.messages.own_files import OWN_FILE_KINDS
 
         kinds += OWN_FILE_KINDS
+    if "kept" in topics:
+        from p2p.messages.kept import KEPT_KINDS
+
+        kinds += KEPT_KINDS
     return WireFormat(kinds)

@@ -101,6 +101,7 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
         left_out: of a job that has ended: the first records that it has left out, each its place, a tab, and
             the reason; `counters["bad_records"]` says how many there were.
         task_status: the last line that a task of the running stage gave to `task.status`.
+        reused_tasks: -1 unless it keeps steps under a name.
         running: the oldest attempts of that stage, if the leader says so.
     """
 
@@ -127,6 +128,7 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
     left_out: Many[Text] = ()
     task_status: Text = ""
     running: Many[RunningView] = ()
+    reused_tasks: CountOrNone = -1
 
 
 class JobRow(Struct, frozen=True, kw_only=True, array_like=True):
@@ -147,7 +149,10 @@ class JobRow(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class PartRow(Struct, frozen=True, kw_only=True, array_like=True):
-    """One part of a result and its holders. With `attempt` 0 it is empty and not stored."""
+    """One part of a result and its holders. With `attempt` 0 it is empty and not stored.
+
+    `job` is the earlier job that has kept it; "" for the job's own.
+    """
 
     part: UInt
     stage: AnyStage
@@ -155,6 +160,7 @@ class PartRow(Struct, frozen=True, kw_only=True, array_like=True):
     digest: OutputDigest
     size_bytes: UInt
     holders: Addresses
+    job: Hex = ""
 
 
 # -- clients --------------------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from mapreduce.specs.bounds import Hex, JobId, LongText, Stage
-from membership.bounds import Finite, MaybeNode, Most, UInt
+from membership.bounds import Finite, Many, MaybeNode, Most, UInt
 from p2p.messages.roles import Role
 from p2p.messages.wire import Kind
 
@@ -48,6 +48,7 @@ class AskKept(Struct, frozen=True, kw_only=True, array_like=True):
         stage: whose outputs are the result.
         left_s: of the job's time to live.
         record: the number of the sender's final record (`p2p.jobs.result_records`); 0 if it has none.
+        kept_stages: whose outputs are kept like the result.
     """
 
     number: UInt
@@ -55,6 +56,7 @@ class AskKept(Struct, frozen=True, kw_only=True, array_like=True):
     stage: Stage
     left_s: Finite
     record: UInt = 0
+    kept_stages: Many[Stage] = ()
 
 
 class KeptHere(Struct, frozen=True, kw_only=True, array_like=True):
@@ -67,7 +69,7 @@ class KeptHere(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class SendKept(Struct, frozen=True, kw_only=True, array_like=True):
-    """Send this part to that peer, in the background."""
+    """Send this part to that peer, in the background. A part of a kept step lies in another `stage`."""
 
     number: UInt
     job: JobId

@@ -17,7 +17,9 @@ from p2p.messages.stored import Stored
 __all__ = ["MAX_SPEC_BYTES", "are_alike", "pack_spec", "spec_digest", "unpack_spec"]
 
 MAX_SPEC_BYTES = 128 << 20
-SPEC_FORMAT = 3
+SPEC_FORMAT = 4
+PLACEMENT_FORMAT = 3
+"""Of specs without `JobPlan.reuse`: an earlier release would drop kept parts, and miss reused ones."""
 FILES_FORMAT = 2
 """Of specs without `JobPlan.placement`, which an earlier release must neither lead nor run."""
 PLAIN_FORMAT = 1
@@ -36,8 +38,10 @@ def pack_spec(spec: JobSpec) -> bytes:
         MalformedFrame: a value that msgpack cannot carry.
     """
     packed = _specs().pack(spec)
-    if spec.plan.placement:
+    if spec.plan.reuse is not None:
         return packed
+    if spec.plan.placement:
+        return bytes((packed[0], PLACEMENT_FORMAT)) + packed[2:]
     has_files = any(split.files for step in spec.plan.steps for split in (*step.splits, *step.samples))
     return bytes((packed[0], FILES_FORMAT if has_files else PLAIN_FORMAT)) + packed[2:]
 
@@ -59,6 +63,8 @@ def spec_digest(packed: bytes) -> str:
 
 def are_alike(one: JobSpec, other: JobSpec) -> bool:
     """Return whether two specs describe the same job, ignoring whether its inputs were put on the ring."""
+    if one.plan.reuse and other.plan.reuse:  # the later plan reuses what the earlier one has computed
+        other = replace(other, plan=one.plan)
     return _without_places(one) == _without_places(other)
 
 

@@ -168,12 +168,14 @@ class EffectPerformer:
         self.queue.perform(self.worker.on_plan_failed(job, now))
 
     def _fetch_piece(self, job: str, attempt: int, piece: Piece, now: float) -> None:
-        if self.store.find(job, piece.stage, piece.attempt) is not None:
+        if self.store.find(piece.job or job, piece.stage, piece.attempt) is not None:
             self._piece_sought(job, attempt, "", now)
             return
         holders = [node for node in piece.holders if node != self.context.me]
         sought = partial(self._piece_sought, job, attempt)
-        self.arrivals.want(job, piece.stage, piece.attempt, holders, sought, now)
+        self.arrivals.want(
+            piece.job or job, piece.stage, piece.attempt, holders, sought, now, is_kept=bool(piece.job)
+        )
 
     def _piece_sought(self, job: str, attempt: int, reason: str, now: float) -> None:
         """A part that an attempt reads has come, or has not (`reason`)."""

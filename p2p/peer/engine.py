@@ -43,6 +43,7 @@ from p2p.jobs.result_keeper import ResultKeeper
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.files import PutBlock
+from p2p.messages.kept import AskKeptJob
 from p2p.messages.keys import JOB_KEY, LOCK_KEY, nodes_of
 from p2p.messages.own_files import ListOwnFiles
 from p2p.messages.results import AskKept, KeepRecord, TimeIsOver
@@ -72,6 +73,7 @@ Request = (
     | q.CancelJob
     | q.AskLogs
     | ListOwnFiles
+    | AskKeptJob
 )
 OtherMessage = (
     Answer
@@ -197,6 +199,8 @@ class PeerEngine:
                 parts.job_list.ask(request, connection, now)
             case q.CancelJob():
                 parts.watches.cancel(request, client, connection, now)
+            case AskKeptJob():
+                answer(connection, parts.kept.answer(request, now))
             case ListOwnFiles():
                 answer(connection, parts.listings.answer(request, client, now))
             case q.AskLogs(number=number, job=job):

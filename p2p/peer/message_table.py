@@ -8,7 +8,8 @@ restarts of jobs (`p2p.messages.restarts`, `p2p.jobs.restart_votes`), 60–89 le
 (`p2p.messages.leader_worker`), 90–105, 58 and 59 questions about jobs (`p2p.messages.jobs`), 106–119 and
 131–149 about files (`p2p.messages.files`), 120–130 what peers ask each other about jobs
 (`p2p.messages.inquiries`), 150–155 and 190 the copies of results (`p2p.messages.results`), 160–169 traces
-and logs (`p2p.messages.traces`), 210 and 211 a machine's own files (`p2p.messages.own_files`)."""
+and logs (`p2p.messages.traces`), 210 and 211 a machine's own files (`p2p.messages.own_files`), 220 and 221
+kept steps (`p2p.messages.kept`)."""
 
 from __future__ import annotations
 
@@ -25,6 +26,7 @@ from p2p.messages.deliveries import DELIVERY_KINDS
 from p2p.messages.files import FILE_KINDS
 from p2p.messages.inquiries import INQUIRY_KINDS
 from p2p.messages.jobs import QUESTION_KINDS
+from p2p.messages.kept import KEPT_KINDS
 from p2p.messages.leader_worker import JOB_KINDS
 from p2p.messages.own_files import OWN_FILE_KINDS
 from p2p.messages.questions import COMMON_KINDS
@@ -83,6 +85,7 @@ KINDS: tuple[Kind, ...] = (
     *DELIVERY_KINDS,
     *RESULT_KINDS,
     *TRACE_KINDS,
+    *KEPT_KINDS,
     *OWN_FILE_KINDS,
 )
 

@@ -19,6 +19,7 @@ from mapreduce.worker.worker import Worker
 from membership.consensus.config import RegisterConfig
 from membership.swim.swim import Swim
 from membership.view import NodeId
+from p2p.answers.kept import KeptQueries
 from p2p.answers.queries import Gatherings, JobList, ResultQueries
 from p2p.answers.watches import JobWatches
 from p2p.core.arrivals import JobArrivals
@@ -264,6 +265,7 @@ class EngineParts:
             self.traces,
             self.ports,
         ]
+        self.kept = KeptQueries(context, table, store, registers, knowledge, self.lifetimes)
         self.job_list = JobList(context, knowledge, self.gatherings)
         self.queries = ResultQueries(
             context=context,
@@ -333,7 +335,7 @@ class EngineParts:
                 # Should nobody ever tell us of the job, somebody has to be asked what became of it.
                 self.worker.on_stored(job, self.ticked_at, source=sender)
             return ""
-        if stage in (SPEC_STAGE, over.keep_stage):
+        if stage in (SPEC_STAGE, over.keep_stage, *over.kept_stages):
             return ""
         self.outcomes.tell(job, sender, self.ticked_at)
         return "the job is over"

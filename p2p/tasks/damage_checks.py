@@ -129,7 +129,7 @@ def damaged_inputs(store: Store, effect: RunTask) -> Generator[None, None, tuple
     """
     job = effect.setup.job
     if effect.piece is not None:
-        piece = store.find(job, effect.piece.stage, effect.piece.attempt)
+        piece = store.find(effect.piece.job or job, effect.piece.stage, effect.piece.attempt)
         return (effect.piece.part,) if piece and not (yield from _is_whole(store, piece.path)) else ()
     found = {
         task: located

@@ -207,7 +207,9 @@ class TaskOrders:
             )
         piece = effect.piece
         assert piece is not None, "a map task reads a split or a piece"
-        located = self._store.find_own(effect.setup.job, piece.stage, piece.attempt)
+        if not piece.attempt:
+            return Split(path=os.devnull, name=piece.name, end=0)
+        located = self._store.find_own(piece.job or effect.setup.job, piece.stage, piece.attempt)
         if located is None:
             raise CannotBegin(INPUT_GONE, f"{piece.name} is not here")
         return Split(

@@ -44,6 +44,7 @@ class _Wanted:
     sought: list[Sought]
     asked: NodeId | None = None
     next_at: float = 0.0
+    is_kept: bool = False
 
 
 class Fetches:
@@ -54,9 +55,20 @@ class Fetches:
         self._number = 0
 
     def want(
-        self, job: str, stage: int, attempt: int, holders: Sequence[NodeId], sought: Sought, now: float
+        self,
+        job: str,
+        stage: int,
+        attempt: int,
+        holders: Sequence[NodeId],
+        sought: Sought,
+        now: float,
+        *,
+        is_kept: bool = False,
     ) -> None:
-        """Start a fetch whose `FetchEnded` will carry `sought`. Requests for one output share a fetch."""
+        """Start a fetch whose `FetchEnded` will carry `sought`. Requests for one output share a fetch.
+
+        With `is_kept` a later job reads the output, so the end of its own job does not cancel the fetch.
+        """
         for wanted in self._wanted.values():
             if (wanted.job, wanted.stage, wanted.attempt) == (job, stage, attempt):
                 wanted.sought.append(sought)
@@ -64,7 +76,7 @@ class Fetches:
                 return
         self._number += 1
         self._wanted[self._number] = _Wanted(
-            job, stage, attempt, list(holders) * ROUNDS, [sought], next_at=now
+            job, stage, attempt, list(holders) * ROUNDS, [sought], next_at=now, is_kept=is_kept
         )
 
     def comes(self, job: str, stage: int, attempts: Sequence[int], now: float) -> None:
@@ -119,7 +131,7 @@ class Fetches:
 
     def drop_job(self, job: str) -> None:
         """Cancel a job's fetches without events."""
-        self._wanted = {number: one for number, one in self._wanted.items() if one.job != job}
+        self._wanted = {number: one for number, one in self._wanted.items() if one.job != job or one.is_kept}
 
     def next_deadline(self) -> float:
         """When to be ticked again."""

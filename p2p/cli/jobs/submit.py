@@ -12,6 +12,7 @@ import contextlib
 import os
 import time
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -77,7 +78,12 @@ def _submit(job_argument: str, inputs: tuple[str, ...], **given: Any) -> int:
     with loading_a_job(), variables_set(options["env"]):
         job, options["code"], options["params"] = finding.load(job_argument, given["param"])
     require_inputs(job, inputs)
-    return run_on_swarm(job, inputs, options, following, label=job_argument, detach=given["detach"])
+    run = partial(run_on_swarm, job, inputs, options, following, label=job_argument, detach=given["detach"])
+    if not (job.keeps or options["keep"]):
+        return run()
+    from p2p.client.delivery import again_if_lost, print_message
+
+    return again_if_lost(run, inputs, options, print_message)
 
 
 def follow_options(given: Mapping[str, Any], reads: Sequence[str]) -> FollowOptions:
@@ -150,7 +156,7 @@ def run_on_swarm(
                     job,
                     bundle(code),
                     inputs,
-                    options,
+                    {**options, "code": code},
                     stdin_path=stdin_copy,
                     on_move=lambda moved: reporter.message(str(moved)),
                     tell=progress.message,

@@ -1,0 +1,58 @@
+"""Tells a client what this peer has of a job with kept steps, and keeps or removes the job as it asks."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import islice
+
+from mapreduce.specs.spec import MAX_TTL_S
+from p2p.core.context import Context
+from p2p.core.registers import JobRegisters
+from p2p.core.table import JobTable
+from p2p.jobs.knowledge import JobKnowledge
+from p2p.jobs.leases import LEASE_STAGE
+from p2p.jobs.lifetimes import JobLifetimes
+from p2p.messages.kept import ATTEMPT_BYTES, AskKeptJob, KeptJobIs
+from p2p.messages.keys import JOB_KEY
+from p2p.messages.leader_worker import pack_record
+from p2p.storage.store import Store
+
+__all__ = ["KeptQueries"]
+
+MAX_ATTEMPTS = 50_000  # more winners than fit into a record; with the record they fit into a frame
+
+
+@dataclass(frozen=True, slots=True)
+class KeptQueries:
+    """The peer's side of `p2p.client.kept`."""
+
+    context: Context
+    table: JobTable
+    store: Store
+    registers: JobRegisters
+    knowledge: JobKnowledge
+    lifetimes: JobLifetimes
+
+    def answer(self, ask: AskKeptJob, now: float) -> KeptJobIs:
+        """Answer from what is here, without asking any other peer."""
+        job, plan, me = ask.job, self.table.plan(ask.job), self.context.me
+        if plan is not None and plan.reuse is None:
+            return KeptJobIs(number=ask.number, node=me)
+        if ask.removes:
+            self.lifetimes.remove_soon(job, now)
+        elif ask.keep_s > 0 and any(self.store.held(job)):
+            self.lifetimes.lease(job, min(ask.keep_s, MAX_TTL_S), now)
+        if self.lifetimes.is_being_removed(job):
+            return KeptJobIs(number=ask.number, node=me)
+        parts = (
+            one for stage, one in self.store.held(job) if 0 <= stage < LEASE_STAGE and not one.partitions
+        )
+        attempts = islice((attempt for covers in parts for attempt in covers.attempts), MAX_ATTEMPTS)
+        chosen, vote = self.knowledge.chosen(job), self.registers.acceptor.get(JOB_KEY + job)
+        return KeptJobIs(
+            number=ask.number,
+            node=me,
+            attempts=b"".join(attempt.to_bytes(ATTEMPT_BYTES, "little") for attempt in attempts),
+            record=pack_record(chosen) if chosen else vote.record.payload if vote else b"",
+            idle_s=self.lifetimes.leases.idle_s(job, self.context.clock.at(now)),
+        )

@@ -1,0 +1,93 @@
+"""The command that lists and removes kept steps, on this machine and on a swarm."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import TYPE_CHECKING, Any
+
+import click
+from click.core import ParameterSource
+
+from mapreduce.cli.console import Command
+from mapreduce.errors import UsageError
+from mapreduce.plan import DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S
+from p2p.cli.options import (
+    DEFAULT_ADDRESS,
+    key_source,
+    peer_options,
+    print_json,
+    print_table,
+    split_addresses,
+)
+
+if TYPE_CHECKING:
+    from p2p.client.kept import SwarmStore
+
+__all__ = ["kept"]
+
+
+@click.command(cls=Command, short_help="List or remove kept steps.")
+@click.option("--remove", metavar="NAME", multiple=True, help="Remove what is kept under this name.")
+@click.option("--local", is_flag=True, help="Only what is kept on this machine; ask no peer.")
+@click.option("--keep-in", default=DEFAULT_KEEP_IN, show_default=True, metavar="DIR", help="As for 'run'.")
+@peer_options
+def kept(remove: tuple[str, ...], local: bool, keep_in: str, format: str, **given: Any) -> None:
+    """List the names under which --keep and Dataset.keep have stored tasks, or remove some.
+
+    With --peer it looks at that swarm. Without it, at this directory's .ringreduce, and at the swarm of
+    RINGREDUCE_PEER or of 'ringreduce up' if there is one.
+    """
+    from mapreduce.kept.directory import KeptDirectory
+    from mapreduce.system.plain_text import size_text
+    from mapreduce.system.spelling import closest
+    from p2p.cli.jobs.status import seconds_text
+    from p2p.errors import PeerError
+
+    source = click.get_current_context().get_parameter_source("peer")
+    is_swarm_only = source is ParameterSource.COMMANDLINE
+    if local and is_swarm_only:
+        raise UsageError("--local and --peer exclude each other")
+    stores: dict[str, KeptDirectory | SwarmStore] = {}
+    if not is_swarm_only:
+        stores[keep_in] = KeptDirectory(keep_in, DEFAULT_KEEP_TTL_S)
+    with contextlib.ExitStack() as stack:
+        if not local and (source is not ParameterSource.DEFAULT or given["peer"] != DEFAULT_ADDRESS):
+            try:
+                stores["swarm"] = _swarm(given, stack)
+            except PeerError as error:
+                if is_swarm_only:
+                    raise
+                click.echo(f"warning: only this machine is looked at: {error}", err=True)
+        for name in remove:
+            places = [where for where, store in stores.items() if store.remove(name)]
+            if not places:
+                known = [row.name for store in stores.values() for row in store.names()]
+                raise UsageError(f"nothing is kept under {name!r}{closest(name, known)}")
+            click.echo(f"removed {name} from {' and '.join(places)}", err=True)
+        if remove:
+            return
+        rows = [(where, row) for where, store in stores.items() for row in store.names()]
+    if format == "json":
+        print_json([{**row._asdict(), "where": where} for where, row in rows])
+        return
+    table = [
+        {
+            "name": row.name,
+            "tasks": f"{row.tasks:,}",
+            "size": size_text(row.size_bytes),
+            "unused": seconds_text(max(0.0, time.time() - row.used_at_s)),
+            "where": where,
+        }
+        for where, row in rows
+    ]
+    print_table(table, ("name", "tasks", "size", "unused", "where"))
+
+
+def _swarm(given: dict[str, Any], stack: contextlib.ExitStack) -> SwarmStore:
+    from p2p.client.kept import KeptClient, SwarmStore
+
+    keys = key_source(given["keys"], given["cluster"], given["token"]).load().keys
+    client = stack.enter_context(KeptClient(keys, split_addresses(given["peer"]), timeout_s=given["timeout"]))
+    client.look_around()
+    return SwarmStore(client, DEFAULT_KEEP_TTL_S)

@@ -1,0 +1,424 @@
+"""Kept steps on a swarm: finds the parts that earlier jobs have kept, and keeps or removes those jobs.
+
+Theory
+------
+A kept part stays where its job has put it, and is replicated like a result (`p2p.jobs.result_keeper`), also
+if the job fails or is cancelled. Peers know nothing of names and keys. For each named step that a job
+computes, the client puts one small *index* on the ring, `.inputs/kept/NAME/GROUP/JOB.STAGE`, as soon as the
+job exists. So tasks that are committed after the client has died are found too, and no two programs write one
+file.
+
+A lookup lists the step's group, and asks every peer about the jobs that have a wanted key:
+
+===================================================  =====================================================
+what the client learns                               the task
+===================================================  =====================================================
+a record has its winner, and a peer holds the part   is reused, and its job's lease is extended
+a winner that no peer holds, or no winner            runs
+a record of another spec than the index names        runs: somebody else has used the job's id
+===================================================  =====================================================
+
+The record need not be chosen or final. Any winner is the output of one whole attempt of that task, and that
+is all that reuse relies on. An index or a peer that is missed costs time only.
+
+A part that is lost while a job reads it fails that job with `KeptLost`. Submitted again, it is not found.
+
+Asks peers.
+"""
+
+from __future__ import annotations
+
+import io
+import threading
+import time
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+import msgspec
+
+from mapreduce.errors import JobDefinitionError
+from mapreduce.kept.directory import KeptName
+from mapreduce.kept.planning import FORMAT, Note, Part, PlannedStep
+from mapreduce.protocol.record import JobRecord, JobStatus
+from mapreduce.protocol.tallies import PARTS, TASKS, Tally, summed
+from mapreduce.specs.spec import MAX_TTL_S
+from membership.features import LEVELS, level_of
+from membership.view import NodeId
+from p2p.client.files import FileClient, FileExists, FileLost, FileUnknown
+from p2p.client.many_files import remove_all
+from p2p.errors import NoPeerReached, PeerError
+from p2p.files.catalogue import INPUTS
+from p2p.messages.files import FileRow
+from p2p.messages.jobs import PartRow
+from p2p.messages.kept import ATTEMPT_BYTES, AskKeptJob, KeptJobIs
+from p2p.messages.leader_worker import unpack_record
+from p2p.messages.questions import AskMembers, MembersAre
+
+__all__ = ["TEMPORARY_S", "Index", "KeptClient", "Place", "StepStages", "SwarmStore", "parts_in", "tally_in"]
+
+INDEXES = f"{INPUTS}kept-{FORMAT}/"
+TEMPORARY_S = 86400.0
+"""So long a step without a name stays unused, in case its session is killed."""
+JOBS_AT_A_TIME = 16
+FINAL_RECORD_LIMIT_S = 30.0
+TRIM_EVERY_S = 10.0
+
+
+class Place(NamedTuple):
+    """Where a kept part lies; with `attempt` 0 it is empty, and is not stored."""
+
+    job: str
+    stage: int
+    attempt: int
+    holders: tuple[NodeId, ...]
+
+
+class StepStages(msgspec.Struct, frozen=True, array_like=True):
+    """How to find a step's tally: what was reused, and the stages of the job that add to it.
+
+    Attributes:
+        uncounted: the stage whose tasks only pass pairs on; -1 if it has none.
+    """
+
+    key: str
+    reused: Mapping[str, int]
+    stages: tuple[int, ...] = ()
+    uncounted: int = -1
+
+
+class Index(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
+    """What one job computes of one named step.
+
+    Attributes:
+        stage: the one that writes its parts.
+        task_keys: by task, "" for those that the job does not run; None if the keys are the tasks' numbers.
+        lineage: the steps before it and, last, the step itself.
+    """
+
+    spec_digest: str
+    stage: int
+    task_keys: tuple[str, ...] | None
+    lineage: tuple[StepStages, ...]
+
+
+@dataclass(slots=True)
+class _Job:
+    """What the peers have answered about a job."""
+
+    record: JobRecord | None = None
+    holders: dict[int, list[NodeId]] = field(default_factory=dict)
+    idle_s: float = -1.0
+
+    def take(self, answer: KeptJobIs) -> None:
+        for at in range(0, len(answer.attempts), ATTEMPT_BYTES):
+            attempt = int.from_bytes(answer.attempts[at : at + ATTEMPT_BYTES], "little")
+            self.holders.setdefault(attempt, []).append(answer.node)
+        records = [self.record, unpack_record(answer.record) if answer.record else None]
+        self.record = max(filter(None, records), key=lambda one: (one.ballot, one.applied), default=None)
+        self.idle_s = min((one for one in (self.idle_s, answer.idle_s) if one >= 0), default=-1.0)
+
+
+class KeptClient(FileClient):
+    """Asks all peers about jobs; see `Client` for its arguments.
+
+    Attributes:
+        members: {peer: address} as of the last question.
+        has_heard_all: every one of them answered it.
+    """
+
+    topics = frozenset({"jobs", "files", "kept"})
+    members: Mapping[NodeId, str] = {}
+    has_heard_all = True
+
+    def look_around(self) -> None:
+        """Learn the peers.
+
+        Raises:
+            JobDefinitionError: one of them runs a release that would drop kept parts.
+        """
+        answer = self.ask(AskMembers(number=0), MembersAre)
+        self._learn_all(answer)
+        present = [member for member in answer.members if member.status.in_ring]
+        if earlier := [member.id for member in present if level_of(member) < LEVELS["kept"]]:
+            raise JobDefinitionError(
+                f"steps cannot be kept while {', '.join(earlier)} runs an earlier release: upgrade or stop it"
+            )
+        self.members = {member.id: member.address for member in present}
+
+    def ask_all(self, jobs: Collection[str], **what: Any) -> dict[str, _Job]:
+        """Ask every peer about some jobs; `what` are fields of `AskKeptJob`."""
+        found = {job: _Job() for job in jobs}
+        if found:
+            self.look_around()
+        asked, self._failed = dict(self.members), {}
+        for start in range(0, len(found), JOBS_AT_A_TIME):
+            waiting: dict[tuple[int, NodeId], str] = {}
+            for job in list(found)[start : start + JOBS_AT_A_TIME]:
+                question = self._numbered(AskKeptJob(number=0, job=job, **what))
+                for node, address in asked.items():
+                    self._send(address, question)
+                    waiting[question.number, node] = job
+            heard_at = time.monotonic()
+            while any(asked[node] not in self._failed for _, node in waiting):
+                if (left_s := heard_at + self._timeout_s - time.monotonic()) <= 0:
+                    break
+                for one in self._arrived(left_s):
+                    if isinstance(one, KeptJobIs) and (about := waiting.pop((one.number, one.node), None)):
+                        found[about].take(one)
+                        heard_at = time.monotonic()
+            for node in {node for _, node in waiting}:
+                del asked[node]
+        self.has_heard_all = len(asked) == len(self.members)
+        return found
+
+
+def parts_in(
+    job: str, record: JobRecord, stage: int, holders: Mapping[int, Sequence[NodeId]]
+) -> dict[int, Part]:
+    """Return, by task, the parts that a job has computed in a stage; those that are lost have no holders."""
+    opened = record.stages[stage] if stage < len(record.stages) else None
+    found = {}
+    for task, winner in enumerate(opened.winners if opened and opened.tallies else ()):
+        if winner is not None and winner.attempt and opened and opened.tallies:
+            attempt = 0 if winner.is_empty else winner.attempt
+            place = Place(job, stage, attempt, tuple(holders.get(attempt, ())))
+            tally = opened.tallies.of_task(task)
+            found[task] = Part(winner.digest, winner.size_bytes, winner.records, winner.cuts, tally, place)
+    return found
+
+
+def tally_in(record: JobRecord, step: StepStages) -> Tally | None:
+    """Return what a job has counted for a step, without what it has reused; None until that is complete."""
+    if not all(stage < len(record.stages) and record.stages[stage].is_complete for stage in step.stages):
+        return None
+    return summed(
+        {name: count for name, count in tallies.total.items() if name != TASKS or stage != step.uncounted}
+        for stage in step.stages
+        if (tallies := record.stages[stage].tallies) is not None
+    )
+
+
+def _is_held(place: Place) -> bool:
+    return bool(place.holders) or not place.attempt
+
+
+def _job_of(row: FileRow) -> str:
+    return row.name.rpartition("/")[2].partition(".")[0]
+
+
+def _name_of(row: FileRow) -> str:
+    return row.name.removeprefix(INDEXES).partition("/")[0]
+
+
+class SwarmStore:
+    """A swarm as a `mapreduce.kept.planning.Store`.
+
+    Args:
+        client: is closed with it.
+        ttl_s: how long named steps stay after their last use.
+
+    Attributes:
+        temporary: the jobs that keep nothing under a name, and how many of their steps are still needed.
+        used: the jobs that the session has reused or submitted.
+    """
+
+    is_remote = True
+
+    def __init__(self, client: KeptClient, ttl_s: float) -> None:
+        self.client = client
+        self.ttl_s = min(ttl_s, MAX_TTL_S)
+        self.lock = threading.RLock()  # a client serves one thread at a time
+        self.temporary: dict[str, int] = {}
+        self.used: set[str] = set()
+        self._trim_at = 0.0
+        self._indexes: dict[str, Index | None] = {}  # by the id of their file
+
+    def find(self, step: PlannedStep) -> tuple[Mapping[str, Part], Note | None]:
+        """See `mapreduce.kept.planning.Store`."""
+        wanted = None if step.task_keys is None else frozenset(step.task_keys)
+        found: dict[str, Part] = {}
+        note: Note | None = None
+        with self.lock:
+            rows = self.client.files(f"{INDEXES}{step.kept_as}/{step.group}/")
+            indexes = [
+                (_job_of(row), index)
+                for row in rows
+                if (index := self._index(row)) is not None
+                and (
+                    wanted is None or index.lineage[-1].key == step.key or wanted & {*(index.task_keys or ())}
+                )
+            ]
+            jobs = self.client.ask_all({job for job, _ in indexes}, keep_s=self.ttl_s)
+        for job, index in indexes:
+            record = jobs[job].record
+            if record is None or record.spec_digest != index.spec_digest:
+                continue
+            self.used.add(job)
+            for task, part in parts_in(job, record, index.stage, jobs[job].holders).items():
+                if _is_held(part.place):
+                    found.setdefault(str(task) if index.task_keys is None else index.task_keys[task], part)
+            if index.lineage[-1].key == step.key:
+                note = note or _note_in(record, index)
+        return found, note
+
+    def _index(self, row: FileRow) -> Index | None:
+        if row.file not in self._indexes:
+            chunks: list[bytes] = []
+            try:
+                self.client.get(self.client.file(row.name), chunks.append)
+                self._indexes[row.file] = msgspec.msgpack.decode(b"".join(chunks), type=Index)
+            except (FileUnknown, FileLost, msgspec.DecodeError):
+                return None
+        return self._indexes[row.file]
+
+    def present(self, parts: Sequence[Part]) -> Sequence[Part] | None:
+        """See `mapreduce.kept.planning.Store`."""
+        asked = {part.place.job for part in parts if part.place.attempt}
+        with self.lock:
+            jobs = self.client.ask_all(
+                asked, keep_s=TEMPORARY_S if asked <= self.temporary.keys() else self.ttl_s
+            )
+        places = [
+            one._replace(holders=tuple(jobs[one.job].holders.get(one.attempt, ()))) if one.attempt else one
+            for one in (part.place for part in parts)
+        ]
+        if not all(map(_is_held, places)):
+            return None
+        return [part._replace(place=place) for part, place in zip(parts, places, strict=True)]
+
+    def copy(self, part: Part, path: str) -> None:
+        """See `mapreduce.kept.planning.Store`."""
+        job, stage, attempt, holders = part.place
+        with self.lock, open(path, "wb") as file:
+            members = self.client.members
+            addresses = tuple(
+                members[node] for node in dict.fromkeys((*holders, *members)) if node in members
+            )
+            row = PartRow(
+                part=0,
+                stage=stage,
+                attempt=attempt,
+                digest=part.digest,
+                size_bytes=part.size_bytes,
+                holders=addresses,
+            )
+            self.client.write_part(job, row, file.write, lambda: file.truncate(file.seek(0)))
+
+    def release(self, parts: Sequence[Part]) -> None:
+        """See `mapreduce.kept.planning.Store`."""
+        with self.lock:
+            for job in {part.place.job for part in parts} & self.temporary.keys():
+                self.temporary[job] -= 1
+                if not self.temporary[job]:
+                    del self.temporary[job]
+                    self._remove_jobs([job])
+
+    def close(self) -> None:
+        """See `mapreduce.kept.planning.Store`."""
+        with self.lock, self.client:
+            self._remove_jobs(self.temporary)
+
+    def _remove_jobs(self, jobs: Collection[str]) -> None:
+        with suppress(PeerError, JobDefinitionError):  # then they end with their time to live
+            self.client.ask_all(jobs, removes=True)
+
+    # ---- for a submission ----------------------------------------------------------------------------------
+
+    def add_index(self, step: PlannedStep, job: str, index: Index, replicas: int) -> None:
+        """Let later runs find what a job computes of a step."""
+        name = f"{INDEXES}{step.kept_as}/{step.group}/{job}.{index.stage}"
+        with self.lock, suppress(FileExists):  # the job was submitted before, under its id
+            self.used.add(job)
+            self.client.put(io.BytesIO(msgspec.msgpack.encode(index)), name, replicas=replicas)
+
+    def committed(self, job: str) -> tuple[JobRecord, Mapping[int, Sequence[NodeId]]]:
+        """Return the final record of a job that has succeeded, and the holders of its parts by attempt."""
+        deadline = time.monotonic() + FINAL_RECORD_LIMIT_S
+        while time.monotonic() < deadline:
+            with self.lock:
+                found = self.client.ask_all([job])[job]
+            if found.record is not None and found.record.status is JobStatus.COMMITTED:
+                return found.record, found.holders
+            time.sleep(0.1)
+        raise NoPeerReached(f"job {job[:12]} has ended, but no peer has its record")
+
+    # ---- listing and removing ------------------------------------------------------------------------------
+
+    def _listed(self) -> list[tuple[FileRow, KeptName]]:
+        """Return each index with what it stands for, and remove those whose jobs have expired."""
+        rows, now_s = self.client.files(INDEXES), time.time()
+        jobs = self.client.ask_all({_job_of(row) for row in rows})
+        listed, expired = [], []
+        for row in rows:
+            job = jobs[_job_of(row)]
+            if job.record is None:
+                expired += [row.name] * self.client.has_heard_all
+                continue
+            parts = parts_in(_job_of(row), job.record, int(row.name.rpartition(".")[2]), job.holders).values()
+            sizes = [part.size_bytes for part in parts if _is_held(part.place)]
+            used_at_s = now_s - (job.idle_s if job.idle_s >= 0 else max(0.0, row.age_s))
+            listed.append((row, KeptName(_name_of(row), len(sizes), sum(sizes), used_at_s)))
+        if expired:
+            remove_all(self.client, expired)
+        return listed
+
+    def names(self) -> list[KeptName]:
+        """Return what is kept, by name."""
+        by_name: dict[str, list[KeptName]] = {}
+        for _, one in self._listed():
+            by_name.setdefault(one.name, []).append(one)
+        return [
+            KeptName(
+                name,
+                sum(one.tasks for one in some),
+                sum(one.size_bytes for one in some),
+                max(one.used_at_s for one in some),
+            )
+            for name, some in by_name.items()
+        ]
+
+    def remove(self, name: str) -> bool:
+        """Remove all of a name; return False if there is none."""
+        rows = self.client.files(INDEXES)
+        return self._remove_indexes(rows, [row for row in rows if _name_of(row) == name])
+
+    def is_due_for_trim(self) -> bool:
+        """Whether enough time has passed: `trim` asks about every kept job, and a loop has many rounds."""
+        return time.monotonic() >= self._trim_at
+
+    def trim(self, max_bytes: int) -> int:
+        """Remove the jobs unused for longest beyond a size, but not the session's; return their bytes."""
+        with self.lock:
+            self._trim_at = time.monotonic() + TRIM_EVERY_S
+            listed = sorted(self._listed(), key=lambda one: one[1].used_at_s)
+            excess_bytes = sum(one.size_bytes for _, one in listed) - max_bytes
+            jobs: set[str] = set()
+            for job in dict.fromkeys(_job_of(row) for row, _ in listed):
+                if excess_bytes > 0 and job not in self.used:
+                    jobs.add(job)
+                    excess_bytes -= sum(one.size_bytes for row, one in listed if _job_of(row) == job)
+            self._remove_indexes(
+                [row for row, _ in listed], [row for row, _ in listed if _job_of(row) in jobs]
+            )
+        return sum(one.size_bytes for row, one in listed if _job_of(row) in jobs)
+
+    def _remove_indexes(self, every: Iterable[FileRow], gone: Sequence[FileRow]) -> bool:
+        """Remove indexes, and the jobs that no other names."""
+        if gone:
+            names = {row.name for row in gone}
+            remove_all(self.client, sorted(names))
+            staying = {_job_of(row) for row in every if row.name not in names}
+            self._remove_jobs({_job_of(row) for row in gone} - staying)
+        return bool(gone)
+
+
+def _note_in(record: JobRecord, index: Index) -> Note | None:
+    note: dict[str, Tally] = {}
+    for step in index.lineage:
+        if (tally := tally_in(record, step)) is None:
+            return None
+        note[step.key] = summed((step.reused, tally))
+    key = index.lineage[-1].key
+    return note | {key: {**note[key], PARTS: record.stages[index.stage].tasks}}

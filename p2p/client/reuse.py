@@ -1,0 +1,244 @@
+"""The submission of a job that keeps or reads steps: leaves out of its plan what need not run.
+
+The job's code travels whole. Its plan has only the steps that are needed, and names the kept parts that stand
+for their tasks (`mapreduce.protocol.stages`). Inputs of such tasks are neither checked nor uploaded.
+
+Asks peers.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+
+from mapreduce.errors import EnvironmentFailed
+from mapreduce.inputs.planning import Source
+from mapreduce.job import Job
+from mapreduce.kept.planning import Part, PlannedStep, ReusePlan, lineage
+from mapreduce.kept.steps import KeptJob
+from mapreduce.plan import Split
+from mapreduce.protocol.record import JobStatus, StageKind
+from mapreduce.protocol.stages import StageGraph
+from mapreduce.protocol.tallies import BAD_RECORDS, PARTS, summed
+from mapreduce.specs.options import SubmitOptions, with_defaults
+from mapreduce.specs.spec import InputSplit, JobPlan, JobSpec, KeptPart, Reuse, StepPlan
+from mapreduce.system.plain_text import size_text
+from p2p.client.connection import Client
+from p2p.client.jobs import JobHandle
+from p2p.client.kept import TEMPORARY_S, Index, KeptClient, StepStages, SwarmStore, parts_in, tally_in
+from p2p.errors import PeerError
+from p2p.messages.jobs import JobView
+
+__all__ = ["SwarmReuse"]
+
+MAX_HOLDERS = 8
+
+
+class SwarmReuse:
+    """Call `plan`, then `applied` to each spec, then `submitted`.
+
+    Args:
+        client: of the swarm.
+        job, inputs: as they are submitted.
+        options: with the job's packed `code`.
+        ring_identity: returns what identifies a side file on the ring.
+        tell: takes a line for people.
+    """
+
+    planned: ReusePlan
+    _plan: JobPlan
+
+    def __init__(
+        self,
+        client: Client,
+        job: Job,
+        inputs: Sequence[str],
+        options: SubmitOptions,
+        ring_identity: Callable[[str], str],
+        tell: Callable[[str], Any],
+    ) -> None:
+        self._options, self._tell = with_defaults(options), tell
+        code = options["code"] and options["code"].with_variables(options["env"])
+        self._kept = KeptJob(job, code, inputs, self._options, ring_identity)
+        session = self._kept.session
+        if "swarm" not in session.stores:
+            session.stores["swarm"] = SwarmStore(KeptClient(client.keys, client.addresses), session.ttl_s)
+        store = session.stores["swarm"]
+        assert isinstance(store, SwarmStore)
+        self._store = store
+
+    def plan(self, spec: JobSpec, sources: Sequence[Source], *, runs: bool = True) -> None:
+        """Look up what can be reused, given the spec of the whole job."""
+        with self._store.lock:
+            self._store.client.look_around()
+        if runs:
+            self._kept.restore(self._store)
+        splits = {step.name: list(map(_split_of, step.splits)) for step in spec.plan.steps}
+        self.planned = self._kept.plan(sources, self._store, spec.plan.out_format, splits.__getitem__)
+        for reason in self.planned.reasons():
+            self._tell(f"warning: {reason}")
+
+    def needed(self, sources: Sequence[Source]) -> list[Source]:
+        """Return the inputs that some task reads."""
+        names = {
+            file.name
+            for name, step in self.planned.steps.items()
+            for task, split in enumerate(() if step.is_whole else step.splits)
+            if not (self.planned.job.steps[name].map_only and task in step.parts)
+            for file in split.files or (split,)
+        }
+        return [source for source in sources if source.name in names]
+
+    def applied(self, spec: JobSpec) -> JobSpec:
+        """Return the spec of the whole job without what is reused."""
+        plan, whole = self.planned, spec.plan
+        places = {name: index for index, name in enumerate(plan.steps)}
+        steps = [
+            self._step(step, tuple(places.get(whole.steps[before].name, 0) for before in step.after))
+            for step in whole.steps
+            if step.name in places
+        ]
+        last = plan.steps[steps[-1].name]
+        tally = summed(plan.reused.values())
+        tally.pop(PARTS, None)
+        reuse = Reuse(
+            tally=tally,
+            has_names=plan.has_names,
+            input_bytes=sum(split.size_bytes for step in plan.every.values() for split in step.splits),
+            output_bytes=sum(part.size_bytes for part in last.parts.values()),
+            output_records=sum(part.records for part in last.parts.values()),
+        )
+        lasts_s = [self._store.ttl_s if one.kept_as else TEMPORARY_S for one in self._computed_steps()]
+        self._plan = replace(
+            whole,
+            steps=tuple(steps),
+            reuse=reuse,
+            out_format=last.out_format,
+            ttl_s=max([whole.ttl_s, *lasts_s]),
+        )
+        return replace(spec, plan=self._plan)
+
+    def _step(self, step: StepPlan, after: tuple[int, ...]) -> StepPlan:
+        planned = self.planned.steps[step.name]
+        reused = tuple(_kept_part(task, part) for task, part in planned.parts.items())
+        if planned.is_whole:
+            return StepPlan(name=step.name, map_only=True, reused=reused)
+        if [_range_of(one) for one in step.splits] != [_range_of(one) for one in planned.splits]:
+            raise EnvironmentFailed(f"the input of step {step.name!r} has changed; submit the job again")
+        splits = tuple(
+            InputSplit(path="", name="", key="") if step.map_only and task in planned.parts else split
+            for task, split in enumerate(step.splits)
+        )
+        return replace(
+            step,
+            after=after,
+            splits=splits,
+            partitions=planned.partitions or step.partitions,
+            keep=planned.keep is not None,
+            reused=reused,
+            out_format=planned.out_format,
+            reads_whole_parts=planned.reads_whole_parts,
+            regroups=bool(planned.partitions),
+        )
+
+    def _computed_steps(self) -> list[PlannedStep]:
+        return [step for step in self.planned.steps.values() if step.keep is not None and not step.is_whole]
+
+    def _stages(self) -> dict[str, StepStages]:
+        """Say for each step which stages of the job count for it; the last of them writes its parts."""
+        found = {}
+        graph, names = StageGraph(self._plan), [step.name for step in self._plan.steps]
+        for name, step in self.planned.every.items():
+            runs = name in names and not step.is_whole
+            stages = [one for one in graph.stages if runs and names[one.step] == name]
+            uncounted = [one.index for one in stages if step.partitions and one.kind is StageKind.MAP]
+            reused = {key: count for key, count in self.planned.reused.get(name, {}).items() if key != PARTS}
+            found[name] = StepStages(step.key, reused, tuple(one.index for one in stages), *uncounted)
+        return found
+
+    def submitted(self, handle: JobHandle, spec_digest: str) -> None:
+        """The job exists: let later runs find its parts, and have the handle report its end."""
+        plan, stages = self.planned, self._stages()
+        handle.reuse_reasons, handle.at_end = plan.reasons(), partial(self._ended, handle.id)
+        named = [step for step in self._computed_steps() if step.kept_as]
+        if not (named or self._kept.is_alone) and self._computed_steps():
+            self._store.temporary[handle.id] = len(self._computed_steps())
+        if named and (path := plan.changed_file()):
+            self._tell(
+                f"warning: {os.path.basename(path)} has just changed, so this job's tasks are not kept"
+            )
+            return
+        try:
+            for step in named:
+                keys = step.task_keys
+                index = Index(
+                    spec_digest=spec_digest,
+                    stage=stages[step.name].stages[-1],
+                    task_keys=None
+                    if keys is None
+                    else tuple("" if task in step.parts else key for task, key in enumerate(keys)),
+                    lineage=tuple(stages[name] for name in _up_to(plan.job, step.name)),
+                )
+                self._store.add_index(step, handle.id, index, self._plan.replicas)
+        except PeerError as error:
+            self._tell(f"warning: this job's tasks cannot be reused later: {error}")
+        if named and self._kept.is_alone:
+            self._trim()  # nobody may follow the job to its end
+
+    def _ended(self, job: str, view: JobView) -> None:
+        plan, stages = self.planned, self._stages()
+        wanted = [step for step in plan.steps.values() if step.keep is not None and step.keep.id]
+        if view.state is JobStatus.COMMITTED and wanted and not self._kept.is_alone:
+            record, holders = self._store.committed(job)
+            computed = {name: tally_in(record, step) or {} for name, step in stages.items()}
+            for step in wanted:
+                own = {} if step.is_whole else parts_in(job, record, stages[step.name].stages[-1], holders)
+                parts = [part for _, part in sorted((step.parts | own).items())]
+                self._kept.completed(plan, step.name, parts, computed, self._store)
+        has_grown = any(step.kept_as for step in self._computed_steps())
+        if has_grown and (self._kept.is_alone or self._store.is_due_for_trim()):
+            self._trim()
+        if self._kept.is_alone:
+            self._kept.session.close()
+
+    def _trim(self) -> None:
+        with suppress(PeerError):  # the next job tries again
+            if removed := self._store.trim(self._options["keep_bytes"]):
+                self._tell(
+                    f"warning: kept steps take more than {size_text(self._options['keep_bytes'])} "
+                    f"(--keep-size): removed the {size_text(removed)} that were used longest ago"
+                )
+
+
+def _up_to(job: Job, name: str) -> list[str]:
+    return sorted(lineage(job, [name]), key=name.__eq__)
+
+
+def _split_of(split: InputSplit) -> Split:
+    """Only names and ranges go into keys."""
+    files = tuple(Split(file.path, file.name, end=file.end) for file in split.files)
+    return Split(split.path, split.name, split.start, split.end, split.size_bytes, files)
+
+
+def _range_of(split: Split | InputSplit) -> tuple[Any, ...]:
+    return split.name, split.start, split.end, len(split.files)
+
+
+def _kept_part(task: int, part: Part) -> KeptPart:
+    job, stage, attempt, holders = part.place
+    return KeptPart(
+        task=task,
+        job=job,
+        stage=stage,
+        attempt=attempt,
+        digest=part.digest,
+        size_bytes=part.size_bytes if attempt else 0,
+        cuts=part.cuts,
+        bad_records=part.tally.get(BAD_RECORDS, 0),
+        holders=holders[:MAX_HOLDERS],
+    )

@@ -1,0 +1,46 @@
+"""What a client asks each peer about a job whose kept steps it wants to reuse; see `p2p.client.kept`."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from mapreduce.specs.bounds import JobId
+from membership.bounds import Finite, MemberId, UInt
+from p2p.bounds import Chunk
+from p2p.messages.roles import Role
+from p2p.messages.wire import Kind
+
+__all__ = ["ATTEMPT_BYTES", "KEPT_KINDS", "AskKeptJob", "KeptJobIs"]
+
+ATTEMPT_BYTES = 8
+
+
+class AskKeptJob(Struct, frozen=True, kw_only=True, array_like=True):
+    """What do you have of this job? Keep it for at least `keep_s` from now, or remove it if it has ended."""
+
+    number: UInt
+    job: JobId
+    keep_s: Finite = 0.0
+    removes: bool = False
+
+
+class KeptJobIs(Struct, frozen=True, kw_only=True, array_like=True):
+    """What one peer has of a job.
+
+    Attributes:
+        attempts: those whose parts it holds, each a little-endian number of `ATTEMPT_BYTES`.
+        record: the newest record that it knows, packed; empty if it has none.
+        idle_s: since a client has last asked to keep the job; -1 if none has.
+    """
+
+    number: UInt
+    node: MemberId
+    attempts: Chunk = b""
+    record: Chunk = b""
+    idle_s: Finite = -1.0
+
+
+KEPT_KINDS: tuple[Kind, ...] = (
+    Kind(tag=220, message=AskKeptJob, role=Role.SUBMIT),
+    Kind(tag=221, message=KeptJobIs, role=Role.PEER),
+)
