@@ -21,6 +21,7 @@ from mapreduce.job import Job, Step
 from mapreduce.kept.files import Watched
 from mapreduce.kept.fingerprints import Fingerprint, fingerprint
 from mapreduce.loading.code import Code, unpack
+from mapreduce.loading.pickles import opened
 from mapreduce.tasks.secret_settings import without_secrets
 from mapreduce.tasks.starting.process import PACKAGE_ROOT
 
@@ -65,7 +66,7 @@ def _of_step(step: Step, asked: Collection[str], watched: Watched, *, sees_tasks
 
 def main() -> None:
     """Be the new process."""
-    code, steps, asked = pickle.load(sys.stdin.buffer)
+    code, steps, asked = opened(sys.stdin.buffer.read())
     with open(os.dup(1), "w", encoding="ascii") as answer:
         os.dup2(2, 1)  # for what the job's modules print
         job, watched = unpack(code), Watched()
