@@ -47,6 +47,7 @@ SATURATED_S = 0.3
 PROMPT_S = 0.06  # well below the queue of a saturated link
 PROMPT_ANSWERS = 3
 WORTH_MOVING_WINDOWS = 12  # still to be sent: about three seconds
+MOST_RESENT_BYTES = 4 << 20  # a block that has come further stays where it is
 
 
 class NoRoom(Exception):
@@ -124,7 +125,7 @@ class BlockSender(Client):
             and not pace.is_near
             and pace.saturated_s(time.monotonic()) >= SATURATED_S
             and len(block.body) - block.sent > WORTH_MOVING_WINDOWS * pace.window_bytes
-            and 2 * block.sent < len(block.body)
+            and block.sent < min(len(block.body) // 2, MOST_RESENT_BYTES)
             and pace.window_bytes < SLOW_BYTES_PER_S * QUEUE_S
             and block.prompt_answers < PROMPT_ANSWERS  # it moves once
             and bool(block.places)

@@ -17,7 +17,9 @@ any       a bulk message from the sender                     open
 any       no complaint for `FORGET_S`, or the sender's end   open
 
 A complaint proves that both processes run and that the control port works. So neither a pause nor a
-partition closes a port. Neither does a slow link, as any chunk counts as an answer.
+partition closes a port. Neither does a slow link, as any chunk counts as an answer. After a partition, the
+data connection may recover later than the control connection. So for `RECOVERY_S` after a peer was last
+suspected or dead, it gets no complaints, and its own are ignored.
 
 The receiver gossips the senders that do not reach it. All peers thus know the closed directions and compute
 the same peers to leave out (`to_leave_out`): the one with most closed directions, until none remains. That
@@ -54,7 +56,7 @@ from mapreduce.copies.closed_ports import (
 )
 from membership.bounds import UInt
 from membership.features import LEVELS, level_of
-from membership.view import Member, NodeId
+from membership.view import Member, NodeId, Status
 from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.transfers.bulk import Bulk
@@ -66,6 +68,7 @@ PROBE_EVERY_S: Final = 5.0
 RETRY_S: Final = 1.0
 COMPLAINTS: Final = 4
 FORGET_S: Final = 30.0
+RECOVERY_S: Final = 15.0  # below FORGET_S, so that one suspicion does not open a closed port
 SATURATED_S: Final = 1.0
 SLOW_FOR_S: Final = 120.0
 PROBED: Final = 12  # successors by id; in a larger ring, others are probed while data goes to them
@@ -113,6 +116,7 @@ class DataPorts(JobPart):
         self._transfers = transfers
         self._probes: dict[NodeId, _Probe] = {}
         self._complaints: dict[NodeId, _Complaints] = {}
+        self._recovering: dict[NodeId, float] = {}  # until when
         self._logged: dict[NodeId, str] = {}
         self._due_at = 0.0
         self._slow_until = -inf
@@ -128,6 +132,8 @@ class DataPorts(JobPart):
 
     def complained(self, node: NodeId, now: float) -> None:
         """A peer does not reach our data port."""
+        if node in self._recovering:
+            return
         known = self._complaints.setdefault(node, _Complaints())
         if now - known.last_at >= RETRY_S / 2:  # not those that piled up during a pause
             known.count, known.last_at = known.count + 1, now
@@ -156,6 +162,7 @@ class DataPorts(JobPart):
         if now < self._due_at or self._context.swim.stopped:
             return
         self._due_at = now + RETRY_S
+        self._note_suspicions(now)
         self._probe(now)
         self._report_saturation(now)
         self._mark(now)
@@ -163,6 +170,12 @@ class DataPorts(JobPart):
         for sender, receiver in closed_directions(self._context.view):
             if sender == self._context.me:
                 self._transfers.ended(self._bulk.give_up(receiver, "its data port cannot be reached"), now)
+
+    def _note_suspicions(self, now: float) -> None:
+        self._recovering = {node: until for node, until in self._recovering.items() if until > now}
+        for member in self._context.view:
+            if member.status in (Status.SUSPECT, Status.DEAD):
+                self._recovering[member.id] = now + RECOVERY_S
 
     def _probe(self, now: float) -> None:
         me, graces_s = self._context.me, {node: pace.grace_s for node, pace in self._bulk.paces().items()}
@@ -174,7 +187,7 @@ class DataPorts(JobPart):
         for node, probe in self._probes.items():
             if now < probe.due_at:
                 continue
-            if now > probe.unanswered_since + graces_s.get(node, 0.0):
+            if now > probe.unanswered_since + graces_s.get(node, 0.0) and node not in self._recovering:
                 self._context.send(node, ProbeUnanswered())
             probe.unanswered_since = min(probe.unanswered_since, now)
             self._bulk.probe(node)

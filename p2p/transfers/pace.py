@@ -18,7 +18,9 @@ longer, with the window at its least  the delay is not ours, so the base rises, 
 A chunk is a quarter of the window. Progress thus shows several times a second at any speed, and timeouts
 need not know the rate. Only a link that slows down suddenly has large chunks in flight (`grace_s`).
 
-Chunks are compressed while the link delivers fewer plain bytes than `CODEC_BYTES_PER_S`.
+Chunks are compressed while the link delivers fewer plain bytes than `CODEC_BYTES_PER_S`. A sample below
+`BURST_BYTES` can only lower that estimate. A busy sender reads many acknowledgements at once, so a sample
+counts as no faster than its chunks were sent.
 
 Pure: no clock, socket, file or process.
 """
@@ -42,6 +44,7 @@ OTHERS_DELAY_S: Final = 0.5
 LONGEST_BASE_S: Final = 1.0
 SLOWEST_BYTES_PER_S: Final = 64 << 10
 CODEC_BYTES_PER_S: Final = 100 << 20  # a third of zstd's level 1 on text, as the sender has other work
+BURST_BYTES: Final = 512 << 10  # a slow link may pass less than this at any speed
 SKIPPED_CHUNKS: Final = 7  # not compressed after one that did not shrink
 
 
@@ -54,6 +57,7 @@ class Flight:
     sent_at: float
     wire_before: int
     plain_before: int
+    sending_s: float  # how long it took to send all that was in flight with it
 
 
 class Pace:
@@ -75,6 +79,7 @@ class Pace:
         self._base_s = LONGEST_BASE_S
         self._wire_delivered = self._plain_delivered = 0
         self._plain_bytes_per_s = 0.0
+        self._sending_since = 0.0
         self._skipped = 0
         self._queued_since, self._queued_until = inf, -inf  # the last run of chunks that met a queue
 
@@ -115,8 +120,11 @@ class Pace:
 
     def sent(self, wire_bytes: int, plain_bytes: int, now: float) -> Flight:
         """Count a chunk as in flight, until it is given to `arrived` or `dropped`."""
+        if not self.out_bytes:
+            self._sending_since = now
         self.out_bytes += wire_bytes
-        return Flight(wire_bytes, plain_bytes, now, self._wire_delivered, self._plain_delivered)
+        sending_s = now - self._sending_since
+        return Flight(wire_bytes, plain_bytes, now, self._wire_delivered, self._plain_delivered, sending_s)
 
     def dropped(self, flight: Flight) -> None:
         """Forget a chunk that was lost or is not awaited any more."""
@@ -127,9 +135,13 @@ class Pace:
         self.out_bytes -= flight.wire_bytes
         self._wire_delivered += flight.wire_bytes
         self._plain_delivered += flight.plain_bytes
+        self._sending_since = max(self._sending_since, flight.sent_at)
         trip_s = max(now - flight.sent_at, 1e-4)
         if flight.plain_bytes >= self.chunk_bytes // 2:  # a small chunk measures only latency
-            rate = (self._plain_delivered - flight.plain_before) / trip_s
+            delivered = self._plain_delivered - flight.plain_before
+            rate = delivered / max(trip_s, flight.sending_s)
+            if delivered < BURST_BYTES:
+                rate = min(rate, self._plain_bytes_per_s)
             self._plain_bytes_per_s = max(rate, 0.9 * self._plain_bytes_per_s)
         self._base_s = min(self._base_s, trip_s)
         wanted_s = self._base_s + QUEUE_S

@@ -11,7 +11,7 @@ import pytest
 import xxhash
 from msgspec.msgpack import encode
 
-from p2p.client.block_sending import SILENCE_S, Block, BlockSender
+from p2p.client.block_sending import MOST_RESENT_BYTES, SILENCE_S, Block, BlockSender
 from p2p.client.paced import PacedClient
 from p2p.errors import NoPeerReached
 from p2p.jobs.uploads import Uploads
@@ -126,6 +126,16 @@ def test_a_block_moves_away_from_a_slow_peer_but_not_because_of_the_clients_own_
         second.before = first.up
     Linked(monkeypatch, a=first, b=second).put(copies=2)
     assert (TEXT in first.blocks.values(), any(second.blocks.values())) == (is_own_link, not is_own_link)
+
+
+@pytest.mark.parametrize(("sent", "moves"), [(MOST_RESENT_BYTES - 1, True), (MOST_RESENT_BYTES, False)])
+def test_a_block_that_has_come_far_does_not_move(
+    monkeypatch: pytest.MonkeyPatch, sent: int, moves: bool
+) -> None:
+    monkeypatch.setattr(Pace, "saturated_s", lambda _pace, _now: 1.0)
+    block = Block(0, b"header", bytes(3 * MOST_RESENT_BYTES), address="a", sent=sent)
+    block.places.append("b")
+    assert Linked(monkeypatch)._is_worth_moving(block, copies=2) is moves
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -9,9 +9,10 @@ import pytest
 
 from mapreduce.copies.closed_ports import is_left_out, is_slow
 from membership.features import said_of_us
+from membership.view import Status
 from p2p.cli.health import own_problems
 from p2p.client.files import block_segment
-from p2p.core.data_ports import COMPLAINTS, PROBE_EVERY_S, SLOW_FOR_S, LinkSaturated
+from p2p.core.data_ports import COMPLAINTS, PROBE_EVERY_S, RECOVERY_S, SLOW_FOR_S, LinkSaturated
 from p2p.messages.files import PutBlock
 from p2p.messages.questions import AskMembers
 from tests.p2p.memory_swarm import Asker, MemorySwarm
@@ -103,3 +104,23 @@ def test_complaints_that_piled_up_during_a_pause_close_no_port(swarm: Firewalled
         swarm.nodes["c"].engine.parts.ports.complained(swarm.nodes["a"].id, swarm.now)
     swarm.run(1.5)
     assert swarm.left_out() == set()
+
+
+@pytest.mark.slow
+def test_data_connections_get_time_to_recover_after_a_partition(swarm: Firewalled) -> None:
+    a, b, c = swarm.nodes.values()
+    swarm.closed = ["ac", "bc"]
+    for other in (a, b):
+        swarm.network.cut(c.end.address, other.end.address)
+        swarm.network.cut(other.end.address, c.end.address)
+
+    def all_alive() -> bool:
+        return all(one.status is Status.ALIVE for node in (a, b, c) for one in node.peer.swim.view)
+
+    assert swarm.run(10.0, lambda: not all_alive())
+    swarm.run(3.0)
+    swarm.network.mend()
+    assert swarm.run(30.0, all_alive)
+    assert not swarm.run(RECOVERY_S - 3.0, lambda: is_left_out(c.peer.swim.me))
+    swarm.run(NOTICE_S)
+    assert swarm.left_out() == {"c"}

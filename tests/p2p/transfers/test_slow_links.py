@@ -115,6 +115,22 @@ def test_compression_stops_on_a_link_that_is_faster_than_the_codec(mbit: int, is
     assert pace.is_slow is is_slow
 
 
+def test_a_burst_that_passes_at_once_does_not_stop_compression() -> None:
+    pace = Pace(is_near=False)
+    for flight in [pace.sent(8 << 10, 20 << 10, 0.0) for _ in range(4)]:
+        pace.arrived(flight, 0.0002)
+    assert pace.is_slow
+
+
+def test_acknowledgements_that_piled_up_do_not_stop_compression() -> None:
+    pace = Pace(is_near=False)
+    flights = [pace.sent(400_000, 1_000_000, 0.0) for _ in range(8)]
+    flights.append(pace.sent(400_000, 1_000_000, 1.0))
+    for flight in flights:
+        pace.arrived(flight, 1.03)
+    assert pace.is_slow
+
+
 @pytest.mark.parametrize("delay_s", [0.1, 0.6])
 def test_a_long_round_trip_is_not_taken_for_a_slow_link(delay_s: float) -> None:
     pace = Pace(is_near=False)
