@@ -56,9 +56,15 @@ __all__ = ["Addressed", "Messages", "StageRun"]
 
 # Keeps a grant well below the frame limit, even with the longest names of pieces.
 MAX_GRANT_ITEMS = 1_024
+FETCH_BYTES_PER_S = 64_000_000
+LONGEST_LOCAL_WAIT_S = 0.5
 
 Addressed = tuple[NodeId, ToWorker]
 Messages = list[Addressed]
+
+
+def _ring_bytes(source: TaskInput) -> int:
+    return source.size_bytes if not isinstance(source, Piece) and source.path.startswith("ring://") else 0
 
 
 class StageRun:
@@ -145,6 +151,11 @@ class StageRun:
             self.pool.rehome(local_homes)
         if any(isinstance(piece, Piece) for piece in self._inputs):
             self._steal_at = now + self._config.local_wait_s
+        elif self.pool.count < len(self.workers) and not self.stage.is_parts:
+            # Some worker is sure to be idle. It waits for about as long as it would take to fetch the blocks.
+            fetch_s = max(map(_ring_bytes, self._inputs), default=0) / FETCH_BYTES_PER_S
+            if fetch_s > self._config.local_wait_s:
+                self._steal_at = now + min(fetch_s, LONGEST_LOCAL_WAIT_S)
 
     def waiting_for(self, storage_problem: str) -> str:
         """Describe what the stage waits for.

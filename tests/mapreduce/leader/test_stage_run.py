@@ -7,6 +7,7 @@ from math import inf
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from mapreduce.copies.eligibility import Eligibility
 from mapreduce.copies.keeper import Keeper
@@ -33,9 +34,10 @@ class Table:
     Args:
         tasks: how many.
         pieces: tasks that read an earlier step's part.
+        ring_bytes: if not 0, each task reads so much of a file of the ring.
     """
 
-    def __init__(self, tasks: int = 4, pieces: Sequence[int] = ()) -> None:
+    def __init__(self, tasks: int = 4, pieces: Sequence[int] = (), ring_bytes: int = 0) -> None:
         swarm = FakeSwarm(3)
         job_plan = plan(tasks=tasks)
         job = swarm.submit(job_plan)
@@ -45,6 +47,8 @@ class Table:
         self.keeper.follow(record)
         self.version = self.keeper.new_version(0)
         inputs = graph.inputs_of(record, graph[0])
+        if ring_bytes:
+            inputs = [replace(one, path="ring://file", size_bytes=ring_bytes) for one in inputs]
         for task in pieces:
             inputs[task] = m.Piece(stage=0, part=0, attempt=1, start=0, end=1, name="part", holders=())
         self.opened = record.stages[0]
@@ -164,6 +168,22 @@ def test_where_data_lies_at_a_tasks_home_others_wait_a_moment_for_it_to_claim() 
     assert granted(table.run.go_on(due - 0.01, more_held=True)) == {}
     assert granted(table.run.go_on(due, more_held=False)) == {A: [1]}
     assert table.run.next_deadline > due
+
+
+@pytest.mark.parametrize(("size_bytes", "wait_s"), [(16_000_000, 0.25), (10**10, 0.5)])
+def test_idle_workers_leave_a_ring_files_only_task_to_its_holder_for_a_while(
+    size_bytes: int, wait_s: float
+) -> None:
+    table = Table(tasks=1, ring_bytes=size_bytes)
+    table.run.begin([], 1.0)
+    assert granted(table.claim(B, now=1.0)) == {B: []}
+    assert granted(table.run.go_on(1.0 + wait_s - 0.01, more_held=True)) == {}
+    assert granted(table.run.go_on(1.0 + wait_s, more_held=False)) == {B: [0]}
+
+
+def test_nobody_waits_for_holders_if_a_ring_file_has_a_task_for_each_worker() -> None:
+    table = Table(tasks=3, ring_bytes=16_000_000)
+    assert granted(table.claim(B)) == {B: [2]}
 
 
 def test_where_no_data_lies_at_homes_nobody_waits_for_them() -> None:
