@@ -98,13 +98,6 @@ def with_variables(code: JobCode, given: Any) -> JobCode:
     return with_environment(code, replace(code.environment, variables=variables))
 
 
-def environment_digest(code: JobCode) -> str:
-    """Return a digest of all in a job's environment that can change its result."""
-    one = code.environment
-    described = repr((one.zone, one.packages, one.imports)).encode()
-    return _digest_of((one.variables, one.zone_rules, described))
-
-
 def unbundle(packed: JobCode, directory: str, packages: str = "") -> Code:
     """Write a bundle's files below a directory, on the machine where the job is to run.
 

@@ -1,15 +1,18 @@
 """Keeps the values of a job's variables out of all that its children report or print.
 
+Counters and bad records are results, like the output, so they stay exact. Stack samples hold only names from
+the code.
+
 Shell: knows the events of child processes.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import TypeVar
 
 from mapreduce.tasks.child_output import Printed
 from mapreduce.tasks.orders import TaskDone, TaskError, TaskProgress
+from mapreduce.traces.live import unpack_live
 from mapreduce.traces.redaction import Mask
 
 __all__ = ["masked"]
@@ -27,20 +30,12 @@ def masked(event: _T, mask: Mask) -> _T:
         return event._replace(output=mask.text(event.output))  # type: ignore[attr-defined,no-any-return]
     if isinstance(event, TaskProgress) and isinstance(event.status, str):
         event.status = mask.text(event.status)
+    if isinstance(event, TaskProgress) and (live := unpack_live(event.live)):
+        event.live = live._replace(input=mask.text(live.input), status=mask.text(live.status)).packed()
     if isinstance(event, TaskError):
         for name in _TEXTS_OF.get(str(event.kind), ("message", "position", "traceback")):
             if isinstance(text := getattr(event, name), str):
                 setattr(event, name, mask.text(text))
-    if isinstance(event, TaskDone | TaskError):
-        if isinstance(event.measures, bytes):
-            event.measures = mask.packed(event.measures)
-        if isinstance(event.left_out, list):
-            event.left_out = [mask.text(line) if isinstance(line, str) else line for line in event.left_out]
-    if isinstance(event, TaskDone) and isinstance(event.counters, dict):
-        counters: Counter[str] = Counter()
-        for name, count in event.counters.items():
-            if not isinstance(name, str) or not isinstance(count, int):
-                return event
-            counters[mask.text(name)] += count
-        event.counters = dict(counters)
+    if isinstance(event, TaskDone | TaskError) and isinstance(event.measures, bytes):
+        event.measures = mask.packed(event.measures)
     return event

@@ -11,9 +11,10 @@ from mapreduce.errors import UsageError
 from mapreduce.loading.code import Code
 from mapreduce.loading.environment import variables_of
 from mapreduce.specs import bundling
-from mapreduce.specs.bundling import bundle, digest, environment_digest, unbundle, with_variables
+from mapreduce.specs.bundling import bundle, digest, unbundle, with_variables
 from mapreduce.tasks.masking import masked
-from mapreduce.tasks.orders import TaskDone, TaskError
+from mapreduce.tasks.orders import TaskDone, TaskError, TaskProgress
+from mapreduce.traces.live import Live, unpack_live
 from mapreduce.traces.redaction import Mask
 
 
@@ -43,16 +44,6 @@ def test_variables_arrive_unchanged_and_a_release_that_ignores_them_refuses_the_
     assert "x=" not in repr((code, opened))
 
 
-def test_variables_and_the_time_zone_are_inputs_of_a_job(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    digests = set()
-    for zone, value in [("UTC0", "1"), ("UTC0", "2"), ("CET-1", "1"), ("UTC0", "1")]:
-        monkeypatch.setenv("TZ", zone)
-        digests.add(environment_digest(with_variables(bundled(tmp_path, {"job.py": ""}), {"A": value})))
-    assert len(digests) == 3
-
-
 @pytest.mark.parametrize(
     "given", [["=hunter2"], ["A:hunter2"], {"A": "hunter2\0"}, {"A": b"hunter2"}, {"A": "hunter2" * 20_000}]
 )
@@ -62,9 +53,20 @@ def test_a_refusal_does_not_repeat_the_value(given: object) -> None:
     assert "hunter2" not in str(refusal.value)
 
 
-def test_a_value_is_hidden_in_counters_and_keys_but_not_in_what_the_engine_reads() -> None:
+def test_a_value_is_hidden_in_keys_but_not_in_counters_or_in_what_the_engine_reads() -> None:
     mask = Mask(["4096", "geheim-ä"])
     counters, keys = {"for 4096": 1, "for geheim-ä": 2}, msgpack.packb(["'geheim-ä'"])
-    done = masked(TaskDone(task=0, attempt=1, counters=counters, measures=keys), mask)
-    assert (done.counters, msgpack.unpackb(done.measures)) == ({"for ***": 3}, ["'*********'"])
+    done = masked(TaskDone(task=0, attempt=1, counters=dict(counters), measures=keys), mask)
+    assert (done.counters, msgpack.unpackb(done.measures)) == (counters, ["'*********'"])
     assert masked(TaskError(0, 1, "BlockNotHere", "4096"), mask).message == "4096"
+
+
+def test_a_value_is_hidden_in_the_figures_of_a_running_task() -> None:
+    live = Live(input="/hunter2/a.txt", records=7, status="using hunter2")
+    progress = masked(TaskProgress(0, 1, live=live.packed()), Mask(["hunter2"]))
+    assert unpack_live(progress.live) == Live(input="/***/a.txt", records=7, status="using ***")
+
+
+def test_bad_records_stay_exact() -> None:
+    done = masked(TaskDone(0, 1, left_out=['{"record": "fast"}']), Mask(["fast"]))
+    assert done.left_out == ['{"record": "fast"}']
