@@ -21,9 +21,10 @@ import sys
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import cache
 from typing import Any, NamedTuple
 
-from mapreduce.errors import JobError, UsageError
+from mapreduce.errors import JobDefinitionError, JobError, UsageError
 from mapreduce.needs import DEVICES_VARIABLE, OWN_DEVICES_VARIABLE
 
 __all__ = [
@@ -194,16 +195,24 @@ def zone_rules(zone: str) -> bytes:
 
 
 def of_file(path: str | None) -> Environment:
-    """Return the environment that a job file asks for, after installing its packages if need be.
+    """Return the environment that a job file asks for, after installing its packages if need be."""
+    block = script_block(path)
+    return _of_block(block) if block else Environment()
 
-    Raises:
-        JobDefinitionError: its block is invalid, or the packages cannot be installed.
-    """
-    if not (block := script_block(path)):
-        return Environment()
+
+@cache
+def _of_block(block: str) -> Environment:
+    """A block that cannot be followed only warns, since the job's imports may work without it."""
     from mapreduce.loading.locking import lock
 
-    built = lock(block).built
+    try:
+        built = lock(block).built
+    except JobDefinitionError as error:
+        print(
+            f"warning: {error}\nwarning: the block is ignored: each machine uses its installed packages",
+            file=sys.stderr,
+        )
+        return Environment()
     return Environment(block=block, packages=built.packages if built else "")
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from mapreduce.errors import EnvironmentFailed, JobDefinitionError
-from mapreduce.loading.environment import script_block
+from mapreduce.loading.environment import Environment, of_file, script_block
 from mapreduce.loading.locking import lock
 from mapreduce.loading.versions import own_platform, version_of
 from tests.wheels import only_index, write_wheel
@@ -60,6 +60,20 @@ def test_installed_packages_are_the_lock_if_they_satisfy_the_block() -> None:
 def test_a_block_that_cannot_be_followed_is_refused(block: str, complaint: str) -> None:
     with pytest.raises(JobDefinitionError, match=complaint):
         lock(block)
+
+
+@pytest.mark.usefixtures("index")
+@pytest.mark.parametrize("wanted", ["pluggy>999", "ringreduce>999", "no requirement"])
+def test_a_job_whose_block_cannot_be_followed_gets_the_installed_packages_and_one_warning(
+    wanted: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def offline(*_arguments: object) -> None:
+        raise EnvironmentFailed("no network")
+
+    monkeypatch.setattr("mapreduce.loading.distributions.install", offline)
+    (tmp_path / "job.py").write_text(f"# /// script\n# dependencies = ['{wanted}']\n# ///\n")
+    assert [of_file(str(tmp_path / "job.py")) for _ in range(2)] == [Environment()] * 2
+    assert capsys.readouterr().err.count("the block is ignored") == 1
 
 
 def test_a_module_has_the_version_of_its_distribution_whatever_that_is_called() -> None:
