@@ -197,6 +197,7 @@ class SwarmResult(Result):
             os.replace(f"{path}.converted", path)
 
     def _convert_part(self, file: BinaryIO, target: BinaryIO, style: Style) -> None:
+        """Compress a formatted part. A job without an `out_format` has a `PairResult`, which decodes runs."""
         from mapreduce.outputs.part_writing import write_encoded
 
         write_encoded(iter(lambda: file.read(COPIED_BYTES), b""), style.compress, target)
