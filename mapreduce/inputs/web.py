@@ -43,7 +43,7 @@ from mapreduce.inputs.read_ahead import request_end
 from mapreduce.inputs.retries import RETRY_LIMIT_S, with_retries
 from mapreduce.plan import Split
 
-__all__ = ["WebFile", "WebInfo", "codec_of_encoding", "probe"]
+__all__ = ["WebFile", "WebInfo", "codec_of_encoding", "is_settled", "probe"]
 
 SILENT_LIMIT_S = 60.0
 MAX_VERSION_CHARS = 256
@@ -120,10 +120,16 @@ def _version(headers: Any, size_bytes: int | None) -> str:
 
 def _has_settled_date(headers: Any) -> bool:
     """Tell whether a later change must change `Last-Modified` too, which counts whole seconds."""
-    sent, modified = (parsedate_tz(headers.get(name, "")) for name in ("Date", "Last-Modified"))
-    if sent is None or modified is None or modified[0] < FIRST_REAL_YEAR:
+    sent = parsedate_tz(headers.get("Date", ""))
+    return sent is not None and is_settled(headers.get("Last-Modified", ""), mktime_tz(sent))
+
+
+def is_settled(date: str, now_s: float) -> bool:
+    """Tell whether a `Last-Modified` is a real date, and so old that a change would give another."""
+    modified = parsedate_tz(date)
+    if modified is None or modified[0] < FIRST_REAL_YEAR:
         return False
-    return mktime_tz(sent) - mktime_tz(modified) >= SETTLED_S
+    return now_s - mktime_tz(modified) >= SETTLED_S
 
 
 def _is_same(version: str, other: str) -> bool:

@@ -51,6 +51,15 @@ def digest_of(path: str) -> bytes:
     return state.digest()
 
 
+def _follows_content(version: str) -> bool:
+    """Tell whether the version of a file on a server must change when the file does."""
+    if version.endswith("|"):  # "SIZE DATE|": a web server that gives no ETag
+        from mapreduce.inputs.web import is_settled
+
+        return is_settled(version[:-1].partition(" ")[2], time.time())
+    return version.startswith("|") or len(version.split()) > 1
+
+
 class Watched:
     """Files whose identity has gone into keys, with their signatures at that time."""
 
@@ -84,8 +93,7 @@ class Watched:
             return source.version
         if path:
             return inside + self.identity(path, by_content=source.name in _SPOOLED)
-        says_only_size = len(source.version.split()) < 2 or source.version.endswith("None|")
-        return None if says_only_size and "|" not in source.version[:1] else f"{source.path} {source.version}"
+        return f"{source.path} {source.version}" if _follows_content(source.version) else None
 
     def changed(self, paths: Iterable[str] | None = None) -> str:
         """Return one of these files, by default of all, that has changed since; "" if none has."""

@@ -207,10 +207,10 @@ class Recipes:
             )
 
     def _side_file(self, path: str) -> str:
-        if not os.path.exists(path):
+        try:  # a table for a broadcast join lies in a new file each time
+            return self.watched.identity(os.path.abspath(path), by_content=os.path.getsize(path) <= 64 << 20)
+        except OSError:  # it is on the ring, or whoever reads it for the job reports the error
             return ""
-        # A table for a broadcast join lies in a new file each time.
-        return self.watched.identity(os.path.abspath(path), by_content=os.path.getsize(path) <= 64 << 20)
 
 
 def _environment(code: Code | None, options: JobOptions) -> tuple[Any, ...]:

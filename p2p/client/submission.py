@@ -58,7 +58,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from mapreduce.errors import JobDefinitionError, UsageError
+from mapreduce.errors import InputError, JobDefinitionError, UsageError
 from mapreduce.inputs.names import is_on_peers
 from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remarks
@@ -198,10 +198,10 @@ def submit_job(
             given.sources += files
         client.submitting = ""
         try:
-            if job.side_files:
-                given.bring_side_files(job)
             if job.keeps:
                 given.plan_reuse(job, code, inputs)
+            elif job.side_files:
+                given.bring_side_files(job)
             submit = partial(client.submit, nonce=os.urandom(16).hex(), on_move=on_move, job=job_id)
             offer = partial(given.submitted, job, submit=submit)
             answer = submitted_with_packages(client, code, offer, tell, on_progress)
@@ -238,7 +238,6 @@ def planned_reuse(
         given = _Inputs(client, options, lambda _line: None, lambda _bytes, _total: None, stack)
         try:
             given.expand(job, inputs, None, checks_columns=True)
-            given.bring_side_files(job)
             return given.plan_reuse(job, code, inputs, runs=False)
         finally:
             if given.ring is not None:
@@ -360,13 +359,20 @@ class _Inputs:
         return spec
 
     def plan_reuse(self, job: Job, code: JobCode, inputs: Sequence[str], *, runs: bool = True) -> SwarmReuse:
-        """Find out which tasks need not run."""
+        """Bring the side files, and find out which tasks need not run."""
         from p2p.client.reuse import SwarmReuse
 
         def ring_identity(name: str) -> str:
+            if not name.startswith(RING) or os.path.lexists(name):
+                return ""
             return ascii([(one.name, one.path) for one in self._opened_ring().expand(name, hidden=True)])
 
-        self.reuse = SwarmReuse(self._client, job, inputs, self._options, ring_identity, self._tell)
+        # Side files are identified before they are brought, so that a change in between is noticed.
+        before = {name: ring_identity(name) for name in job.side_files.values()}
+        self.reuse = SwarmReuse(self._client, job, inputs, self._options, before.__getitem__, self._tell)
+        self.bring_side_files(job)
+        if replaced := [name for name, identity in before.items() if ring_identity(name) != identity]:
+            raise InputError(f"not submitted: {replaced[0]} has just been replaced; submit the job again")
         self.reuse.plan(self._spec(job, code), self.sources, runs=runs)
         if runs and (items := list(filter(is_from_memory, self.reuse.needed(self.sources)))):
             self.bring(items)

@@ -15,6 +15,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.errors import JobError
+from p2p.client import side_inputs
 from p2p.client.local_swarm import LocalSwarm
 
 pytestmark = pytest.mark.slow
@@ -124,3 +125,25 @@ def test_a_loop_computes_again_the_rounds_whose_only_copies_died() -> None:
         last = own.job(session.reports[-1]["job_id"])
         own.kill(last.client.parts(last.id)[0].holders[0])
         assert state.map(lambda n: n + 1).collect() == [1, 5, 9, 13, 17, 21]
+
+
+def test_a_side_file_that_changes_during_its_upload_does_not_pass_for_the_new_one(
+    swarm: LocalSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("model").mkdir()
+    Path("model/weights").write_text("old")
+    job = rr.Job(
+        lambda line: [(line, Path(rr.task.side_file("model"), "weights").read_text())],
+        side_files={"model": "model"},
+    )
+    upload = side_inputs.side_inputs_of
+
+    def upload_then_edit(*arguments: Any) -> Any:
+        uploaded = upload(*arguments)
+        Path("model/weights").write_text("newer")
+        return uploaded
+
+    with monkeypatch.context() as patch:
+        patch.setattr(side_inputs, "side_inputs_of", upload_then_edit)
+        job.run("logs", on=swarm, keep="side", output="out", on_message=print)
+    assert [run(swarm, job, "side"), run(swarm, job, "side")] == [(0, 6), (6, 6)]
