@@ -5,7 +5,8 @@ each worker imports the module again, so it would not see what a loop has assign
 
 Sending all globals would replace what a module computes for its machine. So a global is sent only if a
 function of the step uses it, it holds data, and either a function of its module declares it `global`, or
-the module gives it one constant and it has had another value.
+the module gives it one literal, such as `0.5` or `{}`, and it has had another value since, also by a change
+in place. A name from `from module import name` is judged as it is in that module.
 
 Shell: reads the source of modules, and sets their globals.
 """
@@ -21,8 +22,9 @@ from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from importlib import import_module
 from types import CodeType, FunctionType, MethodType, ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 
+from mapreduce.equality import equal_values
 from mapreduce.errors import BadValue
 from mapreduce.loading.code import MAIN, is_users_module
 from mapreduce.stored_by_name import stored_by_name
@@ -30,6 +32,7 @@ from mapreduce.values.keeping import keep
 
 __all__ = ["ChangedGlobals", "changed_globals"]
 
+_FILLING_METHODS = frozenset({"add", "append", "extend", "insert", "setdefault", "update"})
 # Once changed, always sent: a warm worker may hold the other value.
 _reassigned: set[tuple[str, str]] = set()
 
@@ -78,12 +81,14 @@ _is_users = lru_cache(maxsize=1024)(is_users_module)
 def _parts(value: Any) -> list[Any]:
     """Return the functions and classes that calling a value may lead to."""
     if isinstance(value, partial):
-        return [value.func]
+        return [value.func, *value.args, *value.keywords.values()]
     if isinstance(value, MethodType | staticmethod | classmethod):
         return [value.__func__, getattr(value, "__self__", None)]
     if isinstance(value, type):
         return [*vars(value).values(), *value.__bases__] if _is_own(value.__module__) else []
     parts = [type(value), getattr(value, "__dict__", {}).get("__wrapped__")]
+    if isinstance(value, FunctionType):
+        parts += [*(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values()]
     for cell in value.__closure__ or () if isinstance(value, FunctionType) else ():
         with suppress(ValueError):  # not assigned yet
             parts.append(cell.cell_contents)
@@ -111,41 +116,71 @@ def _names(code: CodeType) -> Iterator[str]:
             yield from _names(constant)
 
 
-def _is_changed(module: str, name: str, value: Any) -> bool:
+def _is_changed(module: str, name: str, value: Any, followed: tuple[str, ...] = ()) -> bool:
     file = getattr(sys.modules.get(module), "__file__", None)
-    if file is None or sys.modules[module] is sys.modules[MAIN]:
+    if file is None or sys.modules[module] is sys.modules[MAIN] or module in followed or not _is_own(module):
         return False
     try:
-        declared, constants = _assignments(file, os.stat(file).st_mtime_ns)
-    except (OSError, SyntaxError, ValueError):  # it has no source
+        source = _assignments(file, sys.modules[module].__package__, os.stat(file).st_mtime_ns)
+    except (OSError, SyntaxError, ValueError, ImportError):  # it has no source
         return False
-    if name in constants and (type(value) is not type(constants[name]) or value != constants[name]):
-        _reassigned.add((module, name))
-    return name in declared or (module, name) in _reassigned
+    if name in source.literals:
+        literal = source.literals[name]
+        if type(value) is not type(literal) or not equal_values(value, literal):
+            _reassigned.add((module, name))
+    elif name in source.imported and _is_changed(*source.imported[name], value, (*followed, module)):
+        return True
+    return name in source.declared or (module, name) in _reassigned
+
+
+class _Assignments(NamedTuple):
+    """What the source of a module does to its globals.
+
+    Attributes:
+        declared: the names that a function declares `global`.
+        literals: the values of those that get one literal, which the module's top level does not change.
+        imported: (module, name) of those that it only imports from another.
+    """
+
+    declared: set[str]
+    literals: dict[str, Any]
+    imported: dict[str, tuple[str, str]]
 
 
 @lru_cache(maxsize=256)
-def _assignments(file: str, _version: int) -> tuple[set[str], dict[str, Any]]:
-    """Return the names that a module declares `global`, and those to which it only assigns a constant."""
+def _assignments(file: str, package: str | None, _version: int) -> _Assignments:
     import ast
+    from importlib.util import resolve_name
 
     with open(file, "rb") as source:
         tree = ast.parse(source.read())
     declared = {name for node in ast.walk(tree) if isinstance(node, ast.Global) for name in node.names}
     stores: Counter[str] = Counter()
-    constants = {}
+    literals: dict[str, Any] = {}
+    imported: dict[str, tuple[str, str]] = {}
     for statement in tree.body:
         match statement:
             case ast.FunctionDef() | ast.ClassDef():
                 continue
             case (
-                ast.Assign(targets=[ast.Name(id=name)], value=ast.Constant(value=value))
-                | ast.AnnAssign(target=ast.Name(id=name), value=ast.Constant(value=value))
+                ast.Assign(targets=[ast.Name(id=name)], value=value)
+                | ast.AnnAssign(target=ast.Name(id=name), value=ast.expr() as value)
             ):
-                constants[name] = value
-        stores.update(
-            node.id
-            for node in ast.walk(statement)
-            if isinstance(node, ast.Name) and type(node.ctx) is ast.Store
-        )
-    return declared, {name: value for name, value in constants.items() if stores[name] == 1}
+                with suppress(ValueError, TypeError):
+                    literals[name] = ast.literal_eval(value)
+            case ast.ImportFrom(module=module, names=names, level=level):
+                origin = resolve_name("." * level + (module or ""), package)
+                imported |= {one.asname or one.name: (origin, one.name) for one in names}
+        for node in ast.walk(statement):
+            match node:
+                case ast.Name(id=name, ctx=ast.Store()):
+                    stores[name] += 1
+                case ast.Subscript(value=ast.Name(id=name), ctx=ast.Store()):
+                    stores[name] += 1
+                case ast.Attribute(value=ast.Name(id=name), attr=method) if method in _FILLING_METHODS:
+                    stores[name] += 1
+    return _Assignments(
+        declared,
+        {name: value for name, value in literals.items() if stores[name] == 1},
+        {name: origin for name, origin in imported.items() if not stores[name]},
+    )

@@ -116,3 +116,31 @@ def test_a_job_file_needs_no_input_and_accepts_another() -> None:
     )
     assert python("-m", "ringreduce", "run", "count.py") == ["x\t2", "y\t1"]
     assert python("-m", "ringreduce", "run", "count.py", "b") == ["z\t1"]
+
+
+def test_a_literal_that_the_program_changes_in_place_travels_under_each_of_its_names() -> None:
+    Path("settings.py").write_text(
+        "import os\nRATES = {'a': -1}\nSHIFT = -1\nHERE = {}\nHERE['pid'] = os.getpid()\n"
+    )
+    Path("model.py").write_text(
+        "import os, settings\n"
+        "from settings import HERE, RATES as rates\n"
+        "def scaled(n): return n * rates['a'], settings.SHIFT, HERE['pid'] == os.getpid()\n"
+    )
+    program = """
+import model, settings, ringreduce as rr
+for settings.SHIFT in (5, -1):
+    settings.RATES["a"] = settings.SHIFT
+    print(rr.items([2]).map(lambda n, f=model.scaled: f(n)).collect())
+"""
+    assert python("-c", program) == ["[(10, 5, True)]", "[(-2, -1, True)]"]
+
+
+def test_what_a_task_leaves_in_a_module_beside_the_script_is_gone_in_the_next_job() -> None:
+    Path("once.py").write_text("seen = set()\ndef is_new(n):\n    return n not in seen and not seen.add(n)\n")
+    Path("program.py").write_text(
+        "import once, ringreduce as rr\n"
+        "with rr.session(workers=1):\n"
+        "    for _ in range(2): print(rr.items([1, 1], per_task=2).filter(once.is_new).collect())\n"
+    )
+    assert python("program.py") == ["[1]", "[1]"]

@@ -91,3 +91,12 @@ def test_a_union_mixes_rows_and_tables() -> None:
     both = dataset("parquet", "orders", ORDERS).union(dataset("items", "orders", ORDERS))
     assert both.collect() == ORDERS * 2
     assert both.aggregate({"n": "count"}).collect() == [{"n": 6}]
+
+
+@pytest.mark.parametrize("how", ["inner", "left", "anti"])
+@pytest.mark.parametrize("has_tables", [False, True])
+def test_a_broadcast_join_refuses_a_misspelt_left_key(has_tables: bool, how: str) -> None:
+    rows = rr.items([{"person": 1}])
+    left = rows.map_tables(lambda table: table) if has_tables else rows
+    with pytest.raises((rr.JobError, rr.UsageError), match="persn"):
+        left.join(rows, on="persn", right_on="person", how=how, broadcast=True).collect()
