@@ -21,7 +21,7 @@ def swarm() -> Iterator[rr.LocalSwarm]:
         yield started
 
 
-@pytest.fixture(params=["here"])
+@pytest.fixture(params=["here", "on peers"])
 def session(request: pytest.FixtureRequest) -> Iterator[rr.Session]:
     with rr.session(request.getfixturevalue("swarm") if request.param == "on peers" else None) as entered:
         yield entered
@@ -31,7 +31,6 @@ def lines_in(directory: str) -> list[str]:
     return [line for part in sorted(Path(directory).glob("part-*")) for line in part.read_text().splitlines()]
 
 
-@pytest.mark.parametrize("session", ["here", "on peers"], indirect=True)
 def test_sources_are_read_where_the_session_runs(session: rr.Session) -> None:
     Path("a").write_text("1\n2\n")
     both = rr.read("a", split_bytes=9).map(int).union(rr.items([3, 4]))
