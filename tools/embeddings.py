@@ -70,12 +70,14 @@ def _on_peers(swarm: LocalSwarm, home: Path) -> dict[str, bool]:
     subprocess.run(command, cwd=home, env=variables, check=True)
     later = [swarm.job(row.job) for row in swarm.jobs() if row.job != first.id]
     again = sum(len(_committed(job)) for job in later)
+    read_again = [one for job in later for one in job.trace().attempts if one.stage == 0]
     return {
         f"{len(elsewhere)} attempts ran on the peers without GPUs": not elsewhere,
         f"the model was loaded on the devices {', '.join(devices)}": devices == ["0", "1"],
         f"{len(done)} of {DOCUMENTS} tasks were committed before the kill, {again} after it": (
             0 < again == DOCUMENTS - len(done)
         ),
+        f"{len(read_again)} documents were read again": not read_again,
     }
 
 

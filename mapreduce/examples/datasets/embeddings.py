@@ -37,7 +37,7 @@ class Embedder:
 
 
 def embeddings(documents: str, *, gpu: bool) -> rr.Dataset[Row]:
-    rows = rr.read(documents, rr.WholeFile("utf-8")).flat_map(paragraphs)
+    rows = rr.read(documents, rr.WholeFile("utf-8")).flat_map(paragraphs).keep("paragraphs")
     return rows.map_batches(Embedder, size=64, needs={"gpu": int(gpu), "memory": "3G"})
 
 
