@@ -161,10 +161,13 @@ def direct_calls(rng: Random) -> list[Callable[[], Any]]:
         with suppress(ValueError):
             function(*arguments)
 
+    # Caught in this frame: CPython 3.11 loses an exception that leaves a frame while an allocation fails.
+    def numbered(width: int, method: str, *columns: Any) -> None:
+        with suppress(ValueError):
+            getattr(core.Index(width), method)(columns)
+
+    indexes: list[tuple[Any, ...]] = [(0, "add", offsets, data), (2, "add", ids, values), (1, "find", values)]
     calls: list[tuple[Any, ...]] = [
-        (lambda: core.Index(0).add((offsets, data)),),
-        (lambda: core.Index(2).add((ids, values)),),
-        (lambda: core.Index(1).find((values,)),),
         (core.add_integers, bytearray(16 * GROUPS), ids, values, 1, True),
         (core.add_integers, bytearray(8 * GROUPS), ids, b"", 0, False),
         (core.add_floats, bytearray(16 * GROUPS), ids, values),
@@ -172,4 +175,4 @@ def direct_calls(rng: Random) -> list[Callable[[], Any]]:
         (core.parse_numbers, (offsets, b"1" * len(data)), True),
         (core.row_partitions, key_columns, rows, 3, hash, os.fsencode(os.devnull)),
     ]
-    return [partial(refused, *call) for call in calls]
+    return [partial(numbered, *call) for call in indexes] + [partial(refused, *call) for call in calls]
