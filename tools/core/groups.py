@@ -175,4 +175,4 @@ def direct_calls(rng: Random) -> list[Callable[[], Any]]:
         (core.parse_numbers, (offsets, b"1" * len(data)), True),
         (core.row_partitions, key_columns, rows, 3, hash, os.fsencode(os.devnull)),
     ]
-    return [partial(numbered, *call) for call in indexes] + [partial(refused, *call) for call in calls]
+    return [*(partial(numbered, *call) for call in indexes), *(partial(refused, *call) for call in calls)]
