@@ -9,6 +9,7 @@ from __future__ import annotations
 TYPE_CHECKING = False  # of `typing`, which takes longer to import than all that is here
 if TYPE_CHECKING:
     from p2p.client.drain import DrainFailed
+    from p2p.client.environments import PackagesNotThere
     from p2p.client.files import FileExists, FileLost, FileRefused, FileUnknown, RingFull
     from p2p.client.jobs import JobEvent, JobHandle, JobTimeout, JobUnknown, QuorumMissing
     from p2p.client.local_peers import PeerStartFailed
@@ -74,6 +75,7 @@ __all__ = [
     "NotOurFrame",
     "NotRestarted",
     "OversizedFrame",
+    "PackagesNotThere",
     "PeerError",
     "PeerStartFailed",
     "PerhapsSubmitted",
@@ -95,6 +97,7 @@ __all__ = [
 # The module of each name; all other names are in `errors`.
 _HOMES = {
     "client.drain": "DrainFailed",
+    "client.environments": "PackagesNotThere",
     "client.files": "FileExists FileLost FileRefused FileUnknown RingFull",
     "client.jobs": "JobEvent JobHandle JobTimeout JobUnknown QuorumMissing",
     "client.local_peers": "PeerStartFailed",

@@ -39,6 +39,7 @@ __all__ = [
     "DIGEST_BYTES",
     "MAX_BLOCKS",
     "RING",
+    "NoRoom",
     "RingPath",
     "attempt_of",
     "block_count",
@@ -60,6 +61,10 @@ AFTER = 1
 
 _FILE = re.compile(r"[0-9a-f]{40}")
 _PATH = re.compile(r"ring://([0-9a-f]{40})/([1-9][0-9]*)/([0-9]+)/(.*)", re.DOTALL)
+
+
+class NoRoom(Exception):
+    """No place took a block, and one of them had no room for it."""
 
 
 def is_file_id(job: str) -> bool:

@@ -16,12 +16,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 from mapreduce.system.plain_text import counted, plain, plain_lines, size_text
-from mapreduce.traces.live import Live
 
 if TYPE_CHECKING:
     from rich.console import Console
     from rich.progress import Progress as RichBar
     from rich.progress import TaskID
+
+    from mapreduce.traces.live import Live
 
 BAR_AFTER_S = 0.3
 LINE_EVERY_S = 1.0

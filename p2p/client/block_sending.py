@@ -30,6 +30,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from math import inf
 
+from p2p.blocks import NoRoom
 from p2p.bounds import CHUNK_BYTES
 from p2p.client.connection import VIA_HINT, Client
 from p2p.errors import NoPeerReached
@@ -38,7 +39,7 @@ from p2p.reasons import FileReason
 from p2p.transfers.pace import QUEUE_S, Flight
 from p2p.transfers.traffic import SLOW_BYTES_PER_S
 
-__all__ = ["Block", "BlockSender", "NoRoom"]
+__all__ = ["Block", "BlockSender"]
 
 BLOCKS_AT_A_TIME = 2
 NUDGE_S = 1.0
@@ -48,10 +49,6 @@ PROMPT_S = 0.06  # well below the queue of a saturated link
 PROMPT_ANSWERS = 3
 WORTH_MOVING_WINDOWS = 12  # still to be sent: about three seconds
 MOST_RESENT_BYTES = 4 << 20  # a block that has come further stays where it is
-
-
-class NoRoom(Exception):
-    """No place took a block, and one of them had no room for it."""
 
 
 @dataclass(slots=True)

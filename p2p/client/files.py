@@ -34,11 +34,12 @@ from p2p.blocks import (
     BEFORE,
     BLOCK_BYTES,
     MAX_BLOCKS,
+    NoRoom,
     attempt_of,
     block_count,
 )
 from p2p.bounds import MAX_NAME_CHARS
-from p2p.client.block_sending import Block, BlockSender, NoRoom
+from p2p.client.block_sending import Block, BlockSender
 from p2p.client.connection import DEFAULT_TIMEOUT_S
 from p2p.client.jobs import JobClient
 from p2p.client.paced import bytes_of

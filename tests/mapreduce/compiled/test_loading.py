@@ -67,7 +67,8 @@ def test_the_version_names_the_switch() -> None:
 def test_every_c_file_is_built_and_embedded() -> None:
     names = sorted(path.name for path in FOLDER.glob("*.[ch]"))
     project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())
-    (extension,) = project["tool"]["setuptools"]["ext-modules"]
+    extensions = project["tool"]["setuptools"]["ext-modules"]
+    (extension,) = [one for one in extensions if one["name"] == "mapreduce.compiled._core"]
     assert sorted(Path(path).name for path in extension["sources"] + extension["depends"]) == names
     assert re.findall(r'EMBED\("(.+?)"\)', (FOLDER / "module.c").read_text()) == names
 

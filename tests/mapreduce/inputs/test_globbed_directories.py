@@ -26,7 +26,8 @@ def test_on_this_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, patter
 
 @pytest.mark.parametrize("pattern", ["logs/2020-*", "**/2020-*"])
 def test_on_the_ring(pattern: str) -> None:
-    client: Any = SimpleNamespace(files=lambda _: [SimpleNamespace(name=name) for name in NAMES], file=str)
+    rows = [SimpleNamespace(name=name, file=name) for name in NAMES]
+    client: Any = SimpleNamespace(files=lambda _: rows, file=str)
     assert expand_ring(client, f"ring:{pattern}") == READ
 
 

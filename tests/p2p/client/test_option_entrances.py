@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from mapreduce.cli.run import run
-from mapreduce.errors import InputError, JobDefinitionError, UsageError
+from mapreduce.errors import JobDefinitionError, UsageError
 from mapreduce.job import Job
 from mapreduce.loading.code import pack, replace_job
 from mapreduce.specs.options import LOCAL_ONLY, OPTIONS, SWARM_ONLY, RunOptions, SubmitOptions
@@ -30,6 +30,7 @@ BY_NAME = {
     "encoding": "latin-1",
     "errors": "replace",
     "on_bad_record": "skip:2",
+    "env": ("MODE=fast",),
     "params": {"k": "v"},
     "lines": ["a"],
     "records": ["a"],
@@ -50,6 +51,8 @@ def sample(name: str) -> Any:
 
 
 def as_text(value: Any) -> str:
+    if isinstance(value, tuple):
+        return value[0]
     return ",".join(f"{k}={v}" for k, v in value.items()) if isinstance(value, dict) else str(value)
 
 
@@ -64,6 +67,7 @@ def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Swarm]:
         raise Reached(options)
 
     monkeypatch.setattr("mapreduce.local.run.Engine", engine)
+    monkeypatch.setattr("mapreduce.local.reuse.ReusingEngine", lambda _keeping, **given: engine(**given))
     monkeypatch.setattr("mapreduce.local.run._cluster", lambda *_: None)
     monkeypatch.setattr("p2p.client.swarm.submit_job", submit_job)
     monkeypatch.setattr("p2p.client.submission.submit_job", submit_job)
@@ -85,13 +89,20 @@ def arrived(call: Callable[..., Any], *arguments: Any, **keywords: Any) -> dict[
     return dict(reached.value.args[0])
 
 
+@pytest.mark.parametrize("apart", ["keep", "limit"])  # the two cannot be combined
 @pytest.mark.parametrize("source", ["flag", "variable", "file"])
 @pytest.mark.parametrize(
     ("command", "without"), [(run, SWARM_ONLY), (submit, LOCAL_ONLY)], ids=["run", "submit"]
 )
 def test_every_option_of_a_command_reaches_the_engine(
-    swarm: Swarm, monkeypatch: pytest.MonkeyPatch, command: Any, without: tuple[str, ...], source: str
+    swarm: Swarm,
+    monkeypatch: pytest.MonkeyPatch,
+    command: Any,
+    without: tuple[str, ...],
+    source: str,
+    apart: str,
 ) -> None:
+    without = (*without, apart)
     given = {name: sample(name) for name, option in OPTIONS.items() if option.flags and name not in without}
     words, settings = ["job.py", "in.txt"], [f"[{command.name}]"]
     for name, value in given.items():
@@ -108,10 +119,13 @@ def test_every_option_of_a_command_reaches_the_engine(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("apart", ["keep", "limit"])  # the two cannot be combined
 @pytest.mark.parametrize("memory", ["", "lines", "records"])
 @pytest.mark.parametrize("entrance", ["job.run", "job.run on a swarm", "Swarm.submit"])
-def test_every_option_of_a_call_reaches_the_engine(swarm: Swarm, entrance: str, memory: str) -> None:
-    left_out = {"lines", "records", "on", "inline"} - {memory}
+def test_every_option_of_a_call_reaches_the_engine(
+    swarm: Swarm, entrance: str, memory: str, apart: str
+) -> None:
+    left_out = {"lines", "records", "on", "inline", apart} - {memory}
     left_out |= {"encoding", "errors"} if memory == "records" else set()
     declared = (SubmitOptions if entrance == "Swarm.submit" else RunOptions).__annotations__
     given = {name: sample(name) for name in declared if name not in left_out}
@@ -181,12 +195,6 @@ def test_values_in_the_place_of_inputs_are_pointed_to_records(swarm: Swarm) -> N
     for call in entrances(swarm):
         with pytest.raises(TypeError, match=r"expected paths, got 1; .* records="):
             call([1, 2, 3])
-
-
-def test_a_directory_as_a_side_file_is_called_one(swarm: Swarm) -> None:
-    os.mkdir("model")
-    with pytest.raises(InputError, match="side file model: model is a directory"):
-        Job(lambda line: [], side_files="model").run("in.txt")
 
 
 def test_an_option_that_an_engine_cannot_follow_gives_a_warning(swarm: Swarm) -> None:

@@ -42,6 +42,7 @@ class Desk:
         self.known: dict[int, list[NodeId]] = {}
         members = [Member(NodeId(name), f"{name}:1") for name in ("me", "one", "two")]
         self.view = View.of(members)
+        self.side_inputs = SimpleNamespace(wanted=lambda _job: [])
         self.more: list[list[int]] = []
         self.blocks = SimpleNamespace(
             use=lambda _file, _now: None,

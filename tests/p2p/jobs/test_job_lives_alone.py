@@ -18,6 +18,7 @@ from membership.consensus.register import NO_BALLOT, AcceptorId, Ballot, Record
 from membership.view import NodeId
 from p2p.core.part import JobPart
 from p2p.core.table import JobTable
+from p2p.jobs.leases import LEASE_STAGE
 from p2p.jobs.lifetimes import ORPHAN_S, SPEC_AGAIN_S, JobLifetimes
 from p2p.jobs.result_records import ResultRecords
 from p2p.messages.keys import JOB_KEY, LOCK_KEY
@@ -55,7 +56,7 @@ class House(JobPart):
         self.jobs = set(stored)
         self.votes = Votes()
         self.fates: dict[str, JobStatus] = {}
-        self.clock: Any = SimpleNamespace(is_sure=True, moment=lambda end_s: end_s)
+        self.clock: Any = SimpleNamespace(is_sure=True, moment=lambda end_s: end_s, at=lambda now: now)
         self.others = {NodeId("b")}
         store: Any = SimpleNamespace(
             find=lambda *_: None, held=lambda _job: (), jobs=self.jobs, drop_job=self.note("store")
@@ -379,7 +380,7 @@ def test_a_peer_has_jobs_while_anything_of_one_is_kept_here() -> None:
 def test_of_a_job_that_is_over_its_spec_and_its_result_stay_and_its_locks_go_if_it_is_sure() -> None:
     house = with_plan(JOB)
     house.lifetimes.drop(DropJob(job=JOB, keep_stage=-1, keep_s=60.0), NOW)
-    assert ("store", JOB, {SPEC_STAGE}) in house.told
+    assert ("store", JOB, {SPEC_STAGE, LEASE_STAGE}) in house.told
     assert ("ended", JOB) not in house.told
     assert ("record", JOB) not in house.told
     assert house.lifetimes.until(JOB) == NOW + 60.0
@@ -390,7 +391,7 @@ def test_of_a_job_that_is_over_its_spec_and_its_result_stay_and_its_locks_go_if_
         ("runner", JOB),
         ("dropped", JOB),
         ("ended", JOB),
-        ("store", JOB, {SPEC_STAGE, 0}),
+        ("store", JOB, {SPEC_STAGE, LEASE_STAGE, 0}),
         ("record", JOB),
     ]
     assert house.lifetimes.until(JOB) == NOW + 70.0

@@ -91,7 +91,7 @@ def test_a_frame_that_would_not_fit_into_another_goes_the_direct_way(
     sent: list[str] = []
     monkeypatch.setattr(a.end, "send", lambda address, _frame: sent.append(address))
     for size, is_wrapped in ((MAX_CONTROL_BYTES - 2 * FORWARD_ROOM, True), (MAX_CONTROL_BYTES - 300, False)):
-        a.peer._say(Say(b.id, b.end.address, Forward(to=c.id, frame=bytes(size))))
+        a.peer._say(Say(b.id, b.end.address, Forward(to=c.id, frame=bytes(size))), 0.0)
         assert sent.pop() == (c if is_wrapped else b).end.address
 
 
