@@ -16,6 +16,7 @@ import pytest
 from mapreduce.cli.run import run
 from mapreduce.errors import JobDefinitionError, UsageError
 from mapreduce.job import Job
+from mapreduce.kept.steps import KeptSteps
 from mapreduce.loading.code import pack, replace_job
 from mapreduce.specs.options import LOCAL_ONLY, OPTIONS, SWARM_ONLY, RunOptions, SubmitOptions
 from p2p.cli.jobs.submit import submit
@@ -36,6 +37,7 @@ BY_NAME = {
     "records": ["a"],
     "temp_dir": ".",
     "code": pack(JOB),
+    "kept": KeptSteps(),
 }
 
 
