@@ -36,12 +36,11 @@ LEVELS: Final[Mapping[str, int]] = {
     "links": 8,
     "placement": 9,
     "kept": 10,
-    "profiles": 11,
-    "direct_outputs": 12,
+    "direct_outputs": 11,
 }
 """From which level on a feature is known.  Rows stay for ever: a level is never given to two features."""
 
-LEVEL: Final = 12
+LEVEL: Final = 11
 """Of this release: the highest in the table. Release 0.2 has level 1."""
 
 RELEASE_META: Final = "release"

@@ -37,7 +37,6 @@ BY_NAME = {
     "records": ["a"],
     "temp_dir": ".",
     "code": pack(JOB),
-    "kept": KeptSteps(),
 }
 
 
@@ -47,6 +46,8 @@ class Reached(BaseException):
 
 def sample(name: str) -> Any:
     option = OPTIONS[name]
+    if name == "kept":
+        return KeptSteps()  # in the directory of the test
     if name in BY_NAME:
         return BY_NAME[name]
     return option.choices[1] if option.choices else BY_KIND.get(option.kind, f"sample-{name}")
