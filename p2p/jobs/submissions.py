@@ -203,12 +203,12 @@ class JobSubmissions(JobPart):
     def on_vetted(self, message: Vetted, sender: NodeId, now: float) -> None:
         """A peer has looked at a job."""
         submission = self._submissions.get(message.job)
-        if (
-            submission
-            and message.reason in _OF_WORKERS
-            and sender in left_out(submission.plan, self._context.view)
-        ):
-            submission.waiting.discard(sender)
+        if submission and message.reason in _OF_WORKERS:
+            view = self._context.view
+            out = left_out(submission.plan, view)
+            # If every peer is left out, their reason is the answer.
+            if sender in out and any(member.id not in out for member in view.ring_members):
+                submission.waiting.discard(sender)
         self._submissions.on_vetted(message, sender)
         self.tick(now)
 
