@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import Any, NamedTuple
@@ -185,12 +186,15 @@ def _matches(system: Any, pattern: str) -> list[Info]:
         if "**" in part:
             rest = "/".join(parts[index:])
             return [info for directory in directories for info in _deep_matches(system, directory, rest)]
-        found = [
-            info
-            for directory in directories
-            for info in _children(system, directory, _WILDCARD.split(part)[0])
-            if fnmatchcase(_base_name(info["name"]), part)
-        ]
+        prefix, found = _WILDCARD.split(part)[0], []
+        for directory in directories:
+            children = _children(system, directory, prefix)
+            if index == len(parts) - 1:
+                is_filtered = prefix and "s3" in protocols_of(system)
+                with suppress(PermissionError):  # the right to list may cover only the prefix
+                    marks = _children(system, directory, "_") if is_filtered else children
+                    refuse_half_published({info["name"] for info in marks})
+            found += [info for info in children if fnmatchcase(_base_name(info["name"]), part)]
     return found
 
 
@@ -232,6 +236,7 @@ def _files_below(system: Any, directory: str) -> dict[str, Info]:
     """Return all files below a directory, by name."""
     if protocols_of(system) & (BUCKETS | _LISTED_BY_FSSPEC):  # an object store lists all levels at once
         found: dict[str, Info] = with_retries(lambda: system.find(directory, detail=True))
+        refuse_half_published(found)
         return {
             name: {**info, "name": name}
             for name, info in found.items()

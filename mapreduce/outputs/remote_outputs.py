@@ -13,7 +13,7 @@ its staging folder (`mapreduce.outputs.staging`), so a lost or repeated attempt 
 3  check the marker and the sizes; write the journal    the same
 4  remove the old `_SUCCESS`, then the old files        no `_SUCCESS`; the new output is whole in the folder
 5  copy or rename the staged files within the service   the same
-6  check the sizes; write `_SUCCESS`                    the new output is complete
+6  check sizes and marker; write `_SUCCESS`; recheck    the new output is complete
 7  remove the journal, staging folders and the marker   the same
 =  ===================================================  ====================================================
 
@@ -25,8 +25,12 @@ A new output whose files are all on this machine skips steps 2 to 4 and is uploa
 right to copy or delete; the marker then stays, and readers skip it.
 
 The marker makes a second job fail at its start. A second job with `overwrite` cannot tell a running job from
-a killed one, so it takes the marker over, and the first job fails in step 3. Storages have no common
-compare-and-swap: two publishers that pass step 3 in the same moment are not excluded.
+a killed one, so it takes the marker over, and the first job fails in step 3, 4 or 6. It does so before
+it looks for the `_SUCCESS` beside a journal, and a publisher reads the marker after writing `_SUCCESS`. So
+either the steps are not repeated, or the publisher fails and leaves its files to the second job.
+
+Storages have no common compare-and-swap: a publisher that stalls between a check and its next requests can
+still damage the output of a job that has finished meanwhile.
 
 Shell: sends files to remote services.
 """
@@ -100,6 +104,9 @@ class RemoteOutput:
         with self._asking():
             found = self._storage.sizes()
             if self._overwrite:
+                if JOURNAL in found and SUCCESS not in found:
+                    self._storage.write(TEMPORARY, self._token.encode())  # its publisher may be alive
+                    found = self._storage.sizes()
                 if JOURNAL in found and SUCCESS not in found:
                     self._replace(self._read_journal())
                     found = self._storage.sizes()
@@ -204,6 +211,7 @@ class RemoteOutput:
         self._check_marker()
         self._visible = [*self._ready, SUCCESS]  # before: an interruption must find them
         self._storage.upload(self._ready)
+        self._check_marker()
         with suppress(Exception):  # the marker is not worth a finished job
             if self._has_folder:
                 self._storage.remove_folder(self._folder)
@@ -235,22 +243,35 @@ class RemoteOutput:
         self._visible = [JOURNAL] if old else [JOURNAL, *files, SUCCESS]
         self._storage.write(JOURNAL, json.dumps(journal).encode())
         self._is_replacing = bool(old)
-        self._replace(journal)
+        try:
+            self._replace(journal)
+        except Exception:
+            with suppress(OSError):
+                self._check_marker(leaves_files=True)
+            raise
 
     def _replace(self, journal: dict[str, Any]) -> None:
         """Do steps 4 to 7, or what is left of them."""
         storage, folder, files = self._storage, journal["folder"], journal["files"]
         staged = storage.sizes(folder)
         waiting = {name: f"{folder}/{source}" for name, (source, _) in files.items() if source in staged}
+        self._check_marker()
         if journal["old"] or self._is_replacing:
             storage.remove([SUCCESS])
         # A new file that has been renamed already stays.
         storage.remove([name for name in journal["old"] if name in waiting or name not in files])
+        try:
+            self._check_marker()
+        except OutputError:
+            storage.remove([SUCCESS])  # the removed files may have been the other job's
+            raise
         failpoint("publish.rename")
         storage.move(waiting)
         self._check_sizes("", {name: size_bytes for name, (_, size_bytes) in files.items()})
         failpoint("publish.mark")
+        self._check_marker()
         storage.write(SUCCESS, journal["listing"].encode())
+        self._check_marker()
         with suppress(Exception):  # readers skip what stays, and the next `overwrite` removes it
             storage.remove([JOURNAL])
             for name, size_bytes in storage.sizes().items():
@@ -306,9 +327,11 @@ class RemoteOutput:
             return self._storage.read(TEMPORARY) not in (None, self._token.encode())
         return False
 
-    def _check_marker(self) -> None:
+    def _check_marker(self, *, leaves_files: bool = False) -> None:
+        """Fail if another job has taken over. With `leaves_files`, `abort` then removes nothing."""
         with suppress(PermissionError):
             if self._storage.read(TEMPORARY) != self._token.encode():
+                self._is_replacing |= leaves_files
                 raise OutputError(f"{self._name}: another job has taken this output over; choose another one")
 
     def _check_sizes(self, folder: str, expected: dict[str, int]) -> None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
+from threading import Event
 from typing import Any
 
 import fsspec
@@ -46,7 +48,10 @@ class Dying(UrlStorage):
 
     def move(self, sources: Any) -> None:
         for name, source in sources.items():
-            self.write(name, self.read(source) or b"")
+            self.live()
+            if (data := self.read(source)) is None:
+                raise FileNotFoundError(source)
+            super().write(name, data)
             if not self.copies:
                 super().remove([source])
 
@@ -189,3 +194,94 @@ def test_without_the_right_to_delete_nothing_is_staged(bucket: Any) -> None:
     assert output.staging() is None
     output.finish()
     assert sorted(bucket.objects) == ["bkt", "bkt/out/_SUCCESS", "bkt/out/_temporary"]
+
+
+class Interrupted(Dying):
+    """Lets another job act once, after so many changes."""
+
+    def __init__(self, changes: int, act: Callable[[], None], *, copies: bool) -> None:
+        super().__init__(changes, copies=copies)
+        self.act = act
+
+    def live(self) -> None:
+        self.left -= 1
+        if self.left == -1:
+            self.act()
+
+
+@pytest.mark.parametrize("copies", [False, True])
+def test_a_publisher_fails_if_a_starting_job_has_begun_to_repeat_its_steps(
+    tmp_path: Path, copies: bool
+) -> None:
+    """The second job has listed the staged files, and removes the old names when the first has ended."""
+    has_listed, has_ended = Event(), Event()
+
+    class Second(Dying):
+        def remove(self, names: Any) -> None:
+            if "part-00000" in names:
+                has_listed.set()
+                has_ended.wait()
+            super().remove(names)
+
+    class First(Dying):
+        def move(self, sources: Any) -> None:
+            if "part-00000" in sources:
+                second = threads.submit(RemoteOutput(Second(99, copies=copies), overwrite=True).check)
+                second.add_done_callback(lambda _: has_listed.set())
+                has_listed.wait()
+            super().move(sources)
+
+    fill(OLD)
+    with ThreadPoolExecutor(1) as threads:
+        first = staged(RemoteOutput(First(99, copies=copies), overwrite=True), tmp_path)
+        try:
+            with pytest.raises(OutputError, match="another job has taken"):
+                first.finish()
+        finally:
+            first.abort()
+            has_ended.set()
+    assert visible() == NEW or "_SUCCESS" not in visible()
+
+
+@pytest.mark.parametrize("copies", [False, True])
+@pytest.mark.parametrize("old", [{}, OLD], ids=["new", "replaced"])
+def test_a_job_that_starts_and_fails_during_a_publication_leaves_no_false_success(
+    store: Any, tmp_path: Path, old: dict[str, bytes], copies: bool
+) -> None:
+    def start_and_fail() -> None:
+        second = RemoteOutput(UrlStorage(URL), overwrite=True)
+        second.prepare()
+        second.abort()
+
+    for changes in range(12):
+        store.store.clear()
+        store.pseudo_dirs[:] = [""]
+        fill(old)
+        storage = Interrupted(99, start_and_fail, copies=copies)
+        first = staged(RemoteOutput(storage, overwrite=bool(old)), tmp_path)
+        storage.left = changes
+        try:
+            first.finish()
+        except (OutputError, EnvironmentFailed):
+            first.abort()
+            assert visible() in (old, NEW) or "_SUCCESS" not in visible()
+        else:
+            assert visible() == NEW
+
+
+def refuses_half_an_output(url: str) -> None:
+    fill({JOURNAL: b"{}", "part-00000": b"half"}, url)
+    for given in (url, f"{url}/*", f"{url}/part-*", f"{url}*/part-00000", f"{url}/**/part-*"):
+        with pytest.raises(InputError, match="is incomplete"):
+            expand([given])
+    fill({"_SUCCESS": b""}, url)
+    assert len(expand([f"{url}/part-*"])) == 1
+
+
+def test_no_pattern_reads_half_an_output() -> None:
+    refuses_half_an_output(URL)
+
+
+@pytest.mark.slow
+def test_no_pattern_reads_half_an_output_on_s3(bucket: Any) -> None:
+    refuses_half_an_output("s3://bkt/out")
