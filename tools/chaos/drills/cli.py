@@ -9,6 +9,7 @@ Use:
     python -m tools.chaos hostile --ways segfault,gigabyte
     python -m tools.chaos upgrade --peers 5 --jobs 20
     python -m tools.chaos load --jobs 500 --kills 2
+    python -m tools.chaos loops --ways leader-during,all-before
     python -m tools.chaos machines --rounds 20 --ways kill,cut
     python -m tools.chaos networks --ways slow,drop
 """
@@ -180,6 +181,13 @@ def _load(arguments: Sequence[str], directory: Path, tell: Callable[[object], No
         return load.run(given.jobs, given.kills, given.limit)
 
 
+def _loops(arguments: Sequence[str], directory: Path, tell: Callable[[object], None]) -> int:
+    from tools.chaos.drills.loops import WAYS, run_loop
+
+    seed, rounds, ways = _chosen("loops", "ways", WAYS, arguments)
+    return _told(run_loop(directory, ways * rounds, seed), tell)
+
+
 def _machines(arguments: Sequence[str], directory: Path, tell: Callable[[object], None]) -> int:
     from tools.chaos.drills.machines import WAYS, Machines
     from tools.chaos.injectors.hosts import why_not
@@ -221,6 +229,7 @@ DRILLS = {
     ),
     "hostile": Drill(text="user code does the worst, beside an innocent job", run=_hostile),
     "load": Drill(text="many jobs at one moment through one address, while peers are killed", run=_load),
+    "loops": Drill(text="a dataset loops over kept steps, while peers are killed", run=_loops),
     "machines": Drill(text="peers that share no files lose or gain a machine; needs root", run=_machines),
     "networks": Drill(text="separate machines with slow links or a closed port; needs root", run=_networks),
     "upgrade": Drill(text="peers change to a later release one by one, while jobs run", run=_upgrade),
