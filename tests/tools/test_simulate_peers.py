@@ -172,3 +172,8 @@ def test_skipped_time_leaves_the_order_and_the_distances_of_events() -> None:
     kernel.skip(100.0)
     kernel.run(200.0)
     assert seen == [101.0, 102.0]
+
+
+@pytest.mark.slow
+def test_a_loop_over_kept_steps_gives_the_right_answer_while_peers_die() -> None:
+    assert run_seed(3, story="loop").violation == ""

@@ -7,12 +7,12 @@ from collections.abc import Callable
 from tools.simulation.chance import child_random
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.kinds import Fault
-from tools.simulation.peers.long import names, pairs, results
+from tools.simulation.peers.long import loops, names, pairs, results
 from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import Users
 from tools.simulation.peers.world import PeersWorld
 
-__all__ = ["NAMES", "STORM", "draw_weather", "story_of", "tell"]
+__all__ = ["NAMES", "ON_REQUEST", "STORM", "draw_weather", "story_of", "tell"]
 
 STORM = "storm"
 """The story of `tools.simulation.peers.story`."""
@@ -36,6 +36,8 @@ _LONG: dict[str, Callable[[Ring, Users], None]] = {
     "directory": names.directory,
 }
 NAMES = (STORM, *_LONG)
+ON_REQUEST: dict[str, Callable[[Ring, Users], None]] = {"loop": loops.loop}
+"""Stories that are no seed's own: only `--story` selects them."""
 _ROTA = (*_LONG, *[STORM] * 9)
 _WEATHER = (Fault.LOST, Fault.DELAYED, Fault.DOUBLED, Fault.REORDERED, Fault.FORMER)
 
@@ -58,5 +60,5 @@ def tell(story: str, world: PeersWorld, interception: Interception) -> None:
         Violation: the first promise that was broken.
     """
     ring = Ring(world, interception)
-    _LONG[story](ring, Users(ring))
+    (_LONG | ON_REQUEST)[story](ring, Users(ring))
     world.raise_if_broken()
