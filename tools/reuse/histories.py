@@ -216,7 +216,8 @@ def check(seed: int) -> tuple[list[str], int]:
                     expected = history.run(module, keeps=False)
                 where = f"seed {seed}, after {', '.join(history.log)}"
                 assert found == expected, f"{where}: {found} instead of {expected}"
-                if edit in ("move", "third"):
+                # A damaged part is found, and computed again, only when a later step has to read it.
+                if edit in ("move", "third") and "damage" not in history.log:
                     needless = ran.keys() - {"main-3", "flat_map", "flat_map-2", "flat_map-3"}
                     assert not needless, f"{where}: ran {dict(ran)}"
                 saved += max(0, ran_fresh.total() - ran.total())
