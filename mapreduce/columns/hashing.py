@@ -34,9 +34,7 @@ from mapreduce.columns.arrays import (
 from mapreduce.columns.conversion import CHUNK_ROWS, keys_of, values_of
 from mapreduce.columns.key_index import grouped
 from mapreduce.columns.rows import Names
-from mapreduce.values.keys import Partitions, mark_key
-
-_LIBRARY = getattr(getattr(xxhash, "_xxhash", None), "__file__", "/").encode(errors="surrogateescape")
+from mapreduce.values.keys import HASH_LIBRARY, Partitions, mark_key
 
 
 def partitions_of(table: pa.Table, key: Names, count: int) -> Numbers:
@@ -49,7 +47,7 @@ def partitions_of(table: pa.Table, key: Names, count: int) -> Numbers:
     if compiled.core and key and len(keys):
         columns = tuple(_for_core(contiguous(column)) for column in keys.columns)
         if found := compiled.core.row_partitions(
-            columns, len(keys), count, xxhash.xxh3_64_intdigest, _LIBRARY
+            columns, len(keys), count, xxhash.xxh3_64_intdigest, HASH_LIBRARY
         ):
             return np.frombuffer(found, np.int64)
     ids, rows = grouped(keys)

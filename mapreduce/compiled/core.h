@@ -160,6 +160,10 @@ bool check_iterator(PyObject *object);
 bool read_pair(PairReader *reader, PyObject **key, PyObject **value);
 PyObject *finish_reading(PairReader *reader);
 
+/* sorting.c: an image is bytes that compare as a plain key does. */
+Outcome put_image(Buffer *buffer, PyObject *key);
+Outcome sort_spans(const Span *images, size_t count, uint32_t *order);
+
 /* A column of strings; see strings.c. */
 typedef struct {
     Py_buffer offsets, data;
@@ -216,6 +220,7 @@ Function core_sort, core_rank_strings;                                         /
 Function core_take_strings, core_join_strings, core_split_fields;              /* strings.c */
 Function core_encode_text, core_encode_jsonl, core_lines;                      /* text.c */
 Function core_large_bytes;                                                     /* sizes.c */
+extern PyType_Spec blocks_spec;                                                /* blocks.c */
 extern PyType_Spec chunk_spec;                                                 /* sizes.c */
 extern PyType_Spec index_spec;                                                 /* grouping.c */
 extern PyType_Spec table_spec;                                                 /* table.c */

@@ -43,6 +43,19 @@ class Table(Protocol):
         """See `Groups.take_to_combine`."""
 
 
+class SortedBlocks(Protocol):
+    """The groups of some blocks of runs; see `mapreduce.shuffle.gathering.SortedGroups`."""
+
+    @classmethod
+    def sort(cls, blocks: tuple[tuple[Any, ...], ...], /) -> SortedBlocks | None:
+        """Sort blocks of plain keys and values. Each is its payload, followed by `run_format.layout_of`."""
+
+    def __len__(self) -> int: ...
+
+    def take(self, start: int, stop: int, /) -> tuple[Column, list[Column]]:
+        """Decode the keys at these positions, and a list of values for each."""
+
+
 class Index(Protocol):
     """Numbers distinct keys by first appearance. After an error it must not be used again.
 
@@ -61,6 +74,7 @@ class Core(Protocol):
     """The module `mapreduce.compiled._core`."""
 
     Table: Callable[[], Table]
+    SortedBlocks: type[SortedBlocks]
     Index: Callable[[int], Index]
     """Takes the number of words in a key, 1 to 8, or 0 for strings."""
 
@@ -99,8 +113,10 @@ class Core(Protocol):
     def sort(self, keys: Column, rows: Column, /) -> bool:
         """Put both columns into key order, in place and stably; return False to decline."""
 
-    def partitions(self, keys: Column, count: int, digest: Callable[[bytes], int], /) -> list[int] | None:
-        """Return the digest of each key's msgpack encoding, modulo `count`."""
+    def partitions(
+        self, keys: Column, count: int, digest: Callable[[bytes], int], library: bytes = ..., /
+    ) -> list[int] | None:
+        """Return the digest of each key's msgpack encoding, modulo `count`; see `row_partitions`."""
 
     def divided(self, indexes: list[int], items: Column, count: int, /) -> list[Column]:
         """Put each item into the list that its index names."""

@@ -13,6 +13,7 @@
 
 /* Every C file of this folder, in alphabetical order. */
 __asm__(".pushsection " READ_ONLY_SECTION "\n" LABEL("ringreduce_sources")
+        EMBED("blocks.c")
         EMBED("buffer.c") EMBED("core.h") EMBED("grouping.c") EMBED("module.c") EMBED("numbers.c")
         EMBED("packing.c") EMBED("pairs.c") EMBED("sizes.c") EMBED("sorting.c") EMBED("strings.c")
         EMBED("table.c") EMBED("text.c")
@@ -63,6 +64,7 @@ static int add_type(PyObject *module, const char *name, PyType_Spec *spec) {
 
 static int add_types(PyObject *module) {
     if (add_type(module, "Table", &table_spec) < 0 || add_type(module, "Index", &index_spec) < 0) return -1;
+    if (add_type(module, "SortedBlocks", &blocks_spec) < 0) return -1;
     return add_type(module, "Chunk", &chunk_spec);
 }
 

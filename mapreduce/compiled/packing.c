@@ -134,28 +134,49 @@ static Outcome call_digest(PyObject *digest, Span key, uint64_t *hash) {
     return *hash == UINT64_MAX && PyErr_Occurred() ? FAILED : DONE;
 }
 
-static Outcome hash_key(PyObject *key, PyObject *digest, Buffer *scratch, uint64_t *hash) {
-    scratch->size = 0;
-    TRY(pack(scratch, key, false, 0));
-    return call_digest(digest, (Span){scratch->data, scratch->size}, hash);
+#define BATCH_ROWS 64
+
+typedef uint64_t Digest(const void *data, size_t size);
+
+/* Return XXH3 of a library that is loaded already, if it exports that: a call through Python takes far longer. */
+static Digest *exported_digest(const char *path) {
+    void *library = dlopen(path, RTLD_LAZY | RTLD_NOLOAD);
+    if (library == NULL) return NULL;
+    Digest *digest = (Digest *)dlsym(library, "XXH3_64bits");
+    dlclose(library);
+    return digest;
+}
+
+/* Keys are packed a batch at a time: to hash bytes right after writing them stalls the processor. */
+static Outcome partition_keys(PyObject *keys, Py_ssize_t count, PyObject *fallback, Digest *digest, Buffer *scratch,
+                              PyObject *indexes) {
+    for (Py_ssize_t start = 0; start < PyList_GET_SIZE(keys); start += BATCH_ROWS) {
+        size_t ends[BATCH_ROWS + 1] = {0}, rows = Py_MIN(BATCH_ROWS, PyList_GET_SIZE(keys) - start);
+        scratch->size = 0;
+        for (size_t i = 0; i < rows; ends[++i] = scratch->size)
+            TRY(pack(scratch, streamed_item(keys, start + i), false, 0));
+        for (size_t i = 0; i < rows; i++) {
+            Span key = {scratch->data + ends[i], ends[i + 1] - ends[i]};
+            uint64_t hash = digest != NULL ? digest(key.data, key.size) : 0;
+            if (digest == NULL) TRY(call_digest(fallback, key, &hash));
+            TRY(append_new(indexes, PyLong_FromSsize_t(hash % count)));
+        }
+    }
+    return DONE;
 }
 
 PyObject *core_partitions(PyObject *Py_UNUSED(module), PyObject *args) {
     PyObject *keys, *digest;
     Py_ssize_t count;
-    if (!PyArg_ParseTuple(args, "O!nO", &PyList_Type, &keys, &count, &digest)) return NULL;
+    const char *library = NULL;
+    if (!PyArg_ParseTuple(args, "O!nO|y", &PyList_Type, &keys, &count, &digest, &library)) return NULL;
     if (count < 1) return PyErr_Format(PyExc_ValueError, "there must be at least one partition");
     PyObject *indexes = PyList_New(0);
+    if (indexes == NULL) return NULL;
     Buffer scratch = {0};
-    for (Py_ssize_t i = 0; indexes != NULL && i < PyList_GET_SIZE(keys); i++) {
-        uint64_t hash;
-        Outcome outcome = hash_key(streamed_item(keys, i), digest, &scratch, &hash);
-        if (outcome == DONE) outcome = append_new(indexes, PyLong_FromSsize_t(hash % count));
-        if (outcome != DONE) {
-            Py_SETREF(indexes, none_unless_failed(outcome));
-            break;
-        }
-    }
+    Digest *exported = library != NULL && PyList_GET_SIZE(keys) >= BATCH_ROWS ? exported_digest(library) : NULL;
+    Outcome outcome = partition_keys(keys, count, digest, exported, &scratch, indexes);
+    if (outcome != DONE) Py_SETREF(indexes, none_unless_failed(outcome));
     PyMem_Free(scratch.data);
     return indexes;
 }
@@ -184,25 +205,12 @@ PyObject *core_divided(PyObject *Py_UNUSED(module), PyObject *args) {
 
 /* -- partitions of rows ------------------------------------------------------------------------------ */
 
-#define BATCH_ROWS 64
-
-typedef uint64_t Digest(const void *data, size_t size);
-
 /* A key column; `row_partitions` in interface.py lists the kinds.  Numbers lie in `cells.data`. */
 typedef struct {
     int kind;
     Column cells;
     Py_buffer is_valid;
 } KeyColumn;
-
-/* Return XXH3 of a library that is loaded already, if it exports that: a call through Python takes far longer. */
-static Digest *exported_digest(const char *path) {
-    void *library = dlopen(path, RTLD_LAZY | RTLD_NOLOAD);
-    if (library == NULL) return NULL;
-    Digest *digest = (Digest *)dlsym(library, "XXH3_64bits");
-    dlclose(library);
-    return digest;
-}
 
 static inline Outcome pack_cell(Buffer *buffer, const KeyColumn *column, size_t row) {
     if (row < (size_t)column->is_valid.len && !((char *)column->is_valid.buf)[row]) return put_byte(buffer, 0xC0);

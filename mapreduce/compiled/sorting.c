@@ -24,10 +24,10 @@ typedef struct {
     Py_ssize_t index;
 } Item;
 
-/* One of the two is NULL. */
 typedef struct {
-    PyObject **objects;
+    PyObject **objects; /* this or `spans` is NULL */
     const Span *spans;
+    bool may_mix_ties;
 } Images;
 
 static inline Span image_at(Images images, Py_ssize_t index) {
@@ -47,7 +47,7 @@ static Outcome put_terminated(Buffer *buffer, Span span) {
     return put_byte(buffer, END);
 }
 
-static Outcome put_image(Buffer *buffer, PyObject *key) {
+Outcome put_image(Buffer *buffer, PyObject *key) {
     if (key == Py_None) return put_byte(buffer, RANK_NONE);
     if (PyBool_Check(key)) return put_tagged(buffer, RANK_BOOL, key == Py_True, 1);
     if (PyLong_CheckExact(key)) return put_tagged(buffer, RANK_INT, PyLong_AsLongLong(key) ^ SIGN_BIT, 8);
@@ -107,7 +107,9 @@ static int compare_items(const void *left, const void *right) {
 }
 
 static int compare_spans(const void *left, const void *right) {
-    return compare_images(*((const Item *)left)->span, *((const Item *)right)->span);
+    const Item *one = left, *other = right;
+    int order = compare_images(*one->span, *other->span);
+    return order ? order : (one->index > other->index) - (one->index < other->index);
 }
 
 static inline bool continues(Item item) { return (item.head & 0xFF) > HEAD_BYTES; }
@@ -167,7 +169,7 @@ static void radix_sort(Item *items, Item *spare, size_t count, Images images, si
     uint64_t bits;
     while ((bits = differing_bits(items, count)) == 0) {
         if (!continues(items[0])) {
-            if (images.objects == NULL || are_in_index_order(items, count)) return; /* ranks need no stability */
+            if (images.may_mix_ties || are_in_index_order(items, count)) return;
             for (size_t i = 0; i < count; i++) items[i].head = (uint64_t)items[i].index << 8;
             continue;
         }
@@ -179,6 +181,10 @@ static void radix_sort(Item *items, Item *spare, size_t count, Images images, si
             return;
         }
         for (size_t i = 0; i < count; i++) {
+            if (i + 2 * AHEAD < count && images.objects == NULL) {
+                __builtin_prefetch(&images.spans[items[i + 2 * AHEAD].index]);
+                __builtin_prefetch(images.spans[items[i + AHEAD].index].data + offset);
+            }
             if (i + AHEAD < count && images.objects != NULL) __builtin_prefetch(images.objects[items[i + AHEAD].index]);
             items[i].head = head_of(image_at(images, items[i].index), offset);
         }
@@ -240,6 +246,20 @@ PyObject *core_sort(PyObject *Py_UNUSED(module), PyObject *args) {
     return outcome == FAILED ? NULL : PyBool_FromLong(outcome == DONE);
 }
 
+/* Fill `order` with the indexes of the images, sorted stably. */
+Outcome sort_spans(const Span *images, size_t count, uint32_t *order) {
+    Item *items = PyMem_New(Item, count + Py_MIN(count, SPARE_ITEMS));
+    if (items == NULL) {
+        PyErr_NoMemory();
+        return FAILED;
+    }
+    for (size_t i = 0; i < count; i++) items[i] = (Item){.head = head_of(images[i], 0), .index = i};
+    radix_sort(items, items + count, count, (Images){.spans = images}, 0);
+    for (size_t i = 0; i < count; i++) order[i] = items[i].index;
+    PyMem_Free(items);
+    return DONE;
+}
+
 /* -- columns of strings ------------------------------------------------------------------------------ */
 
 /* `items` is followed by its spare ones. */
@@ -250,7 +270,7 @@ static Outcome rank(const Column *column, Span *spans, Item *items, char *out, i
         TRY(value_at(column, i, &spans[i]));
         items[i] = (Item){.head = head_of(spans[i], 0), .index = i};
     }
-    radix_sort(items, items + count, count, (Images){.spans = spans}, 0);
+    radix_sort(items, items + count, count, (Images){.spans = spans, .may_mix_ties = true}, 0);
     Span before = spans[items[0].index];
     for (size_t i = 0; i < count; i++) {
         if (i + 2 * AHEAD < count) {

@@ -13,7 +13,7 @@ static Outcome put_escape(Buffer *buffer, unsigned char byte) {
     return put(buffer, escape, sizeof escape);
 }
 
-static Outcome put_quoted(Buffer *buffer, Span text) {
+static Outcome put_escaped(Buffer *buffer, Span text) {
     TRY(put_byte(buffer, '"'));
     size_t start = 0;
     for (size_t i = 0; i < text.size; i++) {
@@ -25,6 +25,20 @@ static Outcome put_quoted(Buffer *buffer, Span text) {
     }
     TRY(put(buffer, text.data + start, text.size - start));
     return put_byte(buffer, '"');
+}
+
+/* Most strings need no escape: copy first, and find out on the way. */
+static inline Outcome put_quoted(Buffer *buffer, Span text) {
+    TRY(reserve(buffer, text.size + 2));
+    unsigned char *restrict out = buffer->data + buffer->size, has_special = 0;
+    for (size_t i = 0; i < text.size; i++) {
+        unsigned char byte = out[i + 1] = text.data[i];
+        has_special |= (byte < ' ') | (byte == '"') | (byte == '\\');
+    }
+    if (has_special) return put_escaped(buffer, text);
+    out[0] = out[text.size + 1] = '"';
+    buffer->size += text.size + 2;
+    return DONE;
 }
 
 static Outcome put_int(Buffer *buffer, PyObject *value) {

@@ -9,6 +9,9 @@ or time: combining floats in another order would give other last bits, and any t
 byte for byte.  A round's results are kept apart from the next round's pairs and combined with each other
 once, at the end.
 
+*Encoding early.*  Piled pairs are partitioned and encoded as they come (`mapreduce.shuffle.open_runs`).  They
+still count with the size of their objects, because they may be decoded again to be sorted.
+
 *Spilling.*  What is grouped so far may at any moment (round boundary, with a combiner) go to disk as a sorted
 run for each partition (`mapreduce.shuffle.partitioner`).  Spills are merged in the order they were written
 (`mapreduce.shuffle.merging`, as reduce tasks do with the runs of many map tasks), so whether and when a task
@@ -22,6 +25,7 @@ from typing import Any, BinaryIO
 from mapreduce.shuffle.combiner import Combine, combined, recombined
 from mapreduce.shuffle.groups import Groups, Pile, Rows
 from mapreduce.shuffle.merging import MAX_FAN_IN, merge_runs
+from mapreduce.shuffle.open_runs import OpenRuns
 from mapreduce.shuffle.partitioner import Splitter
 from mapreduce.shuffle.piling import SAMPLE_PAIRS, GroupsOrPile
 from mapreduce.shuffle.run_ranges import (
@@ -37,7 +41,7 @@ from mapreduce.values.keys import Pair, in_key_order
 from mapreduce.values.sizes import large_bytes, next_chunk
 from mapreduce.values.value_order import ValueOrder, sort_values
 
-__all__ = ["MapOutput"]
+__all__ = ["EARLY_PAIRS", "MapOutput"]
 
 # Estimated bytes of pairs in one combiner round.  A constant: see above.
 ROUND_BYTES = 96 << 20
@@ -50,6 +54,11 @@ CHUNK_PAIRS = 16_384
 FIRST_CHUNK_PAIRS = 256
 CHUNK_BYTES = 8 << 20
 SMALL_BYTES = 4 << 20
+# Piled pairs are encoded once there are so many for each partition: fewer do not repay the cost of a block.
+EARLY_PAIRS = 512
+# Whoever sorts a run may have to decode all of it, and objects are many times as large as their encoding.
+# Once a run has this fraction of `spill_bytes`, pairs stay objects, whose real size can be seen.
+EARLY_ROOM = 32
 
 
 class MapOutput:
@@ -68,6 +77,7 @@ class MapOutput:
         fan_in: how many spills are merged at once; each holds a decoded block in memory.
         sample_pairs: see `GroupsOrPile`.
         observe: gets the `KeyCounts` of the mapper's pairs, each pair once, before any combiner.
+        early_pairs: encode piled pairs once there are so many for each partition; None: only at the end.
     """
 
     def __init__(
@@ -87,6 +97,7 @@ class MapOutput:
         fan_in: int = MAX_FAN_IN,
         sample_pairs: int = SAMPLE_PAIRS,
         observe: Callable[[Collection[Any], Collection[int] | None], None] | None = None,
+        early_pairs: int | None = EARLY_PAIRS,
     ) -> None:
         self._partitions = partitions
         self._splitter = splitter
@@ -106,6 +117,8 @@ class MapOutput:
             self._fresh = Pile()
         elif combine is None and value_order is None:
             self._fresh = GroupsOrPile(sample_pairs)
+        self._early_pairs = None if splitter.sorts else early_pairs
+        self._encoded = OpenRuns(partitions, splitter, label)
         self._combined = Groups()
         self._rounds = 0
         self._pairs = 0
@@ -153,11 +166,25 @@ class MapOutput:
             self._show_fresh()
             self._spill(self._fresh)
             self._fresh_bytes = self._value_bytes = self._large_bytes = 0
+        elif isinstance(self._fresh, GroupsOrPile) and self._should_encode(self._fresh):
+            self._show_fresh()
+            self._encoded.add(self._fresh.take_so_far())
+
+    def _should_encode(self, fresh: GroupsOrPile) -> bool:
+        # Large pairs gain nothing from the cache, and are held twice while they are encoded.
+        if self._early_pairs is None or not fresh.is_piling or self._large_bytes > SMALL_BYTES:
+            return False
+        is_due = len(fresh) >= self._early_pairs * self._partitions
+        return is_due and self._encoded.largest_bytes * EARLY_ROOM < self._spill_bytes
+
+    @property
+    def _held_keys(self) -> int:
+        return len(self._fresh) + self._encoded.keys
 
     @property
     def is_small(self) -> bool:
         """True when there are few keys, all in memory."""
-        held_bytes = len(self._fresh) * self._key_bytes + self._large_bytes + self._combined_large_bytes
+        held_bytes = self._held_keys * self._key_bytes + self._large_bytes + self._combined_large_bytes
         return self._pairs <= 2 * CHUNK_PAIRS and held_bytes < SMALL_BYTES and not self._spills
 
     def finish(self, file: BinaryIO, path: str) -> list[RunRange | None]:
@@ -170,10 +197,13 @@ class MapOutput:
             self._end_round()
         self._show_fresh()
         groups = self._combined if self._rounds else self._fresh
+        if not self._spills and self._encoded.keys:
+            self._encoded.add(groups.take_rows())
+            return self._encoded.finish(file, path)
         if not self._spills:
             rows = groups.take_rows() if self._combine is None else combined(self._combine, groups)
             return self._write(rows, file, path, self._splitter.sorts, self._value_order)
-        if len(groups):
+        if len(groups) or self._encoded.keys:
             self._spill(groups)
         return self._merge_spills(file, path)
 
@@ -190,7 +220,7 @@ class MapOutput:
         size, self._last_size = min(size, self._last_size), size
         self._value_bytes += count * (8 + size)
         self._key_bytes = max(self._key_bytes, KEY_OVERHEAD_BYTES + encoded_size(key))
-        self._fresh_bytes = len(self._fresh) * self._key_bytes + self._value_bytes + self._large_bytes
+        self._fresh_bytes = self._held_keys * self._key_bytes + self._value_bytes + self._large_bytes
 
     def _show_fresh(self) -> None:
         if self._observe is not None and len(self._fresh):
@@ -213,6 +243,8 @@ class MapOutput:
     def _spill(self, groups: Groups | GroupsOrPile | Pile) -> None:
         path, file = self._files.create()
         with file:
+            if self._encoded.keys:  # these pairs came first
+                self._spills.append(self._encoded.finish(file, path))
             self._spills.append(self._write(groups.take_rows(), file, path, True, self._spill_order))
             self.spilled_bytes += file.tell()
 

@@ -2,7 +2,7 @@
 
 Runs are merged in (key, run, position) order, and runs are given in map task order, so values arrive in
 (map task, sequence) order whatever arrived first.  What fits in memory, which is nearly everything, is
-*gathered*: grouped by hash again, and its keys are sorted once, in C.  So a map task does not sort what it
+*gathered* and sorted once (`mapreduce.shuffle.gathering`).  So a map task does not sort what it
 could hold in memory: its runs are in the order in which keys came, and say so.  A reduce task whose input
 does not fit sorts such runs first, one at a time, and *merges* them block by block; more runs than can be
 open at once are first merged into fewer.
@@ -16,13 +16,14 @@ from itertools import chain, groupby, repeat
 from operator import itemgetter
 from typing import Any
 
-from mapreduce.shuffle.groups import Groups, Rows
+from mapreduce.shuffle.gathering import gather_decoded
+from mapreduce.shuffle.groups import Rows
 from mapreduce.shuffle.run_format import BLOCK_BYTES, columns_of, largest_block, read_blocks
 from mapreduce.shuffle.run_ranges import OpenFiles, RunRange, write_merged, write_rows
 from mapreduce.values.keys import in_key_order, order_key
-from mapreduce.values.value_order import FailedAtKey, ValueOrder, sort_values
+from mapreduce.values.value_order import FailedAtKey, ValueOrder
 
-__all__ = ["MAX_FAN_IN", "MIN_FAN_IN", "fan_in_for", "gather", "gather_sorted", "merge_runs"]
+__all__ = ["MAX_FAN_IN", "MIN_FAN_IN", "fan_in_for", "gather_sorted", "merge_runs"]
 
 # A decoded block takes about so many times its encoded size.
 DECODED_FACTOR = 8
@@ -34,21 +35,6 @@ MIN_FAN_IN, MAX_FAN_IN = 4, 128
 def fan_in_for(memory_bytes: int) -> int:
     """Return how many runs may be merged at once within so much memory: each holds one decoded block."""
     return max(MIN_FAN_IN, min(MAX_FAN_IN, memory_bytes // (DECODED_FACTOR * BLOCK_BYTES)))
-
-
-def gather(
-    runs: Sequence[RunRange], files: OpenFiles, value_order: ValueOrder | None
-) -> tuple[list[Any], list[list[Any]]]:
-    """Read runs into memory: keys in key order, each with its values in (run, position) order."""
-    groups = Groups()
-    for run in runs:
-        for keys, counts, values in read_blocks(files.open(run.path), run.offset, run.length):
-            groups.add_block(keys, counts, values)
-    columns: list[list[Any]]
-    keys, columns = groups.take_in_key_order()
-    if value_order is not None:
-        sort_values(keys, columns, value_order)
-    return keys, columns
 
 
 def gather_sorted(runs: Sequence[RunRange], files: OpenFiles) -> tuple[list[Any], list[Any]]:
@@ -102,9 +88,10 @@ def _fitting_fan_in(runs: Sequence[RunRange], files: OpenFiles, fan_in: int) -> 
 
 def _sorted_run(run: RunRange, files: OpenFiles, value_order: ValueOrder | None) -> RunRange:
     """Write a run anew in key order; a map task could hold it in memory, and so can this one."""
+    rows = Rows(*gather_decoded([run], files, value_order), is_single=False)
     path, file = files.create()
     with file:
-        return write_rows(file, path, "sorted", Rows(*gather([run], files, value_order), False), True)
+        return write_rows(file, path, "sorted", rows, True)
 
 
 def _merge_some(

@@ -6,8 +6,8 @@ list a key are for nothing: two thirds of what it costs to collect and write a p
 
 How many keys will come again is estimated from the first pairs, as by birthdays: of n drawn from N equal
 keys about n²/2N repeat one, so with r repetitions N is about n²/2r, and of 2N = n²/r pairs more than a half
-repeat one.  So many are piled up, and if there are more of them, all are grouped after all.  Keys that are
-not equally frequent repeat sooner, and more of them among the first.
+repeat one.  So many are piled up.  If more come, they are grouped, along with those that have not been taken
+yet.  Keys that are not equally frequent repeat sooner, and more of them among the first.
 
 Reduce tasks give the same keys and values in the same order either way.
 """
@@ -45,11 +45,18 @@ class GroupsOrPile:
     def __len__(self) -> int:
         return len(self._groups) + len(self._pile)
 
+    @property
+    def is_piling(self) -> bool:
+        """Whether the next pairs will be piled up."""
+        return self._pile_limit > 0
+
     def key_counts(self) -> KeyCounts:
         """Return the keys and how many pairs each has."""
         keys, counts = self._groups.key_counts()
         if not len(self._pile):
             return keys, counts
+        if not keys:
+            return self._pile.key_counts()
         grouped = keys if counts is None else chain.from_iterable(map(repeat, keys, counts))
         return [*grouped, *self._pile.key_counts()[0]], None
 
@@ -68,22 +75,28 @@ class GroupsOrPile:
 
     def add_items(self, keys: list[Any], values: list[Any]) -> None:
         """Collect the items of one dict."""
-        if len(self):
+        if len(self) or self.is_piling:
             self.add_pairs(zip(keys, values, strict=True))
         else:
             self._groups.add_items(keys, values)
 
     def take_rows(self) -> Rows:
         """Return the keys with rows of values, or of one value each, and start anew."""
+        rows = self.take_so_far()
+        self._is_decided, self._pile_limit = False, 0
+        return rows
+
+    def take_so_far(self) -> Rows:
+        """Return what `take_rows` does, but keep the decision: the pairs count against the pile's limit."""
         if not len(self._pile):
             rows = self._groups.take_rows()
         else:
             grouped, columns = self._groups.take()
             keys, values = self._pile.take()
+            self._pile_limit = max(0, self._pile_limit - len(keys))
             before = chain.from_iterable(map(repeat, grouped, map(len, columns)))
             keys[:0], values[:0] = before, chain.from_iterable(columns)
             rows = Rows(keys, values, is_single=True, is_distinct=False)
-        self._is_decided, self._pile_limit = False, 0
         return rows
 
     def _group_pile(self) -> None:

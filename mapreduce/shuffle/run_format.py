@@ -328,15 +328,20 @@ def decode_block(codec: int, payload: bytes) -> Block:
 
         rows = rows_of_block(codec, payload)
         return rows.keys(), None, rows.values()
-    key_bytes, count_bytes, value_bytes, key_form, _, value_form = _COLUMNS.unpack_from(payload)
+    keys_at, counts_at, values_at, end, key_form, value_form = layout_of(payload)
     view = memoryview(payload)
-    start = _COLUMNS.size
     # Keys are never lists, so arrays among them come back as tuples.
-    keys = unpack_column(key_form | TUPLES, view[start : start + key_bytes])
-    start += key_bytes
-    counts = msgpack.unpackb(view[start : start + count_bytes]) if count_bytes else None
-    start += count_bytes
-    return keys, counts, unpack_column(value_form, view[start : start + value_bytes])
+    keys = unpack_column(key_form | TUPLES, view[keys_at:counts_at])
+    counts = msgpack.unpackb(view[counts_at:values_at]) if values_at > counts_at else None
+    return keys, counts, unpack_column(value_form, view[values_at:end])
+
+
+def layout_of(payload: bytes) -> tuple[int, int, int, int, int, int]:
+    """Return where a block's keys, counts and values begin, where they end, and the two columns' forms."""
+    key_bytes, count_bytes, value_bytes, key_form, _, value_form = _COLUMNS.unpack_from(payload)
+    counts_at = _COLUMNS.size + key_bytes
+    values_at = counts_at + count_bytes
+    return _COLUMNS.size, counts_at, values_at, values_at + value_bytes, key_form, value_form
 
 
 def columns_of(counts: list[int] | None, values: list[Any]) -> list[list[Any]] | None:

@@ -26,6 +26,7 @@ from operator import is_, itemgetter
 from typing import Any, NamedTuple
 
 import msgpack
+import xxhash
 from xxhash import xxh3_64_intdigest
 
 from mapreduce import compiled
@@ -35,6 +36,9 @@ from mapreduce.values.keeping import keep
 from mapreduce.values.kinds import ATOMS, HELD, kind_of
 
 Pair = tuple[Any, Any]
+
+# The compiled core calls the hash function of this file directly.
+HASH_LIBRARY = getattr(getattr(xxhash, "_xxhash", None), "__file__", "/").encode(errors="surrogateescape")
 
 _RANK = {type(None): 0, bool: 1, int: 2, float: 3, str: 4, bytes: 5, tuple: 6}
 _EXT_ORDER = 100
@@ -221,7 +225,9 @@ class Partitions:
         keys = keys if type(keys) is list else list(keys)
         if count == 1:
             return [0] * len(keys)
-        if compiled.core and (found := compiled.core.partitions(keys, count, xxh3_64_intdigest)):
+        if compiled.core and (
+            found := compiled.core.partitions(keys, count, xxh3_64_intdigest, HASH_LIBRARY)
+        ):
             return found
         try:
             return [digest % count for digest in map(xxh3_64_intdigest, map(self._pack, keys))]

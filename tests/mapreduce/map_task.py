@@ -14,8 +14,9 @@ from typing import Any, BinaryIO
 
 from hypothesis import strategies as st
 
+from mapreduce.shuffle.gathering import gather
 from mapreduce.shuffle.map_output import MapOutput
-from mapreduce.shuffle.merging import gather, merge_runs
+from mapreduce.shuffle.merging import merge_runs
 from mapreduce.shuffle.partitioner import Splitter, split_by_hash
 from mapreduce.shuffle.run_ranges import RunRange
 from tests.mapreduce.contract import exactly, in_order
@@ -62,6 +63,7 @@ class Memory:
     chunk_pairs: int = 3
     sample_pairs: int = 1 << 40
     round_bytes: int = 1 << 40
+    early_pairs: int | None = None
 
 
 PLENTY = Memory()
@@ -72,6 +74,7 @@ memories = st.builds(
     short=st.lists(st.booleans(), min_size=1, max_size=5).map(tuple),
     chunk_pairs=st.just(3),
     sample_pairs=st.sampled_from([4, 1 << 40]),
+    early_pairs=st.sampled_from([None, 1]),
 )
 
 
@@ -117,6 +120,7 @@ class Map:
             round_bytes=memory.round_bytes,
             chunk_pairs=memory.chunk_pairs,
             sample_pairs=memory.sample_pairs,
+            early_pairs=memory.early_pairs,
         )
         before = len(self.files.made)
         output.add(iter(pairs), lambda pair: None)
@@ -139,7 +143,8 @@ def seen(groups: Iterable[tuple[Any, Iterable[Any]]]) -> Seen:
 def merged(runs: Iterable[RunRange | None], task: Map, fan_in: int = 8) -> Seen:
     """Read runs of one partition in both ways, which must agree."""
     some = [run for run in runs if run is not None]
-    together = seen(zip(*gather(some, task.files, task.value_order), strict=True))
+    groups = gather(some, task.files, task.value_order)
+    together = seen(zip(*groups.take(0, len(groups)), strict=True))
     assert seen(merge_runs(some, task.files, task.value_order, fan_in)) == together
     return together
 

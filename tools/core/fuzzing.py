@@ -31,7 +31,7 @@ from mapreduce.values.columns import pack_column, unpack_column
 from mapreduce.values.keeping import ATOMS, kept_lists
 from mapreduce.values.keys import in_key_order
 from mapreduce.values.sizes import large_bytes, next_chunk
-from tools.core import groups, strings
+from tools.core import blocks, groups, strings
 from tools.core.data import Data
 
 Check = Callable[[list[Any]], Any]
@@ -75,6 +75,18 @@ def shuffling(pairs: list[Any]) -> Any:
     return file.getvalue(), gathered.take_in_key_order()
 
 
+def gathering(pairs: list[Any]) -> Any:
+    """Read runs of grouped and of piled pairs back, in ranges of keys."""
+    keys, values = _piled(pairs)
+    return blocks.gathered(
+        [
+            Rows(*_grouped(pairs).take(), False),
+            Rows(keys, values, True),
+            Rows(keys[:2], values[:1] * len(keys[:2]), True),
+        ]
+    )
+
+
 def combining(pairs: list[Any]) -> Any:
     """What a combiner gets."""
     groups = _grouped(pairs)
@@ -92,6 +104,12 @@ def sorting_many(pairs: list[Any]) -> Any:
     """Sort so many keys that the core moves them in place."""
     keys = Random(0).choices(_piled(pairs)[0], k=20_000)
     return in_key_order(keys, list(range(len(keys))), distinct=False)[1]
+
+
+def gathering_many(pairs: list[Any]) -> Any:
+    """The same for keys that are still encoded."""
+    keys = Random(0).choices(_piled(pairs)[0], k=20_000)
+    return blocks.gathered([Rows(keys, list(range(len(keys))), True)])
 
 
 def packing(pairs: list[Any]) -> Any:
@@ -128,7 +146,17 @@ def reading(pairs: list[Any]) -> Any:
     return LineBatch(Split(path="", name="input"), 0, data, stop, "utf-8", errors).records
 
 
-CHECKS: tuple[Check, ...] = (shuffling, combining, sorting, packing, keeping, weighing, writing, reading)
+CHECKS: tuple[Check, ...] = (
+    shuffling,
+    gathering,
+    combining,
+    sorting,
+    packing,
+    keeping,
+    weighing,
+    writing,
+    reading,
+)
 
 
 def outcome(function: Callable[[Any], Any], argument: Any) -> str:
@@ -186,10 +214,11 @@ def check_memory(seed: int) -> None:
     except ImportError:
         hooks = None
     rng = Random(seed)
-    blocks = []
+    counts = []
     for _ in range(6):
         # New objects each time, so that a leaked reference is leaked memory.
         calls = strings.direct_calls(Random(seed)) + groups.direct_calls(Random(seed))
+        calls += blocks.direct_calls(Random(seed))
         for call in _direct_calls(Data(Random(seed)).pairs()) + calls:
             call()
             if hooks is not None:
@@ -201,10 +230,10 @@ def check_memory(seed: int) -> None:
                     finally:
                         hooks.remove_mem_hooks()
         gc.collect()
-        blocks.append(sys.getallocatedblocks())
+        counts.append(sys.getallocatedblocks())
     # The list of counts itself grows by one block a round.
-    if all(blocks[at + 1] - blocks[at] > 1 for at in range(len(blocks) - 1)):
-        raise AssertionError(f"allocated blocks grow with every round: {blocks}")
+    if all(counts[at + 1] - counts[at] > 1 for at in range(len(counts) - 1)):
+        raise AssertionError(f"allocated blocks grow with every round: {counts}")
 
 
 def run_case(seed: int) -> None:
@@ -216,3 +245,4 @@ def run_case(seed: int) -> None:
     groups.compare(seed)
     if seed % 20 == 0:  # slow in pure Python
         compare(sorting_many, pairs)
+        compare(gathering_many, pairs)

@@ -16,14 +16,16 @@ from dataclasses import replace
 from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Any, BinaryIO
 
+from mapreduce import compiled
 from mapreduce.context import task as context
 from mapreduce.errors import BadValue, JobDefinitionError
 from mapreduce.job import MAP_SIDE, Job, TotalOrder, batch_kind, identity
 from mapreduce.outputs.part_writing import write_part
 from mapreduce.plan import task_name
+from mapreduce.shuffle.gathering import gather
 from mapreduce.shuffle.heavy_keys import HeavyKeys
-from mapreduce.shuffle.map_output import MapOutput
-from mapreduce.shuffle.merging import fan_in_for, gather, gather_sorted, merge_runs
+from mapreduce.shuffle.map_output import EARLY_PAIRS, MapOutput
+from mapreduce.shuffle.merging import fan_in_for, gather_sorted, merge_runs
 from mapreduce.shuffle.partitioner import Splitter, split_by_borders, split_by_function, split_by_hash
 from mapreduce.shuffle.run_format import RunWriter
 from mapreduce.shuffle.run_ranges import memory_needed
@@ -62,6 +64,8 @@ if TYPE_CHECKING:
 CHUNK_PAIRS = 4096
 MAX_SAMPLE_BYTES = 512 << 10
 MAX_SAMPLED_BYTES = 32 << 20
+# The next task reuses the memory of this one's blocks, and the kernel need not clear it again.
+KEPT_FREE_BYTES = 64 << 20
 
 # Formats in which a part without pairs has nothing to keep, unlike a gzip or Parquet file.
 _WITHOUT_FRAME = (None, "text", "jsonl", "msgpack")
@@ -102,6 +106,8 @@ class Attempt(AttemptInput):
         self._label = "kept" if keep else f"{setup.step}/{self._name}"
         if keep and keep.side == "reduce" and isinstance(order, MapOrder):  # the map side has run them
             self._step = replace(self._step, setup=None, teardown=None)
+        if compiled.core and cores is not None and setup.memory_bytes >= 8 * KEPT_FREE_BYTES:
+            compiled.core.keep_freed_memory(KEPT_FREE_BYTES)  # with `cores`, the process is ours
         self._cpu_before_s = time.process_time()
 
     def run(self) -> TaskDone:
@@ -179,6 +185,8 @@ class Attempt(AttemptInput):
             memory_is_short=lambda: resident_bytes() > self._setup.memory_bytes * 6 // 10,
             fan_in=fan_in_for(self._setup.memory_bytes // 3),
             observe=heavy.observe,
+            # A failure of the job's own partitioner must not be blamed on the record that was read last.
+            early_pairs=EARLY_PAIRS if self._step.partitioner is None else None,
         )
         for pairs in self._streams(order.split):
             if isinstance(pairs, _DictItems):
@@ -279,10 +287,11 @@ class Attempt(AttemptInput):
             return
         ranges = self._range_reducer(order)
         if fits:
-            keys, columns = gather(order.runs, self._files, value_order)
+            gathered = gather(order.runs, self._files, value_order)
             self._meter.input_read()
-            self._done.records_in = len(keys)
-            reduced = ranges.in_memory(keys, columns)
+            self._done.records_in = len(gathered)
+            reduced = ranges.in_memory(gathered)
+            del gathered  # if all groups are decoded at once, their blocks can go
         else:
             fan_in = fan_in_for(self._setup.memory_bytes // 3)
             groups = merge_runs(order.runs, self._files, value_order, fan_in)

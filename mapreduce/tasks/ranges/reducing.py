@@ -21,6 +21,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.job import Pair, Step, batch_kind, identity
+from mapreduce.shuffle.gathering import GroupLists, SortedGroups
 from mapreduce.shuffle.run_ranges import RunRange, memory_needed
 from mapreduce.tasks.task_files import resident_bytes
 from mapreduce.values.sizes import next_chunk
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 __all__ = ["Cores", "RangeReducer", "Ranges"]
 
 MAX_RANGES = 256
+# About so many values are decoded at a time. With the reducer's results they fit the second-level cache.
+SLICE_VALUES = 2048
 CHECK_INTERVAL_S = 0.1
 # With less work left, forking costs about as much as it gains.
 MIN_REMAINING_S = 0.3
@@ -64,19 +67,21 @@ class Cores:
 class Ranges:
     """Sorted keys with their values, cut into `count` ranges; `done` of them have gone to the writer."""
 
-    def __init__(self, keys: list[Any], columns: list[Any], reduce: Reduce) -> None:
-        self._keys, self._columns, self._reduce = keys, columns, reduce
-        self.count = min(MAX_RANGES, len(keys))
+    def __init__(self, groups: SortedGroups, values: int, reduce: Reduce) -> None:
+        self._groups, self._reduce = groups, reduce
+        self.count = min(MAX_RANGES, len(groups))
         self.done = 0
+        self._slice_keys = max(1, SLICE_VALUES * len(groups) // max(1, values))
 
     def first_key(self, index: int) -> int:
         """Return the position of a range's first key."""
-        return index * len(self._keys) // self.count
+        return index * len(self._groups) // self.count
 
     def reduce(self, start: int, stop: int) -> Iterator[list[Pair]]:
         """Run the reducer over the ranges from `start` up to `stop`, in this process."""
-        part = slice(self.first_key(start), self.first_key(stop))
-        return self._reduce(self._keys[part], self._columns[part])
+        end = self.first_key(stop)
+        for first in range(self.first_key(start), end, self._slice_keys):
+            yield from self._reduce(*self._groups.take(first, min(end, first + self._slice_keys)))
 
 
 class RangeReducer:
@@ -118,11 +123,11 @@ class RangeReducer:
             done.records_out += self._parallel.pairs
             done.cpu_s += self._parallel.cpu_s
 
-    def in_memory(self, keys: list[Any], columns: list[Any]) -> Iterator[list[Pair]]:
+    def in_memory(self, groups: SortedGroups) -> Iterator[list[Pair]]:
         """Reduce the whole partition."""
         if self._cores is None:
-            return self._reduce(keys, columns)
-        return self._in_ranges(keys, columns, self._values, self._on_progress)
+            return self._reduce(*groups.take(0, len(groups)))
+        return self._in_ranges(groups, self._values, self._on_progress)
 
     def while_fast(self, groups: Iterator[Group]) -> Iterator[Group]:
         """Pass streamed groups on until more cores would help; the rest is for `in_windows`."""
@@ -150,7 +155,7 @@ class RangeReducer:
         limit_bytes = resident_bytes() + window_bytes
         while True:
             keys, columns, unfinished = _window(groups, values, limit_bytes)
-            yield from self._in_ranges(keys, columns, sum(map(len, columns)), lambda _: None)
+            yield from self._in_ranges(GroupLists(keys, columns), sum(map(len, columns)), lambda _: None)
             if unfinished is None:
                 return
             del keys, columns
@@ -159,11 +164,11 @@ class RangeReducer:
             limit_bytes = max(limit_bytes, resident_bytes())
 
     def _in_ranges(
-        self, keys: list[Any], columns: list[Any], values: int, on_progress: Callable[[float], None]
+        self, groups: SortedGroups, values: int, on_progress: Callable[[float], None]
     ) -> Iterator[list[Pair]]:
         assert self._cores is not None, "without a pool nothing is cut"
-        ranges = Ranges(keys, columns, self._reduce)
-        slow_s = values * SLOW_VALUE_S + len(keys) * SLOW_KEY_S
+        ranges = Ranges(groups, values, self._reduce)
+        slow_s = values * SLOW_VALUE_S + len(groups) * SLOW_KEY_S
         reducing_s = writing_s = 0.0
         measured = 0
         while ranges.done < ranges.count:

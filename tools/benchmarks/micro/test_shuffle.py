@@ -12,9 +12,10 @@ import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
 from mapreduce.shuffle.combiner import combined
+from mapreduce.shuffle.gathering import gather
 from mapreduce.shuffle.groups import Groups, Rows
 from mapreduce.shuffle.map_output import CHUNK_PAIRS
-from mapreduce.shuffle.merging import gather, gather_sorted, merge_runs
+from mapreduce.shuffle.merging import gather_sorted, merge_runs
 from mapreduce.shuffle.partitioner import split_by_hash
 from mapreduce.shuffle.piling import GroupsOrPile
 from mapreduce.shuffle.run_ranges import RunRange, write_rows
@@ -148,8 +149,8 @@ def test_read_the_runs_of_sixteen_maps(
 
     def read_all() -> int:
         if read is gather:
-            _, columns = gather(runs, files, None)
-            return sum(map(len, columns))
+            groups = gather(runs, files, None)
+            return sum(map(len, groups.take(0, len(groups))[1]))
         return sum(len(list(values)) for _, values in merge_runs(runs, files, None))
 
     try:
