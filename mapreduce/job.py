@@ -481,9 +481,10 @@ class Job:
             PeerError: the swarm cannot be reached, or refuses the job.
             TypeError: there is no such option, or the inputs or an option have another type.
         """
-        from mapreduce.tasks.starting.process import early_child
+        from mapreduce.tasks.starting.process import early_child, expect_job
 
         with early_child(options):
+            expect_job(self)
             from mapreduce.specs.configuring import check_call
 
             paths = check_call(self, inputs, options)

@@ -40,6 +40,7 @@ from mapreduce.outputs.styles import CSV_HEADER
 from mapreduce.report.job_report import check_reports, show_summary
 from mapreduce.report.progress import Reporter
 from mapreduce.specs.options import SWARM_ONLY, RunOptions
+from mapreduce.tasks.starting.process import expect_job
 
 __all__ = ["execute", "run", "run_as_script"]
 
@@ -153,6 +154,7 @@ def execute(
     options = options.copy()
     with loading_a_job(), variables_set(options["env"]):
         job, options["code"], options["params"] = source(options["params"] or {})
+    expect_job(job)
     require_inputs(job, inputs)
     with interruptible(), contextlib.ExitStack() as stack:
         if output is None:

@@ -38,6 +38,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from io import BytesIO
 from types import BuiltinMethodType, FunctionType, MethodType, ModuleType
 from typing import Any
@@ -319,6 +320,7 @@ def is_users_module(name: str) -> bool:
     return isinstance(file, str) and not ours and not is_installed(os.path.dirname(file))
 
 
+@lru_cache(4096)  # asked for every imported module, and resolving links is slow
 def is_installed(directory: str) -> bool:
     """True for a directory of installed modules, which every machine is expected to have by itself."""
     parts = directory.split(os.sep)

@@ -23,6 +23,7 @@ from mapreduce.errors import RanTooLong, TooManyBadRecords
 from mapreduce.inputs.planning import Source
 from mapreduce.job import UNNAMED, Job, Step, TotalOrder
 from mapreduce.loading.code import name_of
+from mapreduce.loading.environment import Environment
 from mapreduce.local.recorder import Recorder
 from mapreduce.local.stage import LocalStage, final_error, out_of_time
 from mapreduce.local.warm import warm_executor
@@ -53,6 +54,7 @@ from mapreduce.tasks.orders import (
     TaskProgress,
 )
 from mapreduce.tasks.pool import ChildDied, Executor
+from mapreduce.tasks.starting.process import uses_installed_arrow
 from mapreduce.values.columns import unpack_column
 
 if TYPE_CHECKING:
@@ -177,6 +179,9 @@ class Engine:
                 task_timeout_s=job.task_timeout_s,
                 is_fresh=job.fresh,
             )
+        if isinstance(self._executor, Executor) and code is not None:
+            # Arrow may read the job's own variables when it is imported, or be among its own packages.
+            self._executor.preloads_arrow = code.environment == Environment() and uses_installed_arrow(job)
         if executor is None and any(step.needs for step in job.steps.values()):
             self._provide_for_needs(workers)
         self._totals = _Sums()

@@ -25,8 +25,9 @@ import socket
 import struct
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from importlib import import_module
 from itertools import chain
 from typing import Any, BinaryIO, cast
 
@@ -60,7 +61,7 @@ from mapreduce.tasks.orders import (
 )
 from mapreduce.tasks.output_drain import OutputDrain
 from mapreduce.tasks.ranges.reducing import Cores
-from mapreduce.tasks.starting import LIMIT_BYTES
+from mapreduce.tasks.starting import ARROW_MODULES, BE_LOCAL_TEMPLATE, BE_TEMPLATE, IMPORT_ARROW, LIMIT_BYTES
 from mapreduce.tasks.starting.imports import Imports
 from mapreduce.tasks.starting.process import child_command, limit_memory
 from mapreduce.tasks.task_files import SharedRuns
@@ -78,8 +79,11 @@ def main(orders_fd: int) -> None:
     """Serve orders until the parent closes the socket.
 
     Args:
-        orders_fd: a stream socket to the parent, which begins with the memory limit.
+        orders_fd: a stream socket to the parent; see `mapreduce.tasks.starting` for its first bytes.
     """
+    is_new = not sys.argv[1:]  # else it has begun anew, and the limit is still in force
+    if is_new:
+        orders_fd = _prepared(orders_fd)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is the parent's to handle
     sys.breakpointhook = no_debugger
     keep_status_open()
@@ -89,9 +93,28 @@ def main(orders_fd: int) -> None:
     gc.enable()  # it was off during the imports
     os.set_inheritable(orders_fd, False)  # what user code starts must not keep it open
     with socket.socket(fileno=orders_fd) as channel:
-        if not sys.argv[1:]:  # else it has begun anew, and the limit is still in force
+        if is_new:
             limit_memory(int.from_bytes(channel.recv(LIMIT_BYTES, socket.MSG_WAITALL)))
         _serve(channel, Imports(), OutputDrain().wait)
+
+
+def _prepared(socket_fd: int) -> int:
+    """Follow the words before the memory limit. Return the socket for orders; of a template, forks do."""
+    with socket.socket(fileno=socket_fd) as channel:
+        word = IMPORT_ARROW
+        while word == IMPORT_ARROW:
+            word = channel.recv(LIMIT_BYTES, socket.MSG_WAITALL | socket.MSG_PEEK)
+            if word in (IMPORT_ARROW, BE_TEMPLATE, BE_LOCAL_TEMPLATE):
+                channel.recv(LIMIT_BYTES, socket.MSG_WAITALL)
+            for name in ARROW_MODULES if word == IMPORT_ARROW else ():
+                with suppress(Exception):  # the job imports it again, and then gets the error
+                    import_module(name)
+        channel.detach()
+    if word not in (BE_TEMPLATE, BE_LOCAL_TEMPLATE):
+        return socket_fd
+    from mapreduce.tasks.starting.template import serve
+
+    return serve(socket_fd, rehearses=word == BE_TEMPLATE)
 
 
 def send(channel: socket.socket, payload: bytes) -> None:

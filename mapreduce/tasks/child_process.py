@@ -113,17 +113,25 @@ class Child:
     reservation: Reservation | None = None
 
     @classmethod
-    def start(cls, memory_limit_bytes: int, variables: Mapping[str, str] | None = None) -> Child:
+    def start(
+        cls,
+        memory_limit_bytes: int,
+        variables: Mapping[str, str] | None = None,
+        *,
+        may_have_arrow: bool = False,
+    ) -> Child:
         """Start a child that waits for orders; it is yet to be guarded.
 
         Args:
             memory_limit_bytes: what it may allocate, 0 for no limit.
             variables: added to its environment.
+            may_have_arrow: it may have imported Arrow before it loads its job.
 
         Raises:
             OSError: there is no room for another process or descriptor; nothing is left behind.
         """
-        started = Started(variables=variables) if variables else take_early() or Started()
+        early = None if variables else take_early(may_have_arrow=may_have_arrow)
+        started = early or Started(variables=variables)
         try:
             channel = started.connect(memory_limit_bytes)
         except BaseException:

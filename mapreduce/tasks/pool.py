@@ -12,6 +12,8 @@ An order belongs to a `Load` (`mapreduce.tasks.loads`), the job and the step tha
 it.  A child is sent a load when its next order has another one than its last.  One pool can serve many jobs,
 but its user must give each job children of its own.  A child whose task ran out of memory is ended.
 
+If the first stage has work for several children, all are forked from one `LocalTemplate`.
+
 A reduce task may ask how many cores it can use (`mapreduce.tasks.ranges`).  The tasks that ask share the
 workers that have no order.  Nothing is reserved: they ask again ten times a second.
 
@@ -49,9 +51,12 @@ from mapreduce.tasks.orders import (
     is_out_of_memory,
     unpack_report,
 )
+from mapreduce.tasks.starting import ARROW_MODULES
+from mapreduce.tasks.starting.process import take_early
 
 if TYPE_CHECKING:
     from mapreduce.tasks.reservations import Reservations
+    from mapreduce.tasks.starting.forking import LocalTemplate
 
 __all__ = ["ChildDied", "Event", "Executor"]
 
@@ -100,6 +105,7 @@ class Executor:
         machine_cores: the workers of all pools on this machine that run the same jobs; 0 if it is alone.
             The reduce tasks of a step with fewer partitions share them.
         reservations: must be set before a step with needs begins.
+        preloads_arrow: children may import Arrow before they load their job.
     """
 
     def __init__(
@@ -122,6 +128,8 @@ class Executor:
         self.failure: BaseException | None = None  # exceptions of other processes are told, not raised
         self.reservations: Reservations | None = None
         self._needy: StepSetup | None = None
+        self._template: LocalTemplate | None = None
+        self.preloads_arrow = False
         self.machine_cores = 0
         self.cpu_s = 0.0
         self.peak_memory_bytes = 0
@@ -151,7 +159,7 @@ class Executor:
             if idle is not None:
                 return idle
             if len(self.children) < self._workers and waiting > 0:
-                return self.start()
+                return self.start(self._forked(waiting))
             among = self.children
         open_ones = [child for child in among if child.takes_more]
         if not open_ones:
@@ -161,13 +169,24 @@ class Executor:
         room = min(child.window, max(1, waiting // len(among)) + 1)
         return child if len(child.orders) < room else None
 
+    def _forked(self, waiting: int) -> Child | None:
+        """Return a child of the template; None if a new interpreter is as fast, or forking fails."""
+        if self._template is None and not self.children and min(waiting, self._workers) > 1:
+            from mapreduce.tasks.starting.forking import CAN_FORK, LocalTemplate
+
+            if CAN_FORK:
+                modules = ARROW_MODULES if self.preloads_arrow else ()
+                early = take_early(may_have_arrow=self.preloads_arrow)
+                self._template = LocalTemplate(modules, self._memory_limit_bytes, started=early)
+        return self._template and self._template.take()
+
     def idle_child(self) -> Child | None:
         """Return a child with nothing to do; None if all are busy."""
         return next((child for child in self.children if not child.orders and child.closed_at is None), None)
 
     def start(self, child: Child | None = None) -> Child:
         """Start a child that waits for work, or adopt a forked one, whatever `workers` is."""
-        child = child or Child.start(self._memory_limit_bytes)
+        child = child or Child.start(self._memory_limit_bytes, may_have_arrow=self.preloads_arrow)
         self.children.append(child)
         try:
             child.begin_guard()
@@ -255,6 +274,9 @@ class Executor:
                     self._end(child)
                 except BaseException as error:
                     failure = failure or error
+        template, self._template = self._template, None
+        if template is not None:
+            self.cpu_s += template.end()
         self._selector.close()
         if failure is not None:
             raise failure

@@ -70,7 +70,7 @@ class JobImports:
         statements = _IMPORT.findall(_COMMENT.sub(b"", sources).replace(b"\\\n", b" ").replace(b";", b"\n"))
         self._words = set(_WORD.findall(b" ".join([pickled, *map(b" ".join, statements)])))
         if any(map(_NEEDS_ARROW.search, (sources, pickled, out_format))):
-            self._words.add(b"pyarrow")
+            self._words |= {b"numpy", b"pyarrow"}
         self.is_complete = not any(map(_IMPORTS_COMPUTED.search, (sources, pickled)))
 
 

@@ -16,9 +16,9 @@ and submodules that a job has imported and that its code names (`p2p.tasks.job_i
   share its template.
 * A job that computes the names of its imports adds nothing to a template of libraries.
 
-A template never changes. When its list grows, a successor starts beside it and replaces it once ready. If the
-successor fails, that list stops growing until it expires. No task fails or waits because of a template:
-without one, a child is a new interpreter.
+A template never changes. When its list has grown, a successor starts between jobs, and replaces it once
+ready. If the successor fails, that list stops growing until it expires. No task fails or waits because of a
+template: without one, a child is a new interpreter.
 
 This module starts processes.
 """
@@ -33,15 +33,14 @@ from math import inf
 
 from mapreduce.loading.code import OUR_PACKAGES
 from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.starting.forking import Template
+from mapreduce.tasks.starting import ARROW_MODULES
+from mapreduce.tasks.starting.forking import CAN_FORK, Template
 from mapreduce.tasks.starting.imports import MAX_MODULES
 from p2p.storage.job_files import OpenedJob
 from p2p.tasks.job_imports import JobImports
 
 __all__ = ["SPARE_DELAY_S", "Preloading"]
 
-# Elsewhere, system libraries may not work after a fork.
-CAN_FORK = sys.platform == "linux"
 # A template that no job has used for so long ends, so that a rare job does not cost memory for ever.
 KEEP_S = 3600.0
 MAX_LIBRARY_SETS = 3
@@ -54,6 +53,12 @@ _DEPENDENCIES = ("cloudpickle", "msgpack", "msgspec", "typing_extensions", "xxha
 _IN_BASE = sys.stdlib_module_names.union(OUR_PACKAGES, _DEPENDENCIES) - {"antigravity", "test", "this"}
 # Their submodules change nothing else when imported, and ready-made steps choose among them at run time.
 _SHARED_WHOLE = frozenset({"numpy", "pyarrow"})
+# A template for tables gets these at once, rather than a successor for each.
+_WITH_TABLES = (
+    *("mapreduce.columns.parquet_reading", "mapreduce.columns.parquet_writing", "mapreduce.columns.reading"),
+    *("mapreduce.datasets.chains", "mapreduce.steps.lookups", "mapreduce.steps.step_joins"),
+    *("pyarrow._parquet", "pyarrow.compute"),
+)
 
 
 @dataclass(slots=True)
@@ -76,6 +81,7 @@ class Preloading:
         memory_bytes: what each child may use.
 
     Attributes:
+        is_busy: tasks are running, so no successor starts.
         spares_at: when `tick` replaces the spare children that were taken.
     """
 
@@ -83,6 +89,7 @@ class Preloading:
         self._memory_bytes = memory_bytes
         self._lines: dict[frozenset[str], _Line] = {}
         self._retired: list[Template] = []
+        self.is_busy = False
         self.spares_at = inf
 
     def warm(self, now: float) -> bool:
@@ -131,16 +138,17 @@ class Preloading:
             packages = min(code.packages, default="")
         line = self._lines.setdefault(libraries, _Line(now, packages=packages))
         known = len(line.modules)
-        line.modules = dict.fromkeys([*line.modules, *child.modules][: 2 * MAX_MODULES])
-        line.is_due |= bool(libraries) and len(line.modules) > known
+        more = _WITH_TABLES if libraries and ARROW_MODULES[0] in child.modules else ()
+        line.modules = dict.fromkeys([*line.modules, *child.modules, *more][: 2 * MAX_MODULES])
+        line.is_due |= bool(libraries) and len(line.modules) > known and not (line.current or line.successor)
         by_age = sorted(self._lines.keys() - {_BASE, libraries}, key=lambda one: self._lines[one].used_at)
         while len(by_age) + bool(libraries) > MAX_LIBRARY_SETS:
             self._drop(by_age.pop(0))
 
     def job_ended(self) -> None:
-        """Update the base template, once for all reports of a job."""
-        if (base := self._lines.get(_BASE)) is not None:
-            base.is_due = True
+        """Update the templates, once for all reports of a job."""
+        for line in self._lines.values():
+            line.is_due = True
 
     def tick(self, now: float) -> None:
         """Start, replace and end templates."""
@@ -179,7 +187,8 @@ class Preloading:
             elif successor.is_dead:
                 self._retired.append(successor)
                 line.successor, line.has_failed = None, True
-        if line.is_due and line.successor is None and not line.has_failed:
+        can_wait = self.is_busy and line.current is not None
+        if line.is_due and line.successor is None and not (line.has_failed or can_wait):
             line.is_due = False
             if line.current is None or len(line.modules) > len(line.current.modules):
                 with suppress(OSError):  # the next job tries again

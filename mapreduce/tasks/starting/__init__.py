@@ -5,6 +5,12 @@ from _struct import Struct
 LIMIT_BYTES = 8
 """The first bytes on a child's socket are its memory limit, big-endian; 0 means no limit."""
 
+# These may precede the limit, which never has its highest bit set.
+IMPORT_ARROW = b"\xffarrow  "
+BE_TEMPLATE = b"\xffpeer   "
+BE_LOCAL_TEMPLATE = b"\xfflocal  "
+ARROW_MODULES = ("mapreduce.tasks.attempts.table_attempt", "mapreduce.columns.reading")
+
 NOTICE_FORMAT = Struct("<ii")
 """What a template's socket says of a child: its pid, and its exit code or `STARTED`."""
 STARTED = 1 << 16

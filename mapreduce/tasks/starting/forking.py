@@ -1,6 +1,7 @@
-"""A peer's end of a template (`mapreduce.tasks.starting.template`), and the children that it forks.
+"""The parent's end of a template (`mapreduce.tasks.starting.template`), and the children that it forks.
 
-One spare child is forked ahead, so a job does not wait for it. The caller chooses when it is replaced.
+On a peer, one spare child is forked ahead, so a job does not wait for it. The caller chooses when it is
+replaced. An embedded run has a `LocalTemplate`, so that its workers import the engine and Arrow only once.
 
 Shell: starts and ends processes.
 """
@@ -8,23 +9,27 @@ Shell: starts and ends processes.
 from __future__ import annotations
 
 import os
+import resource
 import select
 import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
 from mapreduce.tasks.child_output import ChildOutput
 from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.starting import LIMIT_BYTES, NOTICE_FORMAT, STARTED
+from mapreduce.tasks.starting import BE_LOCAL_TEMPLATE, BE_TEMPLATE, LIMIT_BYTES, NOTICE_FORMAT, STARTED
 from mapreduce.tasks.starting.process import Started
 
-__all__ = ["Template"]
+__all__ = ["CAN_FORK", "LocalTemplate", "Template"]
 
+# Elsewhere, system libraries may not work after a fork.
+CAN_FORK = sys.platform == "linux"
 FORK_LIMIT_S = 0.25
+START_LIMIT_S = 30.0
 CLOSE_LIMIT_S = 2.0
 # The list must fit into the socket's buffer, or the peer would wait for the template to start.
 MAX_NAMES_BYTES = 128 << 10
@@ -46,11 +51,11 @@ class _ForkedChild(Child):
         """Do nothing: the template guards it."""
 
     def reap(self, options: int) -> None:
-        """See `Child.reap`; a child that was killed is not waited for."""
+        """See `Child.reap`."""
         if self.process.returncode is None and options == os.WNOHANG:
             self.template.poll()
         elif self.process.returncode is None:
-            self.process.returncode = -signal.SIGKILL
+            self.template.await_killed(self)
 
 
 class Template:
@@ -60,6 +65,7 @@ class Template:
         modules: to import, in this order.
         memory_limit_bytes: of the template and of each child, 0 for no limit.
         packages: a directory in which to look for the modules first; "" for none.
+        started: the process that becomes the template; default: a new one.
 
     Attributes:
         is_ready: it has imported the modules and forked a child.
@@ -69,14 +75,23 @@ class Template:
         OSError: there is no room for another process or descriptor.
     """
 
-    def __init__(self, modules: Sequence[str], memory_limit_bytes: int, packages: str = "") -> None:
+    _role = BE_TEMPLATE
+
+    def __init__(
+        self,
+        modules: Sequence[str],
+        memory_limit_bytes: int,
+        packages: str = "",
+        started: Started | None = None,
+    ) -> None:
         self.modules = tuple(modules)
         self.is_ready = self.is_dead = False
         self._memory_limit_bytes = memory_limit_bytes
         self._forks: dict[int, _Fork] = {}
         self._spare: Child | None = None
         self._is_forking = True
-        started = Started(as_template=True)
+        started = started or Started()
+        started.tell(self._role)
         os.close(started.output_fd)
         self._process = started.process
         self._control = started.connect(memory_limit_bytes)
@@ -96,14 +111,26 @@ class Template:
         self.poll()
         is_in_demand = self._spare is None
         self.ask_for_spare()
+        self._wait(lambda: not self._is_forking, FORK_LIMIT_S)
+        child = self._take_spare()
+        if child is not None and is_in_demand:
+            self.ask_for_spare()
+        return child
+
+    def await_killed(self, child: Child) -> None:
+        """Take a killed child for dead. A peer has no time to wait for it."""
+        if child.process.returncode is None:
+            child.process.returncode = -signal.SIGKILL
+
+    def _wait(self, is_done: Callable[[], bool], silence_s: float) -> None:
         waiting = select.poll()
         waiting.register(self._control, select.POLLIN)
-        while self._is_forking and not self.is_dead and waiting.poll(FORK_LIMIT_S * 1000):
+        while not (is_done() or self.is_dead) and waiting.poll(silence_s * 1000):
             self.poll()
+
+    def _take_spare(self) -> Child | None:
         child, self._spare = self._spare, None
         if child is not None:
-            if is_in_demand:
-                self.ask_for_spare()
             with suppress(ConnectionError):  # it has died, which its pool will report
                 child.channel.sendall(min(self._memory_limit_bytes, sys.maxsize).to_bytes(LIMIT_BYTES))
         return child
@@ -186,3 +213,29 @@ class Template:
     def _send(self, data: bytes) -> None:
         with suppress(OSError):  # it has died, which `poll` will find
             self._control.sendall(data)
+
+
+class LocalTemplate(Template):
+    """The template of an embedded run. It has no spare child, and its caller can afford to wait."""
+
+    _role = BE_LOCAL_TEMPLATE
+
+    def take(self) -> Child | None:
+        """Return a new child, or None if the template cannot fork one."""
+        self.ask_for_spare()
+        self._wait(lambda: not self._is_forking, START_LIMIT_S)
+        return self._take_spare()
+
+    def await_killed(self, child: Child) -> None:
+        """Wait until a killed child is dead, so that it writes no more files."""
+        self._wait(lambda: child.process.returncode is not None, CLOSE_LIMIT_S)
+        super().await_killed(child)
+
+    def end(self) -> float:
+        """Close it; return the processor time that it and its children have used."""
+        before = resource.getrusage(resource.RUSAGE_CHILDREN)
+        if not self.is_in_use and self._spare is None:  # it has reaped them all, so nothing is left to guard
+            self.is_ready = False
+        self.close()
+        after = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime

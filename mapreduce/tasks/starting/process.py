@@ -9,6 +9,8 @@ process dies before that, the child finds its socket closed and exits.
 A job file may change the environment or the directory when it is loaded, and children must inherit that.
 The early child is then discarded.
 
+Once the job is known to use Arrow, the early child imports that too.  It may then become a template.
+
 Shell: starts and ends processes.
 """
 
@@ -22,34 +24,40 @@ import sys
 from contextlib import ExitStack, contextmanager, suppress
 
 from mapreduce.tasks.secret_settings import without_secrets
-from mapreduce.tasks.starting import LIMIT_BYTES
+from mapreduce.tasks.starting import IMPORT_ARROW, LIMIT_BYTES
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Iterator, Mapping
 
+    from mapreduce.job import Job
+
 __all__ = [
     "PACKAGE_ROOT",
     "Started",
     "child_command",
     "early_child",
+    "expect_job",
     "limit_memory",
     "start_for_command",
     "start_for_script",
     "take_early",
     "use_memory_reserve",
+    "uses_installed_arrow",
 ]
 
 PACKAGE_ROOT = os.path.abspath(os.path.join(__file__, *[os.pardir] * 4))
 _BOOT = (
     "import gc, sys; gc.disable(); sys.path.append({root!r}) if {root!r} not in sys.path else None; "
-    "from mapreduce.tasks.child import main; {start}"
+    "from mapreduce.tasks.child import main; main({socket_fd})"
 )
-_AS_CHILD = "main({})"
-_AS_TEMPLATE = "from mapreduce.tasks.starting.template import serve; main(serve({}))"
-# Arrow's default allocator reserves 1 GB, which counts against a task's memory limit.
-_DEFAULTS = {"ARROW_DEFAULT_MEMORY_POOL": "system"}
+_DEFAULTS = {
+    # Arrow's default allocator reserves 1 GB, which counts against a task's memory limit.
+    "ARROW_DEFAULT_MEMORY_POOL": "system",
+    # numpy's idle threads spin for 2 ** 20 cycles, not 2 ** 28: other tasks need those cores.
+    "OPENBLAS_THREAD_TIMEOUT": "20",
+}
 _OPTIONS_WITHOUT_CHILDREN = frozenset({"-h", "--help", "--inline", "--on"})
 RESERVE_BYTES = 32 << 20
 _early: list[Started] = []
@@ -63,13 +71,15 @@ class Started:
         process: the process, which leads a session of its own.
         output_fd: the pipe that it prints to.
         inherited: what it has inherited from this process.
+        has_arrow: it was told to import Arrow.
 
     Raises:
         OSError: there is no room for another process or descriptor; nothing is left behind.
     """
 
-    def __init__(self, *, as_template: bool = False, variables: Mapping[str, str] | None = None) -> None:
+    def __init__(self, *, variables: Mapping[str, str] | None = None) -> None:
         self.inherited = _inheritance()
+        self.has_arrow = False
         with ExitStack() as passed_on, ExitStack() as undo:
             self._channel, theirs = _socket.socketpair()
             undo.callback(self._channel.close)
@@ -78,7 +88,7 @@ class Started:
             undo.callback(os.close, self.output_fd)
             passed_on.callback(os.close, output)
             self.process = subprocess.Popen(
-                child_command(theirs.fileno(), as_template=as_template),
+                child_command(theirs.fileno()),
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
@@ -89,12 +99,17 @@ class Started:
             )
             undo.pop_all()
 
+    def tell(self, word: bytes) -> None:
+        """Send one of the words that may precede the memory limit."""
+        self.has_arrow |= word == IMPORT_ARROW
+        with suppress(ConnectionError):  # it has died, which its pool will report
+            self._channel.sendall(word)
+
     def connect(self, memory_limit_bytes: int) -> socket.socket:
         """Send the child its memory limit, and hand over the socket for its orders."""
         import socket
 
-        with suppress(ConnectionError):  # it has died, which its pool will report
-            self._channel.sendall(min(memory_limit_bytes, sys.maxsize).to_bytes(LIMIT_BYTES))
+        self.tell(min(memory_limit_bytes, sys.maxsize).to_bytes(LIMIT_BYTES))
         return socket.socket(fileno=self._channel.detach())
 
     def discard(self) -> None:
@@ -105,11 +120,10 @@ class Started:
         os.close(self.output_fd)
 
 
-def child_command(socket_fd: int, *, as_template: bool = False) -> list[str]:
+def child_command(socket_fd: int) -> list[str]:
     """Return the command line of a child, or a template, that inherits its socket under this number."""
-    start = (_AS_TEMPLATE if as_template else _AS_CHILD).format(socket_fd)
     # -P: a file of the user's called socket.py must not become the standard library's.
-    return [sys.executable, "-P", "-c", _BOOT.format(root=PACKAGE_ROOT, start=start)]
+    return [sys.executable, "-P", "-c", _BOOT.format(root=PACKAGE_ROOT, socket_fd=socket_fd)]
 
 
 def limit_memory(limit_bytes: int) -> None:
@@ -157,13 +171,36 @@ def early_child(options: Mapping[str, object]) -> Iterator[None]:
         discard_early()
 
 
-def take_early() -> Started | None:
+def expect_job(job: Job) -> None:
+    """Have the early child import Arrow if the job will."""
+    if _early and not _early[-1].has_arrow and uses_installed_arrow(job):
+        _early[-1].tell(IMPORT_ARROW)
+
+
+def uses_installed_arrow(job: Job) -> bool:
+    """Whether a job runs on the Arrow and numpy that a new interpreter finds without the job's path."""
+    if not any(step.uses_tables for step in job.steps.values()):
+        return False
+    import site
+    from importlib.util import find_spec
+
+    from mapreduce.columns import has_arrow
+    from mapreduce.columns.checks import runs_on_arrow
+
+    if not (has_arrow() and any(runs_on_arrow(job, step) for step in job.steps.values())):
+        return False
+    installed = tuple(os.path.join(folder, "") for folder in site.getsitepackages())
+    origins = (getattr(find_spec(name), "origin", None) or "" for name in ("numpy", "pyarrow"))
+    return all(origin.startswith(installed) for origin in origins)
+
+
+def take_early(*, may_have_arrow: bool = False) -> Started | None:
     """Return the early child if there is one, and it is like one that would start now."""
     try:
         started = _early.pop()
     except IndexError:
         return None
-    if started.inherited == _inheritance():
+    if started.inherited == _inheritance() and (may_have_arrow or not started.has_arrow):
         return started
     started.discard()
     return None

@@ -3,7 +3,7 @@
 Theory
 ------
 A new interpreter costs more than a small job, and a fork about a millisecond. The peer
-(`mapreduce.tasks.starting.forking`) and the template share a socket:
+(`mapreduce.tasks.starting.forking`), or an embedded run in its place, and the template share a socket:
 
 ========  ======================================  ========================================================
 sender    message                                 meaning
@@ -16,7 +16,7 @@ template  a pid and an exit code                  that child has ended; pid 0: t
 
 The template also guards its children: when the socket closes, it kills their process groups.
 
-A child rehearses a job while it waits for its first order (`mapreduce.tasks.starting.rehearsal`).
+On a peer, a child rehearses a job while it waits for its first order (`mapreduce.tasks.starting.rehearsal`).
 
 Forks share whatever the imports have made. A template therefore exits if an import leaves a thread or an open
 descriptor behind, and each child seeds the random generators that the imports had seeded from the system.
@@ -37,7 +37,6 @@ import sys
 import time
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
-from pathlib import Path
 from typing import Any, NoReturn
 
 from mapreduce.loading.code import executing_user_code
@@ -46,7 +45,6 @@ from mapreduce.system import failpoints
 from mapreduce.tasks import task_files
 from mapreduce.tasks.starting import LIMIT_BYTES, NOTICE_FORMAT, STARTED
 from mapreduce.tasks.starting.process import limit_memory
-from mapreduce.tasks.starting.rehearsal import rehearse
 
 __all__ = ["serve"]
 
@@ -57,7 +55,7 @@ REHEARSALS = 10
 _HARMLESS_THREAD = "jemalloc_bg_thd"
 
 
-def serve(control_fd: int) -> int:
+def serve(control_fd: int, *, rehearses: bool) -> int:
     """Fork children until the peer closes the socket. Returns only in a child, with its socket for orders."""
     low_fd = os.dup(control_fd)  # `select` takes only small numbers
     os.close(control_fd)
@@ -70,7 +68,7 @@ def serve(control_fd: int) -> int:
         descriptors = os.listdir("/proc/self/fd")
         signal.alarm(IMPORT_LIMIT_S)
         seeders = _import(names)
-        for _ in range(REHEARSALS):
+        for _ in range(REHEARSALS if rehearses else 0):
             _rehearse(unless_readable=[])
         if not _can_fork() or os.listdir("/proc/self/fd") != descriptors:
             os._exit(1)
@@ -82,13 +80,16 @@ def serve(control_fd: int) -> int:
         for seed in seeders:
             seed()
         orders_fd = _connect(control)
-    _rehearse(unless_readable=[orders_fd])
+    if rehearses:
+        _rehearse(unless_readable=[orders_fd])
     return orders_fd
 
 
 def _rehearse(unless_readable: list[int]) -> None:
     if os.environ.get(failpoints.VARIABLE):  # a test waits for a real attempt
         return
+    from mapreduce.tasks.starting.rehearsal import rehearse
+
     with suppress(OSError, MemoryError), closing(rehearse()) as steps:
         while not select.select(unless_readable, [], [], 0)[0]:
             if next(steps, True):
@@ -143,6 +144,8 @@ def _can_fork() -> bool:
     if (probe := os.fork()) == 0:  # OpenBLAS ends its threads before a fork, and restarts them on demand
         os._exit(0)
     os.waitpid(probe, 0)
+    from pathlib import Path
+
     for _ in range(50):
         with suppress(OSError):  # a thread has just ended
             names = [path.read_text().strip() for path in Path("/proc/self/task").glob("*/comm")]
