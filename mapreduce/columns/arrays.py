@@ -7,7 +7,7 @@ is installed, which costs each process 0.2 s and 30 MB. Methods such as `take` a
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from itertools import pairwise
 from typing import Any
 
@@ -45,19 +45,23 @@ def stored(column: Any) -> pa.Array:
     return array.storage if isinstance(array, pa.ExtensionArray) else array
 
 
-def decoded(table: pa.Table) -> pa.Table:
-    """Return a table in which dictionary columns hold their values."""
+def decoded(table: pa.Table, but: Container[str] = ()) -> pa.Table:
+    """Return a table in which dictionaries of strings, but those named, hold their values."""
     for at, field in enumerate(table.schema):
-        if pa.types.is_dictionary(field.type):
-            array = contiguous(table[at])
-            if array.null_count:
-                values = array.dictionary_decode()
-            else:
-                values = taken(
-                    array.dictionary, numbers(array.indices, f"i{field.type.index_type.byte_width}")
-                )
-            table = table.set_column(at, field.name, values)
+        if pa.types.is_dictionary(field.type) and field.name not in but:
+            table = table.set_column(at, field.name, _decoded(contiguous(table[at])))
     return table
+
+
+def _decoded(array: pa.Array) -> pa.Array:
+    values, positions = array.dictionary, numbers(array.indices, dtype_of(array.type.index_type))
+    if not array.null_count:
+        return taken(values, positions)
+    valid = is_valid(array)
+    positions = np.where(valid, positions.astype(np.int64), len(values))
+    offsets, data = bytes_of(values)
+    found = taken(binary_of(np.append(offsets, offsets[-1]), data), positions)  # a null is empty
+    return pa.Array.from_buffers(values.type, len(found), [_bitmap(valid), *found.buffers()[1:]])
 
 
 def numbers(column: Any, dtype: Any) -> Numbers:
@@ -110,8 +114,7 @@ def nans(column: Any) -> Numbers:
 
 def array_of(values: Numbers, valid: Numbers | None = None) -> pa.Array:
     """Return integers or floats as a column that is null where `valid` is false."""
-    bitmap = None if valid is None or valid.all() else pa.py_buffer(np.packbits(valid, bitorder="little"))
-    buffers = [bitmap, pa.py_buffer(np.ascontiguousarray(values))]
+    buffers = [_bitmap(valid), pa.py_buffer(np.ascontiguousarray(values))]
     return pa.Array.from_buffers(pa.from_numpy_dtype(values.dtype), len(values), buffers)
 
 
@@ -166,14 +169,14 @@ def list_lengths(column: Any) -> Numbers:
     if not len(array):
         return np.zeros(0, np.int32)
     lengths = (
-        np.diff(_list_offsets(array))
+        np.diff(_offsets(array))
         if pa.types.is_list(array.type)
         else np.full(len(array), array.type.list_size)
     )
     return lengths * is_valid(array) if array.null_count else lengths
 
 
-def _list_offsets(array: pa.Array) -> Numbers:
+def _offsets(array: pa.Array) -> Numbers:
     return np.frombuffer(array.buffers()[1], np.int32, array.offset + len(array) + 1)[array.offset :]
 
 
@@ -181,7 +184,7 @@ def list_items(array: pa.Array) -> pa.Array:
     """Return the items of all lists."""
     if array.null_count or not len(array) or not pa.types.is_list(array.type):
         return array.flatten()
-    offsets = _list_offsets(array)
+    offsets = _offsets(array)
     return array.values[offsets[0] : offsets[-1]]
 
 
@@ -200,20 +203,43 @@ def taken(data: Any, positions: Numbers) -> Any:
         return pa.DictionaryArray.from_arrays(taken(array.indices, positions), array.dictionary, safe=False)
     if pa.types.is_list(array.type) and not array.null_count:
         return _taken_lists(array, positions)
+    found = None
     if (
         pa.types.is_primitive(array.type)
         and not pa.types.is_null(array.type)
         and array.type.bit_width in (8, 16, 32, 64)
-        and not array.null_count
     ):
-        values = numbers(array, f"u{array.type.byte_width}").take(positions)
-        return pa.Array.from_buffers(array.type, len(values), [None, pa.py_buffer(values)], 0)
-    found = _taken_strings(array, positions) if array.type in (pa.string(), pa.binary()) else None
+        found = _taken_numbers(array, positions)
+    elif array.type in (pa.string(), pa.binary()):
+        found = _taken_strings(array, positions)
     return array.take(array_of(positions)) if found is None else found
 
 
+def _taken_validity(array: pa.Array, positions: Numbers) -> Numbers | None:
+    """Return which of the values at these positions are not null; None if none is null."""
+    if not array.null_count:
+        return None
+    if len(array) < 16 * len(positions):
+        valid = is_valid(array).take(positions)
+    else:
+        bits = positions.astype(np.int64) + array.offset
+        valid = np.frombuffer(array.buffers()[0], np.uint8).take(bits >> 3) >> (bits & 7) & 1 != 0
+    return None if valid.all() else valid
+
+
+def _bitmap(valid: Numbers | None) -> pa.Buffer | None:
+    return None if valid is None or valid.all() else pa.py_buffer(np.packbits(valid, bitorder="little"))
+
+
+def _taken_numbers(array: pa.Array, positions: Numbers) -> pa.Array:
+    values = numbers(array, f"u{array.type.byte_width}").take(positions)
+    if (valid := _taken_validity(array, positions)) is not None:
+        values *= valid  # the bytes under a null may be any, but those of a block must not
+    return pa.Array.from_buffers(array.type, len(values), [_bitmap(valid), pa.py_buffer(values)])
+
+
 def _taken_lists(array: pa.Array, positions: Numbers) -> pa.Array:
-    before = _list_offsets(array)
+    before = _offsets(array)
     items = before.take(positions)
     lengths = np.diff(before).take(positions)
     offsets = offsets_of(lengths)
@@ -233,12 +259,10 @@ def _taken_strings(array: pa.Array, positions: Numbers) -> pa.Array | None:
     found = compiled.core.take_strings(buffers_of(array), np.ascontiguousarray(positions, np.int64))
     if found is None:
         return None
-    if not array.null_count:
-        return strings_of(found, array.type)
-    valid = array.is_valid().take(array_of(positions))
-    if np.diff(np.frombuffer(found[0], np.int32))[~flags(valid)].any():
+    valid = _taken_validity(array, positions)
+    if valid is not None and np.diff(np.frombuffer(found[0], np.int32))[~valid].any():
         return None  # Arrow drops the bytes that lie under a null
-    return strings_of(found, array.type, valid.buffers()[1])
+    return strings_of(found, array.type, _bitmap(valid))
 
 
 def buffers_of(array: pa.Array) -> tuple[Any, Any]:
@@ -264,13 +288,18 @@ def size_of(table: pa.Table) -> int:
 
 def row_sizes(table: pa.Table) -> Numbers:
     """Estimate each row's bytes from its values alone, whatever their layout in memory."""
-    sizes, fixed_bytes = np.zeros(len(table), np.int64), ROW_BYTES
-    for column in table.columns:
+    ends, fixed_bytes, others = np.zeros(len(table) + 1, np.int64), ROW_BYTES, []
+    for column in table.columns if len(table) else ():
         if pa.types.is_primitive(column.type):
             fixed_bytes += 8
+        elif column.type in (pa.string(), pa.binary()) and not column.null_count:
+            ends += _offsets(contiguous(column))  # one pass for each column, instead of three
+            fixed_bytes += 4
         else:
-            sizes += _sizes(contiguous(column))
-    sizes += fixed_bytes
+            others.append(contiguous(column))
+    sizes = np.diff(ends)
+    for more in (*map(_sizes, others), fixed_bytes):
+        sizes += more
     return sizes
 
 
@@ -322,20 +351,21 @@ def regrouped(
         Tables that are not empty, with their flags.
     """
     held: list[tuple[pa.Table, Numbers]] = []
-    seen_bytes = number = 0
+    seen_bytes, border_bytes = 0, size_bytes
     for table, is_first in chunks:
         if not len(table):
             continue
         offsets = offsets_of(row_sizes(table)) + seen_bytes
-        firsts = np.flatnonzero(is_first)
-        belongs_to = np.concatenate(([number], offsets[firsts] // size_bytes))
         start = 0
-        for end in firsts[belongs_to[1:] != belongs_to[:-1]].tolist():
+        while (end := int(np.searchsorted(offsets, border_bytes))) < len(table):
+            end += int(is_first[end:].argmax())
+            if not is_first[end]:
+                break
             held.append((table.slice(start, end - start), is_first[start:end]))
             yield _drained(held)
-            start = end
+            start, border_bytes = end, (int(offsets[end]) // size_bytes + 1) * size_bytes
         held.append((table.slice(start), is_first[start:]))
-        seen_bytes, number = int(offsets[-1]), int(belongs_to[-1])
+        seen_bytes = int(offsets[-1])
     if held:
         yield _drained(held)
 

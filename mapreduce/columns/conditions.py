@@ -113,6 +113,10 @@ def _meeting(array: pa.Array, condition: Condition) -> Numbers:
     kind = array.type
     if array.null_count == len(array):
         return np.zeros(len(array), np.bool_)
+    if types.is_dictionary(kind):
+        indices = numbers(array.indices, f"i{kind.index_type.byte_width}")
+        of_rows: Numbers = _meeting(array.dictionary, condition).take(indices, mode="clip")
+        return of_rows & is_valid(array) if array.null_count else of_rows
     wanted = [_as_stored(value, kind) for value in (given if how == "in" else [given])]
     if types.is_temporal(kind):
         array = array.view(pa.int32() if kind.bit_width == 32 else pa.int64())

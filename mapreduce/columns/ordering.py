@@ -37,7 +37,8 @@ from mapreduce.errors import BadKey
 # A string's sort word holds this many of its bytes, and in its last byte the length, capped at 8.
 _WORD_BYTES = 7
 _MASKS = np.array([(1 << 64) - (1 << 64 - 8 * min(count, _WORD_BYTES)) for count in range(9)], np.uint64)
-# If half of the first rows are repeats, it pays to sort only the distinct strings.
+# If a string occurs so often on average, it pays to sort only the distinct ones.
+_WORTH_HASHING = 3
 _SAMPLE_ROWS = 4096
 
 Codes = tuple[Numbers, int]
@@ -114,19 +115,29 @@ def stable_order(codes: Codes) -> Numbers:
     if bound <= 1 << 8:
         return np.argsort(values.astype(np.uint8), kind="stable")  # a radix sort
     bits = len(values).bit_length()
-    if bound.bit_length() + bits > 63:
-        order = np.argsort(values)  # several times as fast as the stable one
-        is_new = changes(values[order])
-        if is_new.all():
-            return order
-        packed: Numbers = np.cumsum(is_new) << bits | order
-    else:
-        packed = values.astype(np.int64)
-        packed <<= bits
-        packed |= np.arange(len(values))
+    # Sorting numbers is several times as fast as sorting positions, so each row's position joins its code.
+    dropped = max(0, bound.bit_length() + bits - 63)
+    packed: Numbers = values.astype(np.int64)
+    if dropped:
+        packed >>= dropped
+    packed <<= bits
+    packed |= np.arange(len(values))
     packed.sort()
+    is_tied = ~changes(packed >> bits) if dropped else None
     packed &= (1 << bits) - 1
+    if is_tied is not None and is_tied.any():
+        # Whole codes sort as their upper bits do, so tied rows can be sorted together into the same places.
+        ties = np.cumsum(~is_tied)
+        is_tied[:-1] |= is_tied[1:]
+        rows = packed[is_tied]
+        rest = ties[is_tied] << dropped | values[rows] & (1 << dropped) - 1
+        packed[is_tied] = rows[_order_of_ties(rest, bound)]
     return packed
+
+
+def _order_of_ties(codes: Numbers, bound_before: int) -> Numbers:
+    bound = int(codes.max()) + 1
+    return stable_order((codes, bound)) if 2 * bound <= bound_before else np.argsort(codes, kind="stable")
 
 
 def best_rows(column: Any, ids: Numbers, n: int, *, smallest: bool) -> Numbers:
@@ -195,7 +206,7 @@ def ranks(column: Any) -> Codes:
         codes[is_valid(array)] = found + 1
         return codes, bound + 1
     if is_bytes(array.type):
-        if len(array) < 4 * _SAMPLE_ROWS or _hashed(array[:_SAMPLE_ROWS])[1] > _SAMPLE_ROWS // 2:
+        if len(array) < 4 * _SAMPLE_ROWS or _WORTH_HASHING * _distinct_count(array) > len(array):
             return _string_ranks(array)
         ids, rows = group(table_of({"value": array}), ("value",))
         codes, bound = _string_ranks(taken(array, rows))
@@ -203,6 +214,12 @@ def ranks(column: Any) -> Codes:
     if types.is_decimal(array.type):
         return _compared(array)
     return _integer_ranks(ordered_codes(array.cast(pa.int8()) if types.is_boolean(array.type) else array))
+
+
+def _distinct_count(array: pa.Array) -> float:
+    """Estimate how many values there are, from the repeats among the first (the birthday problem)."""
+    repeats = _SAMPLE_ROWS - _hashed(array[:_SAMPLE_ROWS])[1]
+    return _SAMPLE_ROWS**2 / (2 * repeats + 1)
 
 
 def _combined(

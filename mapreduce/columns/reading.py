@@ -30,6 +30,8 @@ from mapreduce.readers.table_rows import RowBatch
 from mapreduce.readers.tables import Csv, row_batches
 
 BATCH_BYTES = 2 << 20
+# Of decoded rows. Parquet is read so fast that the calls for each batch count.
+PARQUET_BATCH_BYTES = 4 << 20
 INFERRED_FROM_BYTES = 1 << 20
 # The type of a `Decimal` column for functions on tables. Ready-made steps keep the digits of each value.
 _DECIMAL = pa.decimal128(38, 18)
@@ -88,7 +90,8 @@ class TableReader:
 
         if type(reader) is JsonLines:
             return self._json(reader, split)
-        batches: Iterator[Batch] = reader.batches(split, BATCH_BYTES)
+        size_bytes = PARQUET_BATCH_BYTES if getattr(reader, "is_columnar", False) else BATCH_BYTES
+        batches: Iterator[Batch] = reader.batches(split, size_bytes)
         return map(partial(_fixed, reader.length), batches) if type(reader) is FixedLength else batches
 
     def _lines(self, reader: Text, split: Split) -> Iterator[Batch]:

@@ -18,11 +18,13 @@ from mapreduce.columns.arrays import compute
 from mapreduce.columns.rows import Names
 from mapreduce.errors import BadValue
 
+_ENCODED = pa.dictionary(pa.int32(), pa.string())
+
 
 def imported(given: Any, encoded: Names = ()) -> pa.Table:
     """Return an object that supports the Arrow PyCapsule interface as a table in the standard layout.
 
-    The `encoded` columns stay dictionaries.
+    Those of the `encoded` columns that are dictionaries of strings stay so.
 
     Raises:
         BadValue: it is a single column, or has two columns of one name.
@@ -40,9 +42,10 @@ def imported(given: Any, encoded: Names = ()) -> pa.Table:
     if len(set(names)) < len(names):
         raise BadValue(f"a table has two columns named {max(names, key=names.count)!r}; rename one")
     kinds = zip(names, table.schema.types, strict=True)
-    return conformed(
-        table, pa.schema([(name, kind if name in encoded else _standard(kind)) for name, kind in kinds])
-    )
+    fields = [
+        (name, kind if name in encoded and kind == _ENCODED else _standard(kind)) for name, kind in kinds
+    ]
+    return conformed(table, pa.schema(fields))
 
 
 def _standard(kind: pa.DataType) -> pa.DataType:

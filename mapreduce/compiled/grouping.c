@@ -5,6 +5,7 @@
  * Of a longer one, these words hold the offset of a copy and the size.
  *
  * Keys of one small word, such as ids and the codes of a dictionary, are also cached in an array that they index.
+ * So are strings of up to two bytes, such as flags and country codes.
  *
  * Rows are hashed a batch ahead of their lookup, so that cache misses overlap.  The hash is seeded with the
  * table's address, which keeps prepared input from colliding; no result depends on it.
@@ -19,6 +20,7 @@
 /* The array has at most this many entries for each slot. */
 #define DIRECT_PER_SLOT 4
 #define SHORT_BYTES 15
+#define TINY_STRINGS (1 + 256 + 256 * 256)
 #define LAST_BYTE(byte) ((uint64_t)(byte) << (PY_BIG_ENDIAN ? 0 : 56))
 #define LONG_STRING(size) (LAST_BYTE(0xFF) | (uint64_t)(size) << 8)
 #define INLINE static inline __attribute__((always_inline))
@@ -123,20 +125,49 @@ INLINE size_t uncached(const Index *index, const void *keys, size_t start, size_
     return count;
 }
 
+/* Return a string's place in the array; TINY_STRINGS if it is too long to have one. */
+INLINE size_t place_of(Span value) {
+    if (value.size == 1) return 1 + value.data[0];
+    return value.size == 2 ? 257 + 256 * value.data[0] + value.data[1] : value.size ? TINY_STRINGS : 0;
+}
+
+/* Like `uncached`.  A row with a bad offset is among the others. */
+static size_t uncached_strings(const uint32_t *direct, const Column column, size_t start, size_t end, char *out, size_t *others) {
+    size_t count = 0;
+    for (size_t row = start; row < end; row++) {
+        Span value;
+        int64_t id = (int64_t)(value_at(&column, row, &value) == DONE ? direct[place_of(value)] : 0) - 1;
+        memcpy(out + row * sizeof id, &id, sizeof id);
+        if (__builtin_expect(id < 0, 0)) others[count++] = row;
+    }
+    return count;
+}
+
+/* Whether a column is long enough, and its strings short enough, for the array to pay.  Makes the array. */
+static bool has_tiny_strings(Index *index, const Column *column) {
+    Span first, last;
+    if (column->count < BATCH_ROWS || value_at(column, 0, &first) || value_at(column, column->count - 1, &last)) return false;
+    if ((size_t)(last.data - first.data) > 2 * column->count) return false;
+    if (index->direct == NULL) index->direct = PyMem_Calloc(TINY_STRINGS + 1, sizeof *index->direct);
+    return index->direct != NULL;
+}
+
 /* Number the rows.  With `firsts`, new keys are added and their rows noted there; without, they get -1. */
 INLINE Outcome number(Index *index, const Rows *rows, bool are_strings, size_t width, char *out, Buffer *firsts) {
     uint64_t seed = mix((uintptr_t)index), keys[BATCH_ROWS * MAX_WORDS];
+    bool are_tiny = are_strings && has_tiny_strings(index, &rows->strings), are_cached = are_tiny || width == 1;
     for (size_t start = 0; start < rows->count; start += BATCH_ROWS) {
         size_t count = Py_MIN(BATCH_ROWS, rows->count - start);
         Span strings[BATCH_ROWS];
         uint32_t hashes[BATCH_ROWS];
         size_t places[BATCH_ROWS];
         if (width == 1) count = uncached(index, rows->words[0].buf, start, start + count, out, places);
+        if (are_tiny) count = uncached_strings(index->direct, rows->strings, start, start + count, out, places);
         TRY(make_room(index, count));
         for (size_t i = 0; i < count; i++) {
             uint64_t *key = keys + i * width, bits = seed;
             if (are_strings) {
-                TRY(value_at(&rows->strings, start + i, &strings[i]));
+                TRY(value_at(&rows->strings, are_cached ? places[i] : start + i, &strings[i]));
                 words_of(strings[i], &rows->strings.data, seed, key);
             } else {
                 for (size_t word = 0; word < width; word++) key[word] = word_at(rows->words[word].buf, width == 1 ? places[i] : start + i);
@@ -152,7 +183,7 @@ INLINE Outcome number(Index *index, const Rows *rows, bool are_strings, size_t w
         for (size_t i = 0; i < count; i++) {
             uint64_t *key = keys + i * width;
             Span string = are_strings && strings[i].size > SHORT_BYTES ? strings[i] : (Span){0};
-            int64_t id, row = width == 1 ? places[i] : start + i;
+            int64_t id, row = are_cached ? places[i] : start + i;
             Slot *free;
             probe(index, key, width, string, hashes[i], &id, &free);
             if (id < 0 && firsts != NULL) {
@@ -166,6 +197,7 @@ INLINE Outcome number(Index *index, const Rows *rows, bool are_strings, size_t w
                 *free = (Slot){hashes[i], (uint32_t)index->count};
             }
             if (width == 1) cache(index, key[0], id);
+            if (are_tiny && strings[i].size <= 2) index->direct[place_of(strings[i])] = (uint32_t)(id + 1);
             memcpy(out + row * sizeof id, &id, sizeof id);
         }
     }

@@ -28,34 +28,63 @@ static PyObject *finish_column(Builder *builder, Outcome outcome) {
 
 /* -- taking and joining ------------------------------------------------------------------------------ */
 
-/* Each value costs two cache misses, for its offset and its bytes; both are prefetched. */
-static Outcome take(const Column *column, const Py_buffer *positions, Builder *builder) {
-    size_t count = positions->len / 8;
-    Span value;
+/* Write the offsets of the values at some positions, and where each begins in the column. */
+static Outcome measure(const Column column, const void *positions, size_t count, char *offsets, uint32_t *starts) {
+    size_t total = 0;
+    memset(offsets, 0, 4);
     for (size_t i = 0; i < count; i++) {
-        if (i + 2 * AHEAD < count) {
-            uintptr_t later = (uintptr_t)column->offsets.buf + 4 * word_at(positions->buf, i + 2 * AHEAD);
-            __builtin_prefetch((void *)later);
-            TRY(value_at(column, word_at(positions->buf, i + AHEAD), &value));
-            __builtin_prefetch(value.data);
-        }
-        TRY(value_at(column, word_at(positions->buf, i), &value));
-        TRY(put_offset(builder));
-        TRY(append(&builder->data, value, &column->data));
+        Span value;
+        if (i + 2 * AHEAD < count)
+            __builtin_prefetch((void *)((uintptr_t)column.offsets.buf + 4 * word_at(positions, i + 2 * AHEAD)));
+        TRY(value_at(&column, word_at(positions, i), &value));
+        starts[i] = (uint32_t)(value.data - (unsigned char *)column.data.buf);
+        uint32_t end = (uint32_t)(total += value.size);
+        memcpy(offsets + 4 * (i + 1), &end, 4);
     }
-    return DONE;
+    return total > INT32_MAX ? DECLINED : DONE;
+}
+
+/* Short values are copied by one fixed move, which is far cheaper than a call. */
+static void gather(Span source, const uint32_t *starts, size_t count, const char *offsets, char *data, size_t size) {
+    for (size_t i = 0; i < count; i++) {
+        uint32_t ends[2];
+        memcpy(ends, offsets + 4 * i, sizeof ends);
+        if (i + 2 * AHEAD < count) __builtin_prefetch(source.data + starts[i + 2 * AHEAD]);
+        size_t start = starts[i], length = ends[1] - ends[0];
+        if (length <= 16 && start + 16 <= source.size && (size_t)ends[0] + 16 <= size) memcpy(data + ends[0], source.data + start, 16);
+        else if (length) memcpy(data + ends[0], source.data + start, length);
+    }
+}
+
+static PyObject *take(const Column *column, const void *positions, size_t count) {
+    uint32_t *starts = PyMem_New(uint32_t, count), size;
+    PyObject *offsets = starts != NULL ? PyBytes_FromStringAndSize(NULL, 4 * (count + 1)) : PyErr_NoMemory();
+    Outcome outcome = offsets != NULL ? measure(*column, positions, count, PyBytes_AS_STRING(offsets), starts) : FAILED;
+    PyObject *data = NULL;
+    if (outcome == DONE) {
+        memcpy(&size, PyBytes_AS_STRING(offsets) + 4 * count, 4);
+        if ((data = PyBytes_FromStringAndSize(NULL, size)) == NULL) outcome = FAILED;
+    }
+    /* A small column, such as a dictionary, is padded, so that its last values need no call either. */
+    unsigned char padded[256 + 16] = {0};
+    Span source = {column->data.buf, column->data.len};
+    if (source.size && source.size <= sizeof padded - 16) source = (Span){memcpy(padded, source.data, source.size), sizeof padded};
+    if (outcome == DONE && size) gather(source, starts, count, PyBytes_AS_STRING(offsets), PyBytes_AS_STRING(data), size);
+    PyMem_Free(starts);
+    if (outcome == DONE) return Py_BuildValue("NN", offsets, data);
+    Py_XDECREF(offsets);
+    return none_unless_failed(outcome);
 }
 
 PyObject *core_take_strings(PyObject *Py_UNUSED(module), PyObject *args) {
     PyObject *pair;
     Py_buffer positions;
     Column column = {0};
-    Builder builder = {0};
     if (!PyArg_ParseTuple(args, "Oy*", &pair, &positions)) return NULL;
-    Outcome outcome = open_column(pair, &column) ? take(&column, &positions, &builder) : FAILED;
+    PyObject *taken = open_column(pair, &column) ? take(&column, positions.buf, positions.len / 8) : NULL;
     close_column(&column);
     PyBuffer_Release(&positions);
-    return finish_column(&builder, outcome);
+    return taken;
 }
 
 static Outcome join(PyObject *pairs, Column *columns, Py_ssize_t rows, Builder *builder) {

@@ -58,7 +58,7 @@ class ParquetParts:
                 from mapreduce.columns import require_arrow
 
                 require_arrow("a Parquet output whose parts differ in type")
-                from mapreduce.columns.parquet_io import unify_files
+                from mapreduce.columns.parquet_writing import unify_files
 
                 for part in parts:
                     self._place.fetch(*part)

@@ -70,7 +70,7 @@ def write_columns(chunks: Iterable[dict[str, list[Any]]], compress: str, file: B
 
     require_arrow("Parquet output")
     from mapreduce.columns.conversion import table_of_values
-    from mapreduce.columns.parquet_io import write_parquet
+    from mapreduce.columns.parquet_writing import write_parquet
 
     # Without rows the types are unknown.
     write_parquet(filter(len, map(table_of_values, chunks)), file, compress)

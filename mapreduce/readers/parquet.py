@@ -40,6 +40,7 @@ class Parquet:
     where: Sequence[tuple[str, str, Any]] = ()
 
     gives_pairs: ClassVar[bool] = False
+    is_columnar: ClassVar[bool] = True
     splittable: ClassVar[bool] = True
     has_typed_columns: ClassVar[bool] = True
     batch_kinds: ClassVar[tuple[str, ...]] = ("records",)
@@ -80,7 +81,7 @@ class Parquet:
         from mapreduce.columns import require_arrow
 
         require_arrow("Parquet()")
-        from mapreduce.columns.parquet_io import read_parquet
+        from mapreduce.columns.parquet_reading import read_parquet
         from mapreduce.columns.reading import TableBatch
 
         for row_of, size_bytes, table in read_parquet(self, split, batch_bytes, optional, seen, encoded):

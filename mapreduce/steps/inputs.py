@@ -107,6 +107,8 @@ class EvolvingParquet:
         encoded: the columns that may come as dictionaries.
     """
 
+    is_columnar = True
+
     def __init__(self, reader: Any, needed: Names) -> None:
         self._reader = reader
         self._needed = needed

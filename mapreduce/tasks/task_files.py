@@ -74,12 +74,24 @@ class OutputFile(io.BufferedWriter):
             io.FileIO(path, "wb") if path else cast(io.RawIOBase, io.BytesIO()), OUTPUT_BUFFER_BYTES
         )
         self._digest = xxh3_128()
+        self._head_bytes = head_bytes
         super().write(bytes(head_bytes))
 
     def write(self, data: ReadableBuffer, /) -> int:
         """Write bytes behind those before."""
         self._digest.update(data)
         return super().write(data)
+
+    def move_to(self, other: BinaryIO) -> None:
+        """Move all that was written into another file, and begin again."""
+        from shutil import copyfileobj
+
+        self.flush()
+        with open(self.name, "rb") as written:
+            written.seek(self._head_bytes)
+            copyfileobj(written, other)
+        self.truncate(self.seek(self._head_bytes))
+        self._digest.reset()
 
     @property
     def digest(self) -> bytes:

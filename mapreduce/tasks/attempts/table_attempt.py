@@ -6,7 +6,6 @@ Shell: runs user code on files.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from importlib import import_module
 from itertools import chain, groupby, islice
 from random import Random
 from typing import Any, BinaryIO
@@ -86,9 +85,6 @@ class TableAttempt(RowAttempt):
         is_own_process = self._cores is not None
         if compiled.core and is_own_process and memory_bytes >= ROOMY_BYTES:
             compiled.core.keep_freed_memory(min(MAX_HELD_BYTES, memory_bytes // 8))
-        if self._setup.reports_imports:  # a peer then preloads what later jobs on tables may need
-            for module in ("pyarrow.compute", "mapreduce.columns.parquet_io", "mapreduce.columns.reading"):
-                import_module(module)
 
     def _tables(self, split: Split) -> Iterator[pa.Table]:
         for file in split.files or (split,):
@@ -195,7 +191,7 @@ class TableAttempt(RowAttempt):
         if style is None or style.by_key:
             self._write_run(tables, file)
         elif style.format == PARQUET:
-            from mapreduce.columns.parquet_io import write_parquet
+            from mapreduce.columns.parquet_writing import write_parquet
 
             write_parquet(tables, file, style.compress, 4 * self._held_bytes)
         else:

@@ -16,7 +16,7 @@ import pytest
 
 from mapreduce import JobError, Parquet, steps
 from mapreduce.columns import parquet_codec
-from mapreduce.columns.parquet_io import write_parquet
+from mapreduce.columns.parquet_writing import write_parquet
 from mapreduce.plan import Split
 from tests.mapreduce.columns.tables import rows
 

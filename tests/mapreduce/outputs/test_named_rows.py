@@ -10,7 +10,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from mapreduce import Csv, Job, JobError, batch, steps
-from mapreduce.columns.parquet_io import LARGE_ROW_GROUP_BYTES, write_parquet
+from mapreduce.columns.parquet_writing import LARGE_ROW_GROUP_BYTES, write_parquet
 from mapreduce.job import identity
 from mapreduce.outputs.part_writing import write_encoded
 from mapreduce.outputs.printing import print_with_one_header

@@ -1,56 +1,39 @@
-"""Reading and writing Parquet files.
+"""Reading Parquet files.
 
-Shell: reads and writes files.
+Shell: reads files.
 """
 
 from __future__ import annotations
 
-import os
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import chain, islice
 from operator import add
-from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 import numpy as np
 import pyarrow as pa
 
-from mapreduce.columns.arrays import ROW_BYTES, Numbers, resized, row_sizes, size_of, table_of, taken
-from mapreduce.columns.blocks import unpacked, write_blocks
+from mapreduce.columns.arrays import ROW_BYTES, Numbers, decoded, size_of, table_of, taken
 from mapreduce.columns.conditions import Condition, check_condition, may_meet, meeting
 from mapreduce.columns.conversion import with_constants
-from mapreduce.columns.key_index import grouped
-from mapreduce.columns.parquet_codec import open_reader, open_writer
+from mapreduce.columns.parquet_codec import open_reader
 from mapreduce.columns.rows import missing_column
-from mapreduce.columns.schemas import beyond_int64, conformed, empty_table, imported, unified, with_unsigned
-from mapreduce.columns.shuffle import TABLE_BYTES
-from mapreduce.context import task
-from mapreduce.errors import BadValue, InputError
+from mapreduce.columns.schemas import empty_table, imported
+from mapreduce.errors import InputError
 from mapreduce.inputs.failures import reading
 from mapreduce.inputs.names import codec_of, one_line, shown
 from mapreduce.inputs.streams import open_stored
-from mapreduce.outputs.part_writing import writing
 from mapreduce.plan import Split
 from mapreduce.readers.folders import folder_columns, folder_values
-from mapreduce.shuffle.run_format import RunWriter, read_payloads
 
 if TYPE_CHECKING:
     from mapreduce.readers.parquet import Parquet
 
-ROW_GROUP_BYTES = 16 << 20
 READ_BYTES = 64 << 10
 PROBE_ROWS = 64
-SAMPLED_ROWS = 16_384
 # A column keeps a dictionary of up to this stored size, if its pages are as small as indexes alone would be.
 DICTIONARY_BYTES = 64 << 10
 ENCODED_ROW_BYTES = 3
-# From this size of a row on, the writer's dictionaries, statistics and pages of 1,024 rows would hold
-# several copies of a row group.
-LARGE_ROW_BYTES = 16 << 10
-LARGE_ROW_GROUP_BYTES = 4 << 20
 
 
 def read_parquet(
@@ -75,7 +58,7 @@ def read_parquet(
         raise InputError(f"{name}: a Parquet file cannot be read through outer compression; unpack it")
     with open_stored(split.path, split.name) as file, reading(split.name):
         try:
-            source = _Source(file, encoded)
+            source = _Source(file)
             stored, tested = source.schema.names, [condition[0] for condition in reader.where]
             named = dict.fromkeys([*(reader.columns or folder_columns(split.name)), *tested])
             constants = folder_values(
@@ -97,9 +80,10 @@ def read_parquet(
                 table = with_constants(table, constants)
                 if reader.where and not (meets := meeting(table, reader.where)).all():
                     rows = np.flatnonzero(meets)
-                    yield partial(_row_among, row, rows), size_bytes, taken(table.select(wanted), rows)
+                    row_of, table = partial(_row_among, row, rows), taken(table.select(wanted), rows)
                 else:
-                    yield partial(add, row), size_bytes, table.select(wanted)
+                    row_of, table = partial(add, row), table.select(wanted)
+                yield row_of, size_bytes, decoded(table, but=encoded)
         except (ValueError, pa.ArrowNotImplementedError, OSError) as error:
             # Arrow reports damage as a bare OSError without a number. Others come from the file system.
             if isinstance(error, OSError) and (error.errno or type(error) is not OSError):
@@ -112,9 +96,9 @@ def _row_among(first: int, rows: Numbers, index: int) -> int:
 
 
 class _Source:
-    """An open file. Of the `encoded` columns, those with a small dictionary in a row group keep it."""
+    """An open file. Strings with a small dictionary in a row group keep it: they are filtered faster."""
 
-    def __init__(self, file: BinaryIO, encoded: Sequence[str]) -> None:
+    def __init__(self, file: BinaryIO) -> None:
         self._file = file
         self._readers: dict[tuple[str, ...], Any] = {}
         self._footer: Any = None
@@ -123,8 +107,7 @@ class _Source:
         paths = self._reader(()).column_paths
         self._leaves = {path[0]: at for at, path in enumerate(paths) if len(path) == 1}
         self._paths = paths
-        names = [name for name in encoded if name in self._leaves and self.schema.names.count(name) == 1]
-        self._encoded = [name for name in names if self._empty([name]).field(0).type == pa.string()]
+        self._strings: list[str] = []
 
     def _reader(self, encoded: tuple[str, ...]) -> Any:
         if encoded not in self._readers:
@@ -153,6 +136,9 @@ class _Source:
         """Yield each table's first row, its share of the file's bytes, and the table."""
         one_row = with_constants(table_of({"": pa.nulls(1)}), constants)
         kinds = self._empty(columns).schema
+        self._strings = [
+            field.name for field in kinds if field.type == pa.string() and field.name in self._leaves
+        ]
         for condition in conditions:
             check_condition(
                 condition, (one_row.schema if condition[0] in constants else kinds).field(condition[0]).type
@@ -186,7 +172,7 @@ class _Source:
         group = self._footer.row_group(number)
         leaves = [at for name in columns for at, path in enumerate(self._paths) if path[0] == name]
         encoded = tuple(
-            name for name in self._encoded if _has_small_dictionary(group.column(self._leaves[name]))
+            name for name in self._strings if _has_small_dictionary(group.column(self._leaves[name]))
         )
         which = {"row_groups": [number], "column_indices": leaves, "use_threads": False}
         row_bytes = self._row_bytes(number, leaves, batch_bytes)
@@ -217,105 +203,3 @@ def _has_small_dictionary(chunk: Any) -> bool:
     if not chunk.has_dictionary_page or chunk.total_uncompressed_size > ENCODED_ROW_BYTES * chunk.num_values:
         return False
     return bool(0 < chunk.data_page_offset - chunk.dictionary_page_offset <= DICTIONARY_BYTES)
-
-
-def write_parquet(tables: Iterable[pa.Table], file: BinaryIO, compress: str, held_bytes: int = 0) -> None:
-    """Write tables as one Parquet file, or write nothing if they have no columns.
-
-    The rows wait until their common schema is known: `held_bytes` of them in memory, the rest in a file.
-
-    Raises:
-        BadValue: the tables have no common schema, or Parquet cannot store it.
-    """
-    schema = pa.schema([])
-    unsigned: set[str] = set()
-    row_bytes = 0
-    held: deque[pa.Table] = deque()
-    with TemporaryFile(dir=task._directory or None) as waiting:
-        run = RunWriter(waiting)
-        for table in tables:
-            schema = unified((schema, table.schema))
-            unsigned.update(beyond_int64(table))
-            row_bytes = max(row_bytes, int(row_sizes(table).max(initial=0)))
-            # A slice keeps all of the buffers that it is cut from.
-            if (held_bytes := held_bytes - table.get_total_buffer_size() - TABLE_BYTES) >= 0:
-                held.append(table)
-            else:
-                write_blocks(run, [table])
-            del table
-        schema = with_unsigned(schema, unsigned)
-        spilled = (unpacked(payload)[0] for _, payload in read_payloads(waiting, 0, run.finish()))
-        if schema.names:
-            tables = chain((held.popleft() for _ in range(len(held))), spilled)
-            _write((conformed(table, schema) for table in tables), schema, file, compress, row_bytes)
-
-
-def unify_files(paths: Sequence[str]) -> None:
-    """Give Parquet files that `write_parquet` wrote their common schema, by rewriting those that differ.
-
-    Raises:
-        BadValue: they have no common schema.
-    """
-    import pyarrow.parquet as pq
-
-    schemas = [imported(empty_table(pq.read_schema(path))).schema for path in paths]
-    schema = unified(schemas)
-    for path, own in zip(paths, schemas, strict=True):
-        if names := [field.name for field in own if field.type == pa.uint64()]:
-            schema = with_unsigned(
-                schema, [name for table in _read(path, names) for name in beyond_int64(table)]
-            )
-    for path, own in zip(paths, schemas, strict=True):
-        if not own.equals(schema):
-            footer = pq.read_metadata(path)
-            compress = footer.row_group(0).column(0).compression.lower() if footer.num_row_groups else ""
-            with writing(path), open(f"{path}.unified", "wb") as file:
-                _write((conformed(table, schema) for table in _read(path)), schema, file, compress, 0)
-            os.replace(file.name, path)
-
-
-def _read(path: str, columns: list[str] | None = None) -> Iterator[pa.Table]:
-    import pyarrow.parquet as pq
-
-    with pq.ParquetFile(path, pre_buffer=False) as source:
-        for number in range(source.num_row_groups):
-            yield imported(source.read_row_group(number, columns, use_threads=False))
-
-
-def _write(
-    tables: Iterable[pa.Table], schema: pa.Schema, file: BinaryIO, compress: str, row_bytes: int
-) -> None:
-    options: dict[str, Any] = {"compression": compress or "snappy", "write_page_checksum": True}
-    group_bytes = ROW_GROUP_BYTES
-    if row_bytes >= LARGE_ROW_BYTES:
-        group_bytes = LARGE_ROW_GROUP_BYTES
-        numbers = [field.name for field in schema if pa.types.is_primitive(field.type)]
-        options |= {"use_dictionary": False, "write_statistics": numbers, "write_batch_size": 16}
-    groups = resized(tables, group_bytes)
-    first = list(islice(groups, 1))
-    if first and row_bytes < LARGE_ROW_BYTES and not any(map(pa.types.is_nested, schema.types)):
-        options["use_dictionary"] = [name for name in schema.names if _has_repeats(first[0].select([name]))]
-    try:
-        with (
-            writing(str(getattr(file, "name", "the output"))),
-            closing(open_writer(_Sink(file), schema, **options)) as writer,
-        ):
-            for table in chain((first.pop() for _ in range(len(first))), groups):
-                writer.write_table(table, row_group_size=len(table))
-    except pa.ArrowNotImplementedError as error:
-        raise BadValue(f"the output cannot be written as Parquet: {one_line(error)}") from None
-
-
-def _has_repeats(column: pa.Table) -> bool:
-    """Whether a dictionary is likely to pay. Building one that does not is most of the cost of writing."""
-    sample = column.slice(0, SAMPLED_ROWS)
-    return len(sample) < SAMPLED_ROWS or len(grouped(sample)[1]) < 0.75 * SAMPLED_ROWS
-
-
-class _Sink:
-    """Hides the file's position from pyarrow: on a peer, a part begins after a header."""
-
-    closed = False
-
-    def __init__(self, file: BinaryIO) -> None:
-        self.write: Any = file.write
