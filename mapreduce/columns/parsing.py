@@ -41,8 +41,9 @@ from mapreduce.readers.field_types import (
     fits_columns,
 )
 from mapreduce.readers.headers import Beginning
+from mapreduce.readers.lines import LineBatch
 from mapreduce.readers.selection import sources_of
-from mapreduce.readers.table_rows import Dialect, Parsed, Parser
+from mapreduce.readers.table_rows import Dialect, Lines, Parsed, Parser
 
 _NEWLINE = ord("\n")
 _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
@@ -114,15 +115,17 @@ class TableParser(Parser):
             and fits_columns(self._types)
         )
 
-    def rows_in_lines(self, text: str) -> Parsed:
-        return self._parsed(text) or super().rows_in_lines(text)
+    def rows_in_batch(self, text: str, lines: Lines) -> Parsed:
+        # Encoding text that is not ASCII would take longer than splitting it.
+        utf8 = lines.as_utf8() if type(lines) is LineBatch and not text.isascii() else None
+        return self._parsed(text, utf8) or self.rows_in_lines(text)
 
     def rows_across_lines(self, text: str, is_last: bool) -> Parsed:
         return self._parsed(text) or super().rows_across_lines(text, is_last)
 
-    def _parsed(self, text: str) -> ParsedTable | None:
+    def _parsed(self, text: str, utf8: memoryview | None = None) -> ParsedTable | None:
         try:
-            fields = self._fields(text) if self._is_usual and _UNDECODED not in text else None
+            fields = self._fields(text, utf8) if self._is_usual and _UNDECODED not in text else None
             if fields is None or self._may_leave_out(fields):
                 return None
             columns = {
@@ -141,14 +144,14 @@ class TableParser(Parser):
         matches = (flags(compute().equal(fields.view(pa.binary()), constant(word))) for word in self._nulls)
         return fields.take(array_of(np.arange(len(fields)), ~reduce(np.logical_or, matches)))
 
-    def _fields(self, text: str) -> pa.Table | None:
+    def _fields(self, text: str, utf8: memoryview | None) -> pa.Table | None:
         """Return the first column and the selected ones, as strings."""
         if not compiled.core:
             return self._fields_by_arrow(text.encode())
         quote, wanted = self.dialect.quotechar, {self._header[0], *self._sources.values()}
         is_wanted = bytes(name in wanted for name in self._header)
         found = compiled.core.split_fields(
-            text, ord(self.beginning.delimiter), ord(quote) if quote else -1, is_wanted
+            utf8 or text, ord(self.beginning.delimiter), ord(quote) if quote else -1, is_wanted
         )
         if found is None:
             return None

@@ -180,7 +180,7 @@ class Core(Protocol):
         """Return strings as 64-bit numbers, if all are like -12 (up to 18 digits) or -1.5 (up to 15)."""
 
     def split_fields(
-        self, text: str, delimiter: int, quote: int, is_wanted: bytes, /
+        self, text: str | memoryview, delimiter: int, quote: int, is_wanted: bytes, /
     ) -> list[tuple[bytes, bytes]] | None:
         """Return the wanted columns of CSV, if each line has one field for each flag. Quote -1: none."""
 

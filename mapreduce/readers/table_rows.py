@@ -140,6 +140,10 @@ class Parser:
     def reader(self, lines: Iterable[str]) -> Iterator[Fields]:
         return self.dialect.reader(lines, self.beginning.delimiter)
 
+    def rows_in_batch(self, text: str, lines: Lines) -> Parsed:  # noqa: ARG002  # a subclass reads their bytes
+        """Like `rows_in_lines`, for the text of these lines."""
+        return self.rows_in_lines(text)
+
     def rows_in_lines(self, text: str) -> Parsed:
         """Parse text in which every line is a row."""
         single = self._single_lines(text)

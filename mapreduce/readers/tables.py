@@ -222,7 +222,7 @@ def row_batches(
     chunks = _chunks(chain(held, source), skipped)
     if settings.splittable:
         for chunk in chunks:
-            parsed = parser.rows_in_lines(chunk.text)
+            parsed = parser.rows_in_batch(chunk.text, chunk.lines)
             yield RowBatch(
                 parser,
                 split.name,

@@ -144,24 +144,24 @@ class _BestNumbers:
     def __init__(self, name: str, kind: pa.DataType, smallest: bool) -> None:
         self._name, self._kind, self._smallest = name, kind, smallest
         self._codes = np.zeros(0, np.int64)
-        self._has_value = np.zeros(0, np.bool_)
+        self._worst = np.iinfo(np.int64).max if smallest else np.iinfo(np.int64).min  # also of no value
+        self._has_worst = np.zeros(0, np.bool_)
 
     @property
     def size_bytes(self) -> int:
         return self._codes.nbytes
 
     def add(self, groups: Groups, column: pa.Array) -> None:
-        limits = np.iinfo(np.int64)
-        self._codes = with_room(self._codes, groups.total, limits.max if self._smallest else limits.min)
-        self._has_value = with_room(self._has_value, groups.total)
+        self._codes = with_room(self._codes, groups.total, self._worst)
+        self._has_worst = with_room(self._has_worst, groups.total)
         ids, codes = groups.ids, ordered_codes(column)
         if (rows := comparable(column)) is not None:
             ids, codes = ids[rows], codes[rows]
         (np.minimum if self._smallest else np.maximum).at(self._codes, ids, codes)
-        self._has_value[ids] = True
+        self._has_worst[ids[codes == self._worst]] = True
 
     def columns(self, rows: Numbers) -> dict[str, Any]:
-        has_value = self._has_value[: len(rows)]
+        has_value = self._has_worst[: len(rows)] | (self._codes[: len(rows)] != self._worst)
         return {self._name: values_of_codes(self._codes[: len(rows)] * has_value, has_value, self._kind)}
 
 

@@ -48,6 +48,10 @@ def _numbering(rng: Random) -> None:
     )
     index, known = core.Index(width), dict[Any, int]()
     texts = random_strings(rng, 1_500) + [b"\0" * size for size in range(20)]
+    if rng.random() < 0.4:  # nearly all of up to two bytes
+        texts = [
+            bytes(rng.choices((0, 1, 255), k=size)) for size in rng.choices(range(4), (3, 3, 3, 1), k=99)
+        ]
     for size in rng.choices((0, 1, 129, 1_000), k=3):
         keys: list[Any] = [
             tuple(rng.choices(some, k=width)) if width else rng.choice(texts) for _ in range(size)
@@ -167,6 +171,9 @@ def direct_calls(rng: Random) -> list[Callable[[], Any]]:
             getattr(core.Index(width), method)(columns)
 
     indexes: list[tuple[Any, ...]] = [(0, "add", offsets, data), (2, "add", ids, values), (1, "find", values)]
+    tiny = array("i", range(0, 1_200, 2))
+    tiny[rng.randrange(len(tiny))] = rng.choice((-1, 0, 1_201))
+    indexes.append((0, "add", tiny, rng.randbytes(1_200)))
     calls: list[tuple[Any, ...]] = [
         (core.add_integers, bytearray(16 * GROUPS), ids, values, 1, True),
         (core.add_integers, bytearray(8 * GROUPS), ids, b"", 0, False),
