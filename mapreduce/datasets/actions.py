@@ -43,7 +43,7 @@ def compiler_in(session: Session, broadcast: Mapping[Node, str], window: Window 
     def kept_step(node: Kept) -> Step | None:
         return session.kept.step(node.keep.id) if _is_kept(session, node) else None
 
-    return Compiler(kept_step, broadcast, window)
+    return Compiler(kept_step, broadcast, window, None if session.options.get("inline") else session.tell)
 
 
 def _is_kept(session: Session, node: Node) -> bool:
@@ -89,7 +89,7 @@ def _compiled(session: Session, node: Node) -> Iterator[tuple[Compiler, Flow]]:
 
 
 def _run(session: Session, compiler: Compiler, **options: Any) -> Result:
-    result = session.run(compiler.job(), **options)
+    result = session.run(compiler.job(), compiler.functions, **options)
     for node in compiler.new_keeps:
         if (lease := node.lease()) is None:
             session.kept.release(node.keep.id)

@@ -112,11 +112,13 @@ class Compiler:
         kept_step: returns the step that reads what an earlier job has kept, else None.
         broadcast: the file with the right table of each broadcast join. Without one, a join is shuffled.
         window: the splits that first steps are to read.
+        tell: gets warnings about globals; see `changed_globals`.
 
     Attributes:
         steps: by name.
         descriptions: what each step does, in the words of `Dataset`.
         new_keeps: the nodes that this job keeps.
+        functions: the user's, of all steps.
     """
 
     def __init__(
@@ -124,13 +126,16 @@ class Compiler:
         kept_step: Callable[[Kept], Step | None] = lambda _: None,
         broadcast: Mapping[Node, str] | None = None,
         window: Window | None = None,
+        tell: Callable[[str], object] | None = None,
     ) -> None:
+        self._tell = tell
         self._kept_step = kept_step
         self._broadcast = broadcast or {}
         self._window = window
         self.steps: dict[str, Step] = {}
         self.descriptions: dict[str, str] = {}
         self.new_keeps: list[Kept] = []
+        self.functions: list[Any] = []
         self._side_files: dict[str, str] = {}
         self._fixed: set[str] = set()  # steps that are kept, or that several nodes read
         self._earlier: dict[Node, Step | None] = {}
@@ -381,7 +386,8 @@ class Compiler:
             step.combiner,
             step.sort_values,
         ]
-        if changed := changed_globals(functions):
+        self.functions += functions
+        if changed := changed_globals(functions, self._tell):
             step = replace(step, setup=changed)
         self.steps[name] = replace(step, **flow.settings)
         self.descriptions[name] = ", ".join([*(str(stage.call) for stage in flow.stages), *does])

@@ -10,11 +10,15 @@ from __future__ import annotations
 
 import atexit
 import os
+import sys
 import threading
 from collections import deque
-from functools import cache
+from collections.abc import Iterable
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Self
 
+from mapreduce.datasets.lasting_state import leaves_state
+from mapreduce.datasets.module_globals import reached
 from mapreduce.errors import JobError, UsageError
 from mapreduce.job import Job
 from mapreduce.local.warm import WarmWorkers
@@ -67,12 +71,16 @@ class Session:
                 self._kept = KeptSteps(keep_in=self._keep_in, ttl_s=self._ttl_s)
             return self._kept
 
-    def run(self, job: Job, **options: Any) -> Result:
-        """Run a job whose steps name their own inputs."""
+    def tell(self, text: str) -> None:
+        """Show a warning where its jobs show theirs."""
+        (self.options.get("on_message") or partial(print, file=sys.stderr))(text)
+
+    def run(self, job: Job, functions: Iterable[Any] = (), **options: Any) -> Result:
+        """Run a job whose steps name their own inputs, and call these functions of the user."""
         if any(getattr(step, "keep", None) is not None for step in job.steps.values()):
             options["kept"] = self.kept
         try:
-            with self._workers.lent():
+            with self._workers.lent(lambda: leaves_state(reached(functions)[0])):
                 result = job.run(**self.options, **options)
         except JobError as error:
             # A script that does not catch it shows the user's traceback, not the engine's.

@@ -3,7 +3,8 @@
 A child that gets another job forgets the modules of the job's own directory and all that came by value
 (`mapreduce.loading.code`). It keeps the installed modules, which take most of a start. Workers are reused
 only if new ones would be the same: with this environment, directory, module path, and user modules. They end
-after a job that failed. A job that asks for resources or for fresh globals gets workers of its own.
+after a job that failed, or that may have changed a module which they keep. A job that asks for resources or
+for fresh globals gets workers of its own.
 
 Shell: keeps processes, and looks at the files of modules.
 """
@@ -13,7 +14,7 @@ from __future__ import annotations
 import os
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
@@ -47,8 +48,12 @@ class WarmWorkers:
         self._pid = os.getpid()
 
     @contextmanager
-    def lent(self) -> Iterator[None]:
-        """Let the job that runs in this block use the workers, unless another thread's does."""
+    def lent(self, leaves_state: Callable[[], bool]) -> Iterator[None]:
+        """Let the job that runs in this block use the workers, unless another thread's does.
+
+        Args:
+            leaves_state: whether the job may have changed a module that they keep.
+        """
         if os.getpid() != self._pid or not self._in_use.acquire(blocking=False):
             yield
             return
@@ -57,6 +62,8 @@ class WarmWorkers:
             if self._timer is not None:
                 self._timer.cancel()
             yield
+            if self._executor is not None and leaves_state():
+                self._end()
         except BaseException:
             self._end()
             raise

@@ -1,0 +1,182 @@
+"""Workers see what the program has changed in its modules, and nothing that an earlier job has left."""
+
+from __future__ import annotations
+
+import csv
+import decimal
+import json
+import os
+import random
+import re
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from importlib import import_module, invalidate_caches
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mapreduce.datasets import imported_values, module_globals
+from mapreduce.datasets.lasting_state import leaves_state
+from mapreduce.datasets.module_globals import changed_globals, reached
+from tests.mapreduce.datasets.test_dataset_processes import python
+
+SETTINGS = """
+import logging, os, re, threading
+from os.path import join
+class Config:
+    rate = 1
+    depth = int("1")
+    def __init__(self): self.size = 1
+    def total(self): return self.size + self.rate + self.depth
+def times(n): return lambda m: n * m
+def shift(n): return n
+WEIGHTS = [0] * 2
+CONFIG = Config()
+scale = times(1)
+WORDS = set("a b c d e f g".split())
+PATTERN = re.compile("a")
+GUARDED = {"lock": threading.Lock(), "n": 1}
+PID = os.getpid()
+HANDLERS = {}
+def register(function): HANDLERS[function.__name__] = function; return function
+@register
+def weight(): return WEIGHTS[0]
+LIMIT = 5
+class Limits: most = 1
+MODEL = None
+def model():
+    global MODEL
+    MODEL = MODEL or threading.Lock()
+def local(): return GUARDED, PID
+def plain(): return logging.getLogger("a"), join(str(shift(LIMIT + Limits.most)), model())
+def everything(): return WORDS, PATTERN, GUARDED["n"], CONFIG.total(), scale(1), HANDLERS["weight"](), plain()
+"""
+
+
+@pytest.fixture
+def module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Any]]:
+    """Import a text as a module in a folder of the module path."""
+
+    def imported(text: str, folder: str = "") -> Any:
+        (tmp_path / folder).mkdir(exist_ok=True)
+        (tmp_path / folder / "state_of_test.py").write_text(text)
+        monkeypatch.setattr(sys, "path", [str(tmp_path), str(tmp_path / folder), *sys.path])
+        invalidate_caches()
+        return import_module("state_of_test")
+
+    for name in ("_reassigned", "_differing", "_warned"):
+        monkeypatch.setattr(module_globals, name, set())
+    monkeypatch.setattr(imported_values, "_imported", {})
+    yield imported
+    sys.modules.pop("state_of_test", None)
+    module_globals._is_users.cache_clear()
+
+
+def sent(function: Any, tell: Callable[[str], object] = pytest.fail) -> set[str]:
+    found = changed_globals([function], tell)
+    return {name for _, name, _ in found.values} if found else set()
+
+
+def test_literals_and_definitions_need_no_second_import(module: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    settings = module(SETTINGS)
+    monkeypatch.setattr(imported_values, "_after_import", pytest.fail)
+    settings.model()
+    settings.Limits.most = 2
+    assert sent(settings.plain) == {"Limits.most"}
+
+
+@pytest.mark.slow
+def test_a_computed_global_is_sent_once_it_has_changed_also_before_the_first_action(module: Any) -> None:
+    settings = module(SETTINGS)
+    settings.WEIGHTS[0] = 1
+    assert sent(settings.everything) == {"MODEL", "WEIGHTS"}
+    settings.WEIGHTS[0] = 0
+    settings.CONFIG.size = settings.Config.depth = 2
+    settings.scale, settings.shift = settings.times(2), abs
+    assert sent(settings.everything) == {"MODEL", "WEIGHTS", "CONFIG", "Config.depth", "scale", "shift"}
+
+
+@pytest.mark.slow
+def test_what_workers_do_not_get_is_named_once(module: Any) -> None:
+    settings, told = module(SETTINGS), []
+    settings.GUARDED["n"] = 2
+    for _ in range(2):
+        assert not sent(settings.local, told.append)
+    assert [text.split()[1:4] for text in told] == [
+        ["state_of_test.PID", "gets", "another"],
+        ["state_of_test.GUARDED", "was", "changed,"],
+    ]
+
+
+@pytest.mark.slow
+def test_workers_compute_with_the_changed_values() -> None:
+    Path("settings.py").write_text(SETTINGS)
+    program = """
+import settings, ringreduce as rr
+def total(n): return settings.scale(n) + settings.WEIGHTS[0] + settings.CONFIG.total()
+for n in (10, 20):
+    settings.WEIGHTS[0] = settings.CONFIG.size = settings.Config.depth = settings.Config.rate = n
+    settings.scale = settings.times(n)
+    print(rr.items([1]).map(total).collect())
+"""
+    assert python("-c", program) == ["[50]", "[100]"]
+
+
+def assigns_an_attribute() -> None:
+    json.marked = True  # type: ignore[attr-defined]
+
+
+def assigns_through_a_call() -> None:
+    decimal.getcontext().prec += 1
+
+
+def fills_a_container() -> None:
+    os.environ["A"] = "b"
+
+
+def imports_itself() -> None:
+    import locale
+
+    locale.setlocale(locale.LC_ALL, "")
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        *(assigns_an_attribute, assigns_through_a_call, fills_a_container, imports_itself),
+        *(lambda: random.seed(1), lambda: sys.path.append(""), lambda: csv.field_size_limit(1)),
+    ],
+)
+def test_a_function_that_changes_the_standard_library_leaves_state(function: Any) -> None:
+    assert leaves_state(reached([function])[0])
+
+
+def test_a_function_that_only_uses_libraries_leaves_none() -> None:
+    def uses(row: Any) -> Any:
+        row.seen = json.loads(re.sub("a", os.environ["A"], row.text))
+        return threading.get_ident(), random.random()
+
+    assert not leaves_state(reached([uses, str.split, json.loads])[0])
+
+
+@pytest.mark.parametrize("folder", ["", "lib", "site-packages"])
+@pytest.mark.parametrize("body", ["global n; n += 1", "seen.add(1)", "Counts.n += 1"])
+def test_state_lasts_in_all_modules_but_those_beside_the_script(module: Any, folder: str, body: str) -> None:
+    text = f"n, seen = 0, set()\nclass Counts: n = 0\ndef helper(): {body}\ndef count(): helper()\n"
+    assert leaves_state(reached([module(text, folder).count])[0]) == bool(folder)
+
+
+@pytest.mark.slow
+def test_a_job_does_not_see_what_an_earlier_one_left_in_an_installed_module() -> None:
+    Path("site-packages").mkdir()
+    Path("site-packages/ids.py").write_text("n = 0\ndef take():\n    global n\n    n += 1\n    return n\n")
+    program = """
+import sys, ringreduce as rr
+sys.path.append("site-packages")
+import ids
+with rr.session(workers=1):
+    for _ in range(2): print(rr.items([0]).map(lambda _: ids.take()).collect())
+"""
+    assert python("-c", program) == ["[1]", "[1]"]
