@@ -29,8 +29,18 @@ a killed one, so it takes the marker over, and the first job fails in step 3, 4 
 it looks for the `_SUCCESS` beside a journal, and a publisher reads the marker after writing `_SUCCESS`. So
 either the steps are not repeated, or the publisher fails and leaves its files to the second job.
 
-Storages have no common compare-and-swap: a publisher that stalls between a check and its next requests can
-still damage the output of a job that has finished meanwhile.
+Storages have no common compare-and-swap, so a publisher that stalls after a check can change visible names
+when another job has taken over, or has even finished. Two rules take `_SUCCESS` away from such a mix:
+
+- A publisher that has changed visible names reads the marker afterwards. If that is not its own, it
+  *withdraws*: it replaces any journal but its own with `SPOILED`, and then removes `_SUCCESS`.
+- After writing `_SUCCESS`, a publisher checks the names and sizes, the journal and the marker, and withdraws
+  if one is not as it should be.
+
+A publisher writes its journal before it changes anything. So a late change either precedes the journal and is
+replaced, or is followed by `SPOILED`. Then the publisher sees that, or its `_SUCCESS` is removed afterwards.
+Readers refuse a spoiled output, and `overwrite` replaces it. The mix does carry `_SUCCESS` between the late
+change and the withdrawal, and keeps it if the stalled publisher is killed just then.
 
 Shell: sends files to remote services.
 """
@@ -55,6 +65,7 @@ from mapreduce.system.work_directory import WorkDirectory
 __all__ = ["RemoteOutput"]
 
 JOURNAL_VERSION = 1
+SPOILED = b'{"version": 1, "spoiled": true}'
 
 
 class RemoteOutput:
@@ -94,6 +105,9 @@ class RemoteOutput:
         self._has_folder = False
         self._keeps_marker = False
         self._is_replacing = False
+        self._own_markers: list[bytes | None] = [self._token.encode()]  # and None once it removes its own
+        self._journal: bytes | None = None  # what its steps follow; None for a direct upload
+        self._has_changed = False  # visible names, since it last withdrew or finished
 
     def check(self) -> None:
         """See whether the place is free, or can be replaced. With `overwrite`, end a killed publication.
@@ -108,7 +122,10 @@ class RemoteOutput:
                     self._storage.write(TEMPORARY, self._token.encode())  # its publisher may be alive
                     found = self._storage.sizes()
                 if JOURNAL in found and SUCCESS not in found:
-                    self._replace(self._read_journal())
+                    self._journal = self._storage.read(JOURNAL)
+                    if self._journal != SPOILED:
+                        with self._publishing():
+                            self._replace(self._parsed_journal())
                     found = self._storage.sizes()
                 # Parts without `_SUCCESS` are known as a killed job's only by the marker.
                 self._keeps_marker = bool(self._old_files(found)) and SUCCESS not in found
@@ -182,7 +199,7 @@ class RemoteOutput:
             OutputError: another job has taken the place, or somebody has put another file there.
             EnvironmentFailed: the service does not take them.
         """
-        with self._sending():
+        with self._sending(), self._publishing():
             if self._stages or self._adopted:
                 self._finish_staged(listing)
             else:
@@ -191,6 +208,7 @@ class RemoteOutput:
 
     def abort(self) -> None:
         """Remove what was sent, unless it has begun to replace an output; raises no error of the service."""
+        self._withdraw_if_taken_over()
         if self._work is not None and not self._is_replacing:
             # The job has a better error to tell than these.
             with suppress(Exception):
@@ -198,7 +216,9 @@ class RemoteOutput:
                     # `_SUCCESS` goes first, and the journal last: nobody takes the rest for a whole output.
                     for names in (self._visible[-1:], self._visible[1:-1], self._visible[:1]):
                         self._storage.remove(names)
-                    if not self._keeps_marker:
+                    self._has_changed = bool(self._visible)
+                    self._withdraw_if_taken_over()
+                    if not self._keeps_marker and not self._is_replacing:
                         self._storage.remove([TEMPORARY])
             if self._has_folder:
                 with suppress(Exception):
@@ -209,14 +229,18 @@ class RemoteOutput:
 
     def _finish_directly(self, listing: bytes) -> None:
         self._check_marker()
+        if not all(map(_is_temporary, self._storage.sizes())):  # it ended before our marker was written
+            raise OutputError(f"{self._name}: another job has written here meanwhile; choose another output")
         self._visible = [*self._ready, SUCCESS]  # before: an interruption must find them
+        self._has_changed = True
         self._storage.upload(self._ready)
         self._check_marker()
+        self._own_markers.append(None)
         with suppress(Exception):  # the marker is not worth a finished job
             if self._has_folder:
                 self._storage.remove_folder(self._folder)
             self._storage.remove([TEMPORARY])
-        self._storage.write(SUCCESS, listing)
+        self._mark_complete(listing, {name: os.path.getsize(path) for name, path in self._ready.items()})
 
     def _finish_staged(self, listing: bytes) -> None:
         self._storage.make(self._folder)
@@ -241,7 +265,8 @@ class RemoteOutput:
             "listing": listing.decode(),
         }
         self._visible = [JOURNAL] if old else [JOURNAL, *files, SUCCESS]
-        self._storage.write(JOURNAL, json.dumps(journal).encode())
+        self._journal = json.dumps(journal).encode()
+        self._storage.write(JOURNAL, self._journal)
         self._is_replacing = bool(old)
         try:
             self._replace(journal)
@@ -256,28 +281,67 @@ class RemoteOutput:
         staged = storage.sizes(folder)
         waiting = {name: f"{folder}/{source}" for name, (source, _) in files.items() if source in staged}
         self._check_marker()
+        self._has_changed = True
         if journal["old"] or self._is_replacing:
             storage.remove([SUCCESS])
         # A new file that has been renamed already stays.
         storage.remove([name for name in journal["old"] if name in waiting or name not in files])
-        try:
-            self._check_marker()
-        except OutputError:
-            storage.remove([SUCCESS])  # the removed files may have been the other job's
-            raise
+        self._check_marker()
         failpoint("publish.rename")
         storage.move(waiting)
-        self._check_sizes("", {name: size_bytes for name, (_, size_bytes) in files.items()})
+        sizes = {name: size_bytes for name, (_, size_bytes) in files.items()}
+        self._check_sizes("", sizes)
         failpoint("publish.mark")
         self._check_marker()
-        storage.write(SUCCESS, journal["listing"].encode())
-        self._check_marker()
+        self._mark_complete(journal["listing"].encode(), sizes)
         with suppress(Exception):  # readers skip what stays, and the next `overwrite` removes it
             storage.remove([JOURNAL])
-            for name, size_bytes in storage.sizes().items():
+            found = storage.sizes()
+            if SUCCESS not in found and JOURNAL not in found:  # that was another job's journal
+                storage.write(JOURNAL, SPOILED)
+            for name, size_bytes in found.items():
                 if size_bytes == FOLDER and _is_temporary(name):
                     storage.remove_folder(name)
             storage.remove([TEMPORARY])
+
+    def _mark_complete(self, listing: bytes, sizes: dict[str, int]) -> None:
+        """Write `_SUCCESS`, and withdraw it if another job has changed the output."""
+        self._storage.write(SUCCESS, listing)
+        found = self._storage.sizes()
+        is_whole = {
+            name: found[name] for name in found if not _is_temporary(name) and name != SUCCESS
+        } == sizes
+        journal = self._storage.read(JOURNAL) if JOURNAL in found else None
+        if self._journal is not None:  # a direct upload has removed its marker
+            self._check_marker()
+        if not is_whole or journal != self._journal:
+            self._withdraw(is_spoiled=True)
+            raise OutputError(f"{self._name}: another job has written here meanwhile; choose another output")
+        self._has_changed = False
+
+    @contextmanager
+    def _publishing(self) -> Iterator[None]:
+        try:
+            yield
+        except Exception:
+            self._withdraw_if_taken_over()
+            raise
+
+    def _withdraw_if_taken_over(self) -> None:
+        with suppress(Exception):  # the job has a better error to tell
+            if self._has_changed and self._storage.read(TEMPORARY) not in self._own_markers:
+                self._withdraw(is_spoiled=not self._journal or self._storage.read(JOURNAL) != self._journal)
+
+    def _withdraw(self, *, is_spoiled: bool) -> None:
+        self._is_replacing = True  # `abort` cannot tell whose the files are
+        try:
+            if is_spoiled:
+                self._storage.write(JOURNAL, SPOILED)
+        finally:
+            self._storage.remove([SUCCESS])
+        self._has_changed = False
+        if self._storage.read(JOURNAL) is None:  # the other job was in step 7
+            self._storage.write(JOURNAL, SPOILED)
 
     def _make_folder(self) -> None:
         """Create the staging folder and its probe, with each kind of request that publishing needs."""
@@ -308,9 +372,9 @@ class RemoteOutput:
                 )
         return names
 
-    def _read_journal(self) -> dict[str, Any]:
+    def _parsed_journal(self) -> dict[str, Any]:
         with suppress(ValueError, TypeError, KeyError):
-            journal: dict[str, Any] = json.loads(self._storage.read(JOURNAL) or b"")
+            journal: dict[str, Any] = json.loads(self._journal or b"")
             names = [journal["folder"], *journal["old"], *journal["files"]]
             names += [source for source, _ in journal["files"].values()]
             # It must not lead out of the output.
