@@ -8,7 +8,8 @@ than a pause are sampled in proportion too.
 
 User code must not notice them.  They use no signal and no timer, and block all signals, so no system call is
 interrupted and no signal is taken from the user's threads.  `threading` does not list them.  They open no
-file.  An error in them costs a report, never the task.
+file, and start no garbage collection (`mapreduce.traces.rounds`).  An error in them costs a report, never the
+task.
 
 A fork waits until no report is being made.  So its copy inherits no lock that these threads hold, and
 `own_threads` need not prevent a fork.  A copy has no sampling threads until it begins a task itself.
@@ -27,6 +28,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 
+from mapreduce.traces.rounds import in_round, repeat
 from mapreduce.traces.stack_parts import stack_of
 from mapreduce.traces.stack_readers import reader_of_this_thread
 from mapreduce.traces.stack_times import StackTimes
@@ -39,7 +41,6 @@ STACK_BYTES = 512 << 10  # of each thread; it counts towards the task's memory l
 _ALL_SIGNALS = (*range(1, 32), *range(getattr(signal, "SIGRTMIN", signal.NSIG), signal.NSIG))
 _OFF = frozenset({"0", "false", "f", "no", "n", "off"})
 
-_reporting = _thread.RLock()  # type: ignore[attr-defined,unused-ignore]
 _samplers: dict[int, Sampler] = {}  # by process id: a fork inherits its parent's
 
 
@@ -76,14 +77,14 @@ def own_threads() -> list[str]:
 def add_from_copy(stacks: bytes) -> None:
     """Count what a forked copy has sampled as time of the running task."""
     if stacks and (found := _samplers.get(os.getpid())) is not None:
-        with _reporting:
+        with in_round:
             found.stacks.add_packed(stacks)
 
 
 @cache  # once, because the hooks cannot be removed
 def _guard_forks() -> None:
-    release = _reporting.release
-    os.register_at_fork(before=_reporting.acquire, after_in_parent=release, after_in_child=release)
+    release = in_round.release
+    os.register_at_fork(before=in_round.acquire, after_in_parent=release, after_in_child=release)
 
 
 class Sampler:
@@ -113,7 +114,7 @@ class Sampler:
     def end(self) -> bytes:
         """The task has ended; return the packed stacks that no report has taken."""
         self._reader.switch(is_active=False)
-        with _reporting, suppress(MemoryError):
+        with in_round, suppress(MemoryError):
             self._report = None
             self._collect()
             return self.stacks.take()
@@ -161,11 +162,14 @@ class Sampler:
         return started.acquire(timeout=5.0)
 
     def _report_until_stopped(self) -> None:
-        while not self._stopping.acquire(timeout=REPORT_INTERVAL_S):
-            with _reporting, suppress(Exception):  # it reads what the task is changing
-                if self._report is not None:
-                    self._collect()
-                    self._report()
+        repeat(self._report_once, REPORT_INTERVAL_S, self._stopping)
+
+    def _report_once(self) -> float:
+        with suppress(Exception):  # it reads what the task is changing
+            if self._report is not None:
+                self._collect()
+                self._report()
+        return REPORT_INTERVAL_S
 
     def _collect(self) -> None:
         for places, wall_s, busy_s in self._reader.take():

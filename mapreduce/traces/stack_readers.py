@@ -23,6 +23,8 @@ from time import monotonic, process_time
 from types import FrameType
 from typing import Any
 
+from mapreduce.traces.rounds import repeat
+
 __all__ = ["NativeReader", "Place", "PythonReader", "Sample", "line_at", "reader_of_this_thread"]
 
 Place = tuple[str, int, str]
@@ -120,21 +122,24 @@ class PythonReader:
         self._thread = get_ident()
         self._samples: list[Sample] = []
         self._is_active = False
+        self._last = monotonic(), process_time()
         self._running = allocate_lock()
         self._running.acquire()
 
     def run(self) -> None:
         """Sample until stopped."""
-        wall_s, cpu_s, depth = monotonic(), process_time(), 0
-        while not self._running.acquire(timeout=INTERVAL_S * (1 + depth // 200)):
-            before = wall_s, cpu_s
-            wall_s, cpu_s = monotonic(), process_time()
-            if self._is_active:
-                with suppress(MemoryError):
-                    stack = _walk(sys._current_frames().get(self._thread))
-                    depth = len(stack)
-                    del stack[KEPT_FRAMES // 2 : -KEPT_FRAMES // 2]
-                    self._samples.append((tuple(stack), wall_s - before[0], cpu_s - before[1]))
+        repeat(self._sample, INTERVAL_S, self._running)
+
+    def _sample(self) -> float:
+        """Take a sample; return the pause until the next, which is longer for a deep stack."""
+        (wall_s, cpu_s), self._last, depth = self._last, (monotonic(), process_time()), 0
+        if self._is_active:
+            with suppress(MemoryError):
+                stack = _walk(sys._current_frames().get(self._thread))
+                depth = len(stack)
+                del stack[KEPT_FRAMES // 2 : -KEPT_FRAMES // 2]
+                self._samples.append((tuple(stack), self._last[0] - wall_s, self._last[1] - cpu_s))
+        return INTERVAL_S * (1 + depth // 200)
 
     def switch(self, *, is_active: bool, is_stopped: bool = False) -> None:
         """Say whether a task runs, and whether `run` is to return."""

@@ -21,6 +21,7 @@ from mapreduce.traces.sampler import Sampler
 __all__ = ["AttemptWatch"]
 
 PATIENCE = 2.0  # times the longest pause between two advances
+FIRST_RECORD_S = 120.0  # for the setup and for the first record or batch, when no pace is known yet
 MAX_SHARE = 0.99  # the size of a compressed input is an estimate, and the output is still to be written
 
 
@@ -65,7 +66,7 @@ class AttemptWatch:
         seen = records, bytes_read, left, attempt._done.records_out, self._status, dict(context.counters)
         (then, cpu_then_s), self._last = self._last, (monotonic(), process_time())
         now, cpu_s = self._last
-        self._note(seen, now)
+        self._note(seen, now, is_at_start=self._records <= 1 or not bytes_read)
         live = Live(
             input=context.input_path,
             records=self._records,
@@ -82,13 +83,14 @@ class AttemptWatch:
         stacks = self._sampler.stacks.take()
         self.tell(TaskProgress(order.task, order.attempt, bytes_read, live=live.packed(), stacks=stacks))
 
-    def _note(self, seen: object, now: float) -> None:
+    def _note(self, seen: object, now: float, *, is_at_start: bool) -> None:
         """Count an advance. A task whose records take a minute each is not stuck between two of them."""
         if seen != self._seen:
             if self._seen is not None:
                 self._longest_pause_s = max(self._longest_pause_s, now - self._seen_at)
             self._seen, self._seen_at = seen, now
-        self._advances += now - self._seen_at <= PATIENCE * self._longest_pause_s
+        allowed_s = max(PATIENCE * self._longest_pause_s, FIRST_RECORD_S if is_at_start else 0.0)
+        self._advances += now - self._seen_at <= allowed_s
 
 
 def _mapped(attempt: AttemptInput) -> tuple[int, int]:

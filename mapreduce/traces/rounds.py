@@ -1,0 +1,42 @@
+"""Repeats work in a background thread without running the user's finalizers there.
+
+The garbage collector runs in whichever thread allocates past its threshold. A finalizer may need the thread
+that made its object, as an SQLite connection does. So automatic collection pauses during each round, and
+nothing is allocated between rounds. The pause sets the threshold to 0: user code and the engine switch the
+collector with `gc.disable`, and a round that restored that switch could undo theirs.
+
+Shell: waits, and sets the collector's threshold.
+"""
+
+from __future__ import annotations
+
+import _thread
+import gc
+from collections.abc import Callable
+
+__all__ = ["in_round", "repeat"]
+
+in_round = _thread.RLock()  # type: ignore[attr-defined,unused-ignore]
+"""Held during a round of any thread."""
+
+_PAUSED = (0,)
+
+
+def repeat(work: Callable[[], float], first_pause_s: float, stopping: _thread.LockType) -> None:
+    """Call `work`, which returns the seconds until its next call, until `stopping` is released."""
+    # A `with` statement and the arguments of a call would be allocated outside the pause.
+    wait, enter, leave = stopping.acquire, in_round.acquire, in_round.release
+    waiting = (True, first_pause_s)
+    while not wait(*waiting):
+        enter()
+        try:
+            threshold = gc.get_threshold()
+            gc.set_threshold(*_PAUSED)
+            try:
+                waiting = (True, work())
+            finally:
+                if gc.get_threshold()[0] == 0:  # else user code has set another
+                    gc.set_threshold(*threshold)
+                del threshold  # its memory serves the next round
+        finally:
+            leave()
