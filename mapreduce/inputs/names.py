@@ -38,7 +38,7 @@ _SECRET = re.compile(
     r"([?&][^=&#\s]*(?:signature|credential|token|secret|password|passwd|key|sig|auth)=)[^&#\s]+",
     re.IGNORECASE,
 )
-_URL = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*(://|::)")
+_URL = re.compile(rf"(?!{PEERS})[A-Za-z][A-Za-z0-9+.-]*(://|::)")
 
 
 def is_url(path: str) -> bool:
@@ -53,7 +53,7 @@ def is_ring(path: object) -> bool:
 
 def is_on_peers(given: str) -> bool:
     """Tell whether an input names each machine's own files."""
-    return given.startswith(PEERS) and not is_url(given)
+    return given.startswith(PEERS)
 
 
 def is_remote(path: str) -> bool:

@@ -208,7 +208,9 @@ class PeerSources:
 def _parsed(given: str) -> tuple[list[str], str]:
     """Return the hosts that an input names, none for all, and its pattern."""
     hosts, pattern = "", given.removeprefix(PEERS)
-    if not pattern.startswith(("/", "~")):
+    if pattern.startswith("//"):  # as in a URL; a host here would be read as a directory
+        pattern = pattern[2:] if pattern.startswith("///") else ""
+    elif not pattern.startswith(("/", "~")):
         cut = min((at for mark in (":/", ":~") if (at := pattern.find(mark)) > 0), default=0)
         hosts, pattern = pattern[:cut], pattern[cut + 1 :] if cut else ""
     if not pattern or "\0" in pattern:

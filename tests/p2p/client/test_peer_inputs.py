@@ -10,6 +10,7 @@ import pytest
 
 from mapreduce import Job
 from mapreduce.errors import InputError, UsageError
+from mapreduce.inputs.names import is_on_peers, is_url
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.readers import Csv
 from mapreduce.specs.building import DEFAULTS, spec_of
@@ -17,7 +18,7 @@ from mapreduce.specs.spec import InputSplit, JobCode
 from membership.features import said_of_us
 from membership.view import Member, NodeId, Status
 from p2p.client.local_swarm import LocalSwarm
-from p2p.client.peer_inputs import Listed, PeerSources, chosen
+from p2p.client.peer_inputs import Listed, PeerSources, _parsed, chosen
 from p2p.errors import NoPeerReached
 from p2p.messages.own_files import OwnFileRow, OwnFilesAre
 
@@ -104,12 +105,18 @@ def test_a_machine_that_has_left_is_reported() -> None:
     [
         (GIVEN, "peer b on m2 runs an earlier release"),
         ("peers:logs", "a whole path"),
+        ("peers://m1/logs", "a whole path"),
         ("peers:m9:/x", "'m9'"),
     ],
 )
 def test_what_cannot_be_asked_is_refused_by_name(given: str, complaint: str) -> None:
     with pytest.raises(UsageError, match=complaint):
         chosen(given, [member("a", "m1"), Member(NodeId("b"), "m2:7700")], print)
+
+
+def test_three_slashes_mean_the_same_as_one() -> None:
+    assert (is_on_peers("peers:///logs/*"), is_url("peers:///logs/*")) == (True, False)
+    assert _parsed("peers:///logs/*") == _parsed("peers:/logs/*")
 
 
 @pytest.mark.slow
