@@ -14,6 +14,9 @@ an answer has the number of copies                     is done with the block
 a refusal, or nothing from the peer for `SILENCE_S`    starts over at the block's next place
 =====================================================  ==============================================
 
+A block that has tried all places of its file asks once for spare ones: the ring may not know yet that its
+only holder has died.
+
 So a connection that loses nothing carries nothing twice. A silent peer is tried last for later blocks.
 
 A block that goes to a peer with a slow link would cross that link twice: in, and out to the next holder. So
@@ -26,7 +29,7 @@ from __future__ import annotations
 import secrets
 import time
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from math import inf
 
@@ -59,6 +62,8 @@ class Block:
     header: bytes
     body: bytes
     places: deque[str] = field(default_factory=deque)
+    tried: set[str] = field(default_factory=set)
+    spare_places: Callable[[int], Iterable[str]] | None = None  # by its number; None once they are added
     upload: str = ""
     address: str = ""
     sent: int = 0
@@ -75,7 +80,12 @@ class BlockSender(Client):
     """A client that sends blocks; see `Client` for its arguments."""
 
     def _sent(
-        self, reading: Iterator[Block], places: Sequence[tuple[str, ...]], blocks: int, copies: int
+        self,
+        reading: Iterator[Block],
+        places: Sequence[tuple[str, ...]],
+        blocks: int,
+        copies: int,
+        spare_places: Callable[[int], Iterable[str]] | None = None,
     ) -> Iterator[tuple[int, int]]:
         """Send all blocks; yields (bytes, copies) of each that has all the copies that it gets.
 
@@ -88,7 +98,7 @@ class BlockSender(Client):
         try:
             while True:
                 while len(under_way) < BLOCKS_AT_A_TIME and (block := next(reading, None)) is not None:
-                    block.upload = secrets.token_hex(20)
+                    block.upload, block.spare_places = secrets.token_hex(20), spare_places
                     block.places.extend(self._silent_last(dict.fromkeys((*places[block.number], *everybody))))
                     self._to_next_place(block, heard_at)
                     under_way[block.upload] = block
@@ -213,6 +223,9 @@ class BlockSender(Client):
 
     def _to_next_place(self, block: Block, heard_at: dict[str, float]) -> None:
         self._rewind(block, 0)
+        if not block.places and block.spare_places is not None:
+            spare, block.spare_places = block.spare_places(block.number), None
+            block.places.extend(self._silent_last(one for one in spare if one not in block.tried))
         if not block.places:
             if block.full:
                 raise NoRoom(f"no peer has room for block {block.number}: {block.full}")
@@ -220,6 +233,7 @@ class BlockSender(Client):
             hint = f"; {VIA_HINT}" if block.address in self._silent else ""
             raise NoPeerReached(f"no peer takes block {block.number} ({reasons}){hint}")
         block.address = block.places.popleft()
+        block.tried.add(block.address)
         self._learn(block.address)
         self._failed.pop(block.address, None)
         heard_at[block.address] = block.nudged_at = time.monotonic()

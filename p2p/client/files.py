@@ -63,6 +63,7 @@ CONTESTED_WAIT_S = 12.0
 CONTESTED_PAUSE_S = 0.5
 LACKING_WAIT_S = 6.0
 LACKING_PAUSE_S = 0.1
+SPARE_PLACES = 8  # the most that a peer names for one block
 SENT_AGAIN = 3
 DEFAULT_REPLICAS = 2
 BEHIND_LIMIT_S = 60.0  # the survivor of two may need half of it to be sure that the other is dead
@@ -178,7 +179,7 @@ class FileClient(JobClient, BlockSender):
         copies = replicas
         places = self._places(put, blocks, replicas)
         reading = _blocks(source, put, size, block_bytes, range(blocks), digests)
-        for sent, count in self._stored(reading, places, blocks, replicas):
+        for sent, count in self._stored(put, reading, places, blocks, replicas):
             copies = min(copies, count)
             on_progress(sent)
         if source.seek(0, os.SEEK_END) != size:
@@ -201,7 +202,9 @@ class FileClient(JobClient, BlockSender):
                 return entry, copies
             places = self._places(put, blocks, replicas)
             reading = _blocks(source, put, size, block_bytes, lacking, digests)
-            copies = min(copies, *[count for _, count in self._stored(reading, places, blocks, replicas)])
+            copies = min(
+                copies, *[count for _, count in self._stored(put, reading, places, blocks, replicas)]
+            )
         raise FileRefused(f"{name}: its blocks disappeared before the file was named: try again")
 
     def _check_place(self, name: str) -> None:
@@ -282,10 +285,14 @@ class FileClient(JobClient, BlockSender):
         return rows
 
     def _stored(
-        self, reading: Iterator[Block], places: Sequence[tuple[str, ...]], blocks: int, copies: int
+        self, file: str, reading: Iterator[Block], places: Sequence[tuple[str, ...]], blocks: int, copies: int
     ) -> Iterator[tuple[int, int]]:
+        def spare_places(block: int) -> list[str]:
+            question = f.AskPlaces(number=0, file=file, blocks=blocks, replicas=SPARE_PLACES, first=block)
+            return [one for row in self.ask(question, f.PlacesAre).rows[:1] for one in row.addresses]
+
         try:
-            yield from self._sent(reading, places, blocks, copies)
+            yield from self._sent(reading, places, blocks, copies, spare_places)
         except NoRoom as error:
             raise RingFull(str(error)) from None
 

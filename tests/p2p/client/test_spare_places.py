@@ -1,0 +1,56 @@
+"""A block whose intended holders are dead goes to another peer."""
+
+from __future__ import annotations
+
+import io
+from typing import Any
+
+import pytest
+
+from p2p.client.block_sending import Block
+from p2p.client.files import FileClient
+from p2p.client.local_swarm import LocalSwarm
+from p2p.errors import NoPeerReached
+from tests.p2p.client.test_slow_clients import TEXT, Holder, Linked
+
+
+@pytest.mark.parametrize("dead", ["", "a", "ab", "abc"])
+def test_spare_places_are_asked_for_once_and_only_when_needed(
+    monkeypatch: pytest.MonkeyPatch, dead: str
+) -> None:
+    peers, asked = {name: Holder(1000) for name in "abc"}, []
+    for name in dead:
+        peers[name].loses = lambda _message: True
+
+    def spare_places(block: int) -> str:
+        asked.append(block)
+        return "abc"
+
+    sending = Linked(monkeypatch, **peers)._sent(
+        iter([Block(0, b"header", TEXT)]), [("a",)], 1, 1, spare_places
+    )
+    if dead == "abc":
+        with pytest.raises(NoPeerReached):
+            list(sending)
+    else:
+        assert list(sending) == [(len(TEXT), 1)]
+    assert asked == ([0] if dead else [])
+
+
+@pytest.mark.slow
+def test_a_file_with_one_copy_is_put_although_its_holder_has_just_died(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    places = FileClient._places
+    with LocalSwarm(peers=3, slots=1, quiet=True) as swarm:
+
+        def killing(client: FileClient, *arguments: Any) -> Any:
+            rows = places(client, *arguments)
+            monkeypatch.undo()
+            swarm.kill(rows[0][0])
+            return rows
+
+        monkeypatch.setattr(FileClient, "_places", killing)
+        with FileClient(swarm._keys, swarm.peers) as client:
+            entry, copies = client.put(io.BytesIO(b"text"), "file", replicas=1)
+            assert (client.block(entry, 0), copies) == (b"text", 1)
