@@ -5,7 +5,8 @@
 
 A history is a seed. Its program has a number in every place that a fingerprint must cover, and each number
 changes the output. A run that reuses tasks must give the files and counters of a run that keeps nothing. It
-must also run no task of a step that nothing has touched. Tasks run in this process.
+must also run no task of a step that nothing has touched, except to replace a damaged part. Tasks run in this
+process.
 """
 
 from __future__ import annotations
@@ -26,11 +27,14 @@ from unittest import mock
 
 import ringreduce as rr
 
+from mapreduce.kept.directory import KeptDirectory
+from mapreduce.kept.planning import PlannedStep
 from mapreduce.loading.code import load_file, replace_job
 from mapreduce.tasks.inline import InlineExecutor
 from mapreduce.tasks.orders import ReduceOrder
 
 EDITS = 3
+LAST_STEPS = frozenset({"main-3", "flat_map", "flat_map-2", "flat_map-3"})
 HEAD = """
 import dataclasses, functools, pathlib
 import ringreduce as rr
@@ -97,6 +101,7 @@ class History:
         self.random = random.Random(seed)
         self.program = self.random.choice(sorted(PROGRAMS))
         self.log = [self.program]
+        self.damaged: set[tuple[str, str]] = set()  # group and key of what has not been stored again
         self._directory = directory
         self._inputs = directory / "in"
         self._numbers = dict.fromkeys(NUMBERS, 1)
@@ -140,6 +145,8 @@ class History:
             data, at = file.read_bytes(), self.random.randrange(file.stat().st_size or 1)
             changed = self.random.choice((None, data[:at], data[:at] + b"7" + data[at + 1 :]))
             file.unlink()
+            if changed != data:
+                self.damaged.add((file.parent.name, file.name.partition(".")[0]))
             if changed is not None:
                 file.write_bytes(changed)
 
@@ -198,6 +205,41 @@ def counted_tasks(interrupt_at: int = -1) -> Iterator[Counter[str]]:
         yield counts
 
 
+@contextmanager
+def stored_again(damaged: set[tuple[str, str]]) -> Iterator[tuple[set[str], set[str]]]:
+    """Collect the steps that store something damaged within the block, and those that store other parts."""
+    repairing: set[str] = set()
+    others: set[str] = set()
+    add, add_note = KeptDirectory.add, KeptDirectory.add_note
+
+    def repairs(step: PlannedStep, key: str) -> bool:
+        if is_damaged := (step.group, key) in damaged:
+            damaged.remove((step.group, key))
+            repairing.add(step.name)
+        return is_damaged
+
+    def adding(store: Any, step: PlannedStep | None, task: int, part: Any, **more: Any) -> Any:
+        # Without its note, the counters of a step are known only by running it.
+        if step and not repairs(step, step.task_key(task)) and (step.group, step.key) not in damaged:
+            others.add(step.name)
+        return add(store, step, task, part, **more)
+
+    def adding_note(store: Any, step: PlannedStep, note: Any) -> None:
+        repairs(step, step.key)
+        add_note(store, step, note)
+
+    with mock.patch.multiple(KeptDirectory, add=adding, add_note=adding_note):
+        yield repairing, others
+
+
+def needless_steps(ran: Counter[str], repairing: set[str], others: set[str]) -> set[str]:
+    """Return the steps that ran although only the last one has changed; `ran` is in the order of the run."""
+    steps = [name.removesuffix("/reduce") for name in ran]
+    needed = max((number + 1 for number, name in enumerate(steps) if name in repairing), default=0)
+    # What leads up to a damaged part may run, unless it is kept itself.
+    return {*steps[needed:], *others.intersection(steps)} - LAST_STEPS
+
+
 def check(seed: int) -> tuple[list[str], int]:
     """Play one history; return what happened and how many tasks were saved, or raise `AssertionError`."""
     with tempfile.TemporaryDirectory() as directory, mock.patch.object(sys, "dont_write_bytecode", True):
@@ -207,19 +249,19 @@ def check(seed: int) -> tuple[list[str], int]:
                 edit = history.edit() if number else ""
                 module = history.load()
                 if history.random.random() < 0.3:
-                    with suppress(KeyboardInterrupt), counted_tasks(history.random.randrange(1, 6)):
+                    at = history.random.randrange(1, 6)
+                    with suppress(KeyboardInterrupt), counted_tasks(at), stored_again(history.damaged):
                         history.run(module, keeps=True)
                     history.log.append("interrupted")
-                with counted_tasks() as ran:
+                with counted_tasks() as ran, stored_again(history.damaged) as stored:
                     found = history.run(module, keeps=True)
                 with counted_tasks() as ran_fresh:
                     expected = history.run(module, keeps=False)
                 where = f"seed {seed}, after {', '.join(history.log)}"
                 assert found == expected, f"{where}: {found} instead of {expected}"
                 # A damaged part is found, and computed again, only when a later step has to read it.
-                if edit in ("move", "third") and "damage" not in history.log:
-                    needless = ran.keys() - {"main-3", "flat_map", "flat_map-2", "flat_map-3"}
-                    assert not needless, f"{where}: ran {dict(ran)}"
+                if edit in ("move", "third"):
+                    assert not needless_steps(ran, *stored), f"{where}: ran {dict(ran)}"
                 saved += max(0, ran_fresh.total() - ran.total())
         finally:
             replace_job()

@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
+from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -18,7 +19,7 @@ from mapreduce.inputs.planning import Source, plan_splits
 from mapreduce.kept import files
 from mapreduce.kept.directory import KeptDirectory
 from mapreduce.readers import Text
-from tools.reuse.histories import check, counted_tasks
+from tools.reuse.histories import check, counted_tasks, needless_steps
 
 
 def words(line: str) -> list[tuple[str, int]]:
@@ -211,6 +212,12 @@ def test_several_outputs_are_one_job() -> None:
 @pytest.mark.parametrize("seed", range(12))
 def test_a_random_history_agrees_with_fresh_runs(seed: int) -> None:
     check(seed)
+
+
+def test_damage_excuses_only_the_damaged_step_and_the_unkept_steps_before_it() -> None:
+    ran = Counter(["kept", "unkept", "damaged", "damaged/reduce", "later"])
+    assert needless_steps(ran, {"damaged"}, {"kept"}) == {"kept", "later"}
+    assert needless_steps(ran, set(), set()) == {"kept", "unkept", "damaged", "later"}
 
 
 STALE_MODULE = """
