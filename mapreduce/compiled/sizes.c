@@ -32,8 +32,7 @@ static Outcome add_weight(PyObject *value, PyObject *atoms, int depth, Py_ssize_
     return DONE;
 }
 
-/* Return the weight of a large item, 0 for a small one, -1 with an exception.  `weigh` takes what is not plain. */
-static Py_ssize_t large_weight(PyObject *item, PyObject *atoms, PyObject *weigh) {
+static __attribute__((noinline)) Py_ssize_t any_large_weight(PyObject *item, PyObject *atoms, PyObject *weigh) {
     Py_ssize_t total = 0;
     Outcome outcome = add_weight(item, atoms, 0, &total);
     if (outcome == FAILED) return -1;
@@ -46,6 +45,30 @@ static Py_ssize_t large_weight(PyObject *item, PyObject *atoms, PyObject *weigh)
         if (total == -1 && PyErr_Occurred()) return -1;
     }
     return total < LARGE_BYTES ? 0 : Py_MIN(total, MAX_WEIGHT_BYTES);
+}
+
+/* Return the weight of a string, a number or None; LARGE_BYTES for anything else. */
+static inline size_t scalar_weight(PyObject *value) {
+    if (is_str(value)) return PyUnicode_GET_LENGTH(value);
+    if (PyLong_CheckExact(value) || value == Py_None || PyFloat_CheckExact(value)) return 0;
+    return PyBytes_CheckExact(value) ? PyBytes_GET_SIZE(value) : LARGE_BYTES;
+}
+
+/* The same, also for a tuple of these.  Adding stops at LARGE_BYTES. */
+static inline size_t flat_weight(PyObject *value) {
+    if (!PyTuple_CheckExact(value)) return scalar_weight(value);
+    size_t total = 0;
+    for (Py_ssize_t i = 0; i < PyTuple_GET_SIZE(value) && total < LARGE_BYTES; i++)
+        total += ITEM_BYTES + scalar_weight(PyTuple_GET_ITEM(value, i));
+    return total;
+}
+
+/* Return the weight of a large item, 0 for a small one, -1 with an exception.  `weigh` takes what is not plain.
+ * Nearly all items are small and flat, or pairs of such, and are not worth a call. */
+static inline Py_ssize_t large_weight(PyObject *item, PyObject *atoms, PyObject *weigh) {
+    size_t weight = !is_pair(item) ? flat_weight(item)
+                  : 2 * ITEM_BYTES + flat_weight(PyTuple_GET_ITEM(item, 0)) + flat_weight(PyTuple_GET_ITEM(item, 1));
+    return weight < LARGE_BYTES ? 0 : any_large_weight(item, atoms, weigh);
 }
 
 PyObject *core_large_bytes(PyObject *Py_UNUSED(module), PyObject *args) {

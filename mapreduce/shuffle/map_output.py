@@ -264,6 +264,7 @@ class MapOutput:
         is_single, is_distinct = rows.is_single, rows.is_distinct
         parts = self._splitter.cut(rows.keys, rows.rows, is_distinct)
         del rows
+        are_small = self._combine is None and not self._large_bytes
         ranges: list[RunRange | None] = []
         for index, part in enumerate(parts):
             parts[index] = ([], [])  # once written, its memory may go
@@ -275,7 +276,7 @@ class MapOutput:
             if is_sorted and value_order is not None and not is_single:
                 sort_values(*part, value_order)
             label = f"{self._label}/{index}"
-            ranges.append(write_rows(file, path, label, Rows(*part, is_single), is_sorted))
+            ranges.append(write_rows(file, path, label, Rows(*part, is_single), is_sorted, are_small))
         return ranges
 
     def _merge_spills(self, file: BinaryIO, path: str) -> list[RunRange | None]:

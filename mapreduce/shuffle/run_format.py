@@ -69,10 +69,12 @@ class RunWriter:
         file: where to write; not closed here.
         label: what the run is, for people and for checks: "job/task/attempt/partition".
         compress: zstd level 1 for every block; worth it on slow links, not on a local disk.
+        are_small: the caller has weighed all keys and values, and none is large.
     """
 
-    def __init__(self, file: BinaryIO, label: str = "", *, compress: bool = False) -> None:
+    def __init__(self, file: BinaryIO, label: str = "", *, compress: bool = False, are_small: bool = False) -> None:
         self._file = file
+        self._are_small = are_small
         self._block_values = FIRST_BLOCK_VALUES
         self._compress = None
         if compress:
@@ -151,7 +153,7 @@ class RunWriter:
         return xxh3_128_digest(b"".join(self._digested))
 
     def _write_block(self, keys: list[Any], counts: list[int] | None, values: list[Any]) -> None:
-        if len(values) > 1 and (_is_too_large(values) or _is_too_large(keys)):
+        if not self._are_small and len(values) > 1 and (_is_too_large(values) or _is_too_large(keys)):
             self._write_halves(keys, counts, values)  # before anything is encoded, which copies it
             return
         key_form, key_bytes = pack_column(keys)

@@ -58,7 +58,7 @@ def memory_needed(runs: Iterable[RunRange]) -> int:
     )
 
 
-def write_rows(file: BinaryIO, path: str, label: str, rows: Rows, is_sorted: bool) -> RunRange:
+def write_rows(file: BinaryIO, path: str, label: str, rows: Rows, is_sorted: bool, are_small: bool = False) -> RunRange:
     """Write rows as one run, from the file's position on.
 
     Args:
@@ -66,9 +66,10 @@ def write_rows(file: BinaryIO, path: str, label: str, rows: Rows, is_sorted: boo
         label: names the run.
         rows: in the order in which they are to stand.
         is_sorted: what the range says of their order.
+        are_small: see `RunWriter`.
     """
     offset = file.tell()
-    writer = RunWriter(file, label)
+    writer = RunWriter(file, label, are_small=are_small)
     if rows.is_single:
         writer.write_pairs(rows.keys, rows.rows)
     else:

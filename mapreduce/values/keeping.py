@@ -8,6 +8,7 @@ would be on the other side of the shuffle (`mapreduce.values.kinds`).
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 from operator import itemgetter
 from typing import Any
 
@@ -72,7 +73,8 @@ def keep_under(key: Any, value: Any) -> Any:
 
 def keep_all(keys: Iterable[Any], values: list[Any]) -> list[Any]:
     """Return values that no user code holds; the list itself where none can be changed."""
-    if _are_atoms(map(type, values)):
+    kinds = set(map(type, values))
+    if _are_atoms(kinds) or (kinds == {tuple} and _are_atoms(map(type, chain.from_iterable(values)))):
         return values
     if compiled.core:
         return list(map(itemgetter(1), kept_pairs(zip(keys, values, strict=True))))
