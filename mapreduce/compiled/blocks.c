@@ -1,41 +1,42 @@
 /* The blocks of a partition, sorted while they are still msgpack: the compiled form of shuffle/gathering.py.
  *
  * Objects that are made in order of arrival and visited in key order cost a cache miss at each visit, and another
- * when they are freed.  So `sort` only notes where each key and its values lie, and sorts these entries.  `take`
- * decodes some groups at a time, just before the reducer needs them, and prefetches their bytes.
+ * when they are freed.  So `sort` only copies each key of a block, with its values behind it, into a *record*, and
+ * sorts pointers to these.  `take` decodes some groups at a time, just before the reducer needs them.  It can
+ * prefetch a record in one piece.
  *
- * `sort` checks every byte and declines what is not plain, so `take` can fail only for lack of memory.
+ * `sort` checks every byte and declines what is not plain, so `take` never meets a value that it does not know.
  */
 #include "core.h"
+
+#include <sys/mman.h>
 
 /* As in values/columns.py. */
 enum { TUPLES = 1, MARKED = 2, SURROGATES = 4, CONSTANT = 8 };
 #define EXT_TUPLE 1
+#define HUGE_PAGE_BYTES ((uintptr_t)2 << 20)
 
 typedef struct {
     const unsigned char *at, *end;
 } Cursor;
 
 typedef struct {
-    const unsigned char *end;
     PyObject *constant; /* owned: the one value of a constant column, else NULL */
     bool keys_have_tuples, values_have_tuples; /* whether arrays that are not marked become tuples */
 } Block;
 
-/* One key of one block. */
-typedef struct {
-    const unsigned char *key, *values;
+/* The start of a record, at any alignment.  The key follows, then the values unless the block has a constant. */
+typedef struct __attribute__((packed, may_alias)) {
     uint32_t count, block;
-} Entry;
+} Record;
 
 typedef struct {
     PyObject_HEAD
-    PyObject *given; /* keeps the payloads alive */
     Block *blocks;
-    Entry *entries;
-    uint32_t *order;  /* indexes of entries, in (key, block, position) order */
-    uint32_t *starts; /* where in `order` each group begins, and where the last one ends */
-    size_t block_count, entry_count, group_count;
+    unsigned char *data, *end; /* of all records */
+    const Record **records;    /* once sorted, in (key, block, position) order */
+    uint32_t *starts;          /* where in `records` each group begins, and where the last one ends */
+    size_t block_count, record_count, group_count;
 } SortedBlocks;
 
 /* -- msgpack ----------------------------------------------------------------------------------------- */
@@ -100,18 +101,23 @@ static inline Outcome read_count(Cursor *in, uint64_t *count) {
     return (head.kind == SIGNED || head.kind == UNSIGNED) && *count > 0 && *count <= UINT32_MAX ? DONE : DECLINED;
 }
 
-static Outcome skip(Cursor *in, uint64_t count, int depth) {
+static Outcome skip_container(Cursor *in, Head head, int depth);
+
+static inline Outcome skip(Cursor *in, uint64_t count, int depth) {
     for (Head head; count > 0; count--) {
         TRY(read_head(in, &head));
         if (head.kind == STR || head.kind == BIN) in->at += head.number;
-        if (head.kind < ARRAY) continue;
-        if (depth >= MAX_DEPTH) return DECLINED;
-        const unsigned char *end = in->at + head.number;
-        if (head.kind == TUPLE) TRY(read_array_size(in, &head.number));
-        TRY(skip(in, head.kind == MAP ? 2 * head.number : head.number, depth + 1));
-        if (head.kind == TUPLE && in->at != end) return DECLINED;
+        else if (head.kind >= ARRAY) TRY(skip_container(in, head, depth));
     }
     return DONE;
+}
+
+static Outcome skip_container(Cursor *in, Head head, int depth) {
+    if (depth >= MAX_DEPTH) return DECLINED;
+    const unsigned char *end = in->at + head.number;
+    if (head.kind == TUPLE) TRY(read_array_size(in, &head.number));
+    TRY(skip(in, head.kind == MAP ? 2 * head.number : head.number, depth + 1));
+    return head.kind != TUPLE || in->at == end ? DONE : DECLINED;
 }
 
 static PyObject *decoded_container(Cursor *in, Head head, bool has_tuples);
@@ -166,7 +172,7 @@ static Outcome open_block(PyObject *given, Columns *columns) {
     if (!PyArg_Parse(given, "(Snnnnii)", &payload, &keys, &counts, &values, &end, &columns->key_form,
                      &columns->value_form))
         return FAILED;
-    /* Only a tuple is sure to hold its payload for as long as we do. */
+    /* A tuple of bytes cannot change between the two passes over the blocks. */
     if (!PyTuple_CheckExact(given) || keys < 0 || counts < keys || values < counts || end < values ||
         end > PyBytes_GET_SIZE(payload) || columns->key_form & CONSTANT)
         return DECLINED;
@@ -189,12 +195,20 @@ static Outcome open_values(Cursor *in, int form, Block *block, uint64_t *count) 
     return (block->constant = decoded(&value, block->values_have_tuples)) != NULL ? DONE : FAILED;
 }
 
-static Outcome add_entries(SortedBlocks *sorted, uint32_t number) {
+/* Check some values, and copy them behind the last record. */
+static inline Outcome copy_values(SortedBlocks *sorted, Cursor *in, uint64_t count) {
+    const unsigned char *start = in->at;
+    TRY(skip(in, count, 0));
+    memcpy(sorted->end, start, in->at - start);
+    sorted->end += in->at - start;
+    return DONE;
+}
+
+static Outcome add_records(SortedBlocks *sorted, PyObject *given, uint32_t number) {
     Columns in;
     Block *block = &sorted->blocks[number];
     uint64_t keys, counts, values_left, count = 1;
-    TRY(open_block(PyTuple_GET_ITEM(sorted->given, number), &in));
-    block->end = in.values.end;
+    TRY(open_block(given, &in));
     block->keys_have_tuples = !(in.key_form & MARKED);
     bool has_counts = in.counts.at < in.counts.end;
     TRY(read_array_size(&in.keys, &keys));
@@ -203,27 +217,30 @@ static Outcome add_entries(SortedBlocks *sorted, uint32_t number) {
     for (; keys > 0; keys--, values_left -= count) {
         if (has_counts) TRY(read_count(&in.counts, &count));
         if (count > values_left) return DECLINED;
-        sorted->entries[sorted->entry_count++] = (Entry){in.keys.at, in.values.at, count, number};
-        TRY(skip(&in.keys, 1, 0));
-        if (block->constant == NULL) TRY(skip(&in.values, count, 0));
+        Record *record = (Record *)sorted->end;
+        *record = (Record){count, number};
+        sorted->records[sorted->record_count++] = record;
+        sorted->end += sizeof *record;
+        TRY(copy_values(sorted, &in.keys, 1));
+        if (block->constant == NULL) TRY(copy_values(sorted, &in.values, count));
     }
     return values_left == 0 ? DONE : DECLINED;
 }
 
-static inline Cursor cursor_at(const SortedBlocks *sorted, const Entry *entry, const unsigned char *at) {
-    return (Cursor){at, sorted->blocks[entry->block].end};
+static inline Cursor at_key(const SortedBlocks *sorted, const Record *record) {
+    return (Cursor){(const unsigned char *)(record + 1), sorted->end};
 }
 
-static inline PyObject *key_of(const SortedBlocks *sorted, const Entry *entry) {
-    Cursor in = cursor_at(sorted, entry, entry->key);
-    return decoded(&in, sorted->blocks[entry->block].keys_have_tuples);
+static inline PyObject *key_of(const SortedBlocks *sorted, const Record *record) {
+    Cursor in = at_key(sorted, record);
+    return decoded(&in, sorted->blocks[record->block].keys_have_tuples);
 }
 
-/* Keys that are all strings, or all bytes, sort as they lie in their blocks. */
+/* Keys that are all strings, or all bytes, sort as they lie in their records. */
 static Outcome find_own_images(const SortedBlocks *sorted, Span *images) {
     Head head, first = {NIL, 0};
-    for (size_t i = 0; i < sorted->entry_count; i++) {
-        Cursor in = cursor_at(sorted, &sorted->entries[i], sorted->entries[i].key);
+    for (size_t i = 0; i < sorted->record_count; i++) {
+        Cursor in = at_key(sorted, sorted->records[i]);
         TRY(read_head(&in, &head));
         if (i == 0) first = head;
         if (head.kind != first.kind || (head.kind != STR && head.kind != BIN)) return DECLINED;
@@ -233,23 +250,22 @@ static Outcome find_own_images(const SortedBlocks *sorted, Span *images) {
 }
 
 static Outcome make_images(const SortedBlocks *sorted, Span *images, Buffer *buffer) {
-    for (size_t i = 0, before = 0; i < sorted->entry_count; i++, before = buffer->size) {
-        PyObject *key = key_of(sorted, &sorted->entries[i]);
+    for (size_t i = 0, before = 0; i < sorted->record_count; i++, before = buffer->size) {
+        PyObject *key = key_of(sorted, sorted->records[i]);
         if (key == NULL) return FAILED;
         Outcome outcome = is_plain_key(key, 0) ? put_image(buffer, key) : DECLINED;
         Py_DECREF(key);
         TRY(outcome);
         images[i].size = buffer->size - before;
     }
-    for (size_t i = 0, at = 0; i < sorted->entry_count; at += images[i++].size) images[i].data = buffer->data + at;
+    for (size_t i = 0, at = 0; i < sorted->record_count; at += images[i++].size) images[i].data = buffer->data + at;
     return DONE;
 }
 
-static void find_groups(SortedBlocks *sorted, const Span *images) {
-    const uint32_t *order = sorted->order;
+static void find_groups(SortedBlocks *sorted, const Span *images, const uint32_t *order) {
     Span before = {0};
-    for (size_t i = 0; i < sorted->entry_count; i++) {
-        if (i + 2 * AHEAD < sorted->entry_count) {
+    for (size_t i = 0; i < sorted->record_count; i++) {
+        if (i + 2 * AHEAD < sorted->record_count) {
             __builtin_prefetch(&images[order[i + 2 * AHEAD]]);
             __builtin_prefetch(images[order[i + AHEAD]].data);
         }
@@ -258,7 +274,7 @@ static void find_groups(SortedBlocks *sorted, const Span *images) {
         sorted->group_count += i == 0 || image.size != before.size || memcmp(image.data, before.data, image.size);
         before = image;
     }
-    sorted->starts[sorted->group_count] = sorted->entry_count;
+    sorted->starts[sorted->group_count] = sorted->record_count;
 }
 
 static Outcome out_of_memory(void) {
@@ -266,32 +282,54 @@ static Outcome out_of_memory(void) {
     return FAILED;
 }
 
-static Outcome sort_blocks(SortedBlocks *sorted) {
-    size_t block_count = PyTuple_GET_SIZE(sorted->given);
-    uint64_t count = 0, keys;
-    for (size_t i = 0; i < block_count; i++, count += keys) {
-        Columns columns;
-        TRY(open_block(PyTuple_GET_ITEM(sorted->given, i), &columns));
-        TRY(read_array_size(&columns.keys, &keys));
-    }
-    if (count >= UINT32_MAX || block_count >= UINT32_MAX) return DECLINED;
-    if ((sorted->blocks = PyMem_Calloc(block_count, sizeof(Block))) == NULL) return out_of_memory();
-    sorted->block_count = block_count;
-    sorted->entries = PyMem_New(Entry, count);
-    sorted->order = PyMem_New(uint32_t, count);
-    sorted->starts = PyMem_New(uint32_t, count + 1);
-    if (sorted->entries == NULL || sorted->order == NULL || sorted->starts == NULL) return out_of_memory();
-    for (size_t i = 0; i < block_count; i++) TRY(add_entries(sorted, i));
+static Outcome sort_records(SortedBlocks *sorted) {
+    size_t count = sorted->record_count;
     Span *images = PyMem_New(Span, count);
-    if (images == NULL) return out_of_memory();
+    uint32_t *order = PyMem_New(uint32_t, count);
     Buffer buffer = {0};
-    Outcome outcome = find_own_images(sorted, images);
+    Outcome outcome = images != NULL && order != NULL ? find_own_images(sorted, images) : out_of_memory();
     if (outcome == DECLINED) outcome = make_images(sorted, images, &buffer);
-    if (outcome == DONE) outcome = sort_spans(images, count, sorted->order);
-    if (outcome == DONE) find_groups(sorted, images);
+    if (outcome == DONE) outcome = sort_spans(images, count, order);
+    if (outcome == DONE) {
+        find_groups(sorted, images, order);
+        for (size_t i = 0; i < count; i++) images[i].data = (const unsigned char *)sorted->records[order[i]];
+        for (size_t i = 0; i < count; i++) sorted->records[i] = (const Record *)images[i].data;
+    }
     PyMem_Free(buffer.data);
+    PyMem_Free(order);
     PyMem_Free(images);
     return outcome;
+}
+
+/* Records are visited in key order, and on small pages most visits would miss the TLB. */
+static unsigned char *allocate_records(size_t size) {
+    unsigned char *data = PyMem_Malloc(size);
+#ifdef MADV_HUGEPAGE
+    uintptr_t start = ((uintptr_t)data + HUGE_PAGE_BYTES - 1) & -HUGE_PAGE_BYTES;
+    uintptr_t stop = ((uintptr_t)data + size) & -HUGE_PAGE_BYTES;
+    if (data != NULL && start < stop) madvise((void *)start, stop - start, MADV_HUGEPAGE);
+#endif
+    return data;
+}
+
+static Outcome sort_blocks(SortedBlocks *sorted, PyObject *given) {
+    size_t block_count = PyTuple_GET_SIZE(given);
+    uint64_t count = 0, size = 0, keys;
+    for (size_t i = 0; i < block_count; i++, count += keys) {
+        Columns columns;
+        TRY(open_block(PyTuple_GET_ITEM(given, i), &columns));
+        TRY(read_array_size(&columns.keys, &keys));
+        size += keys * sizeof(Record) + (columns.values.end - columns.keys.at);
+    }
+    if (count >= UINT32_MAX || block_count >= UINT32_MAX || size > PY_SSIZE_T_MAX) return DECLINED;
+    if ((sorted->blocks = PyMem_Calloc(block_count, sizeof(Block))) == NULL) return out_of_memory();
+    sorted->block_count = block_count;
+    sorted->data = sorted->end = allocate_records(size);
+    sorted->records = PyMem_New(const Record *, count);
+    sorted->starts = PyMem_New(uint32_t, count + 1);
+    if (sorted->data == NULL || sorted->records == NULL || sorted->starts == NULL) return out_of_memory();
+    for (size_t i = 0; i < block_count; i++) TRY(add_records(sorted, PyTuple_GET_ITEM(given, i), i));
+    return sort_records(sorted);
 }
 
 /* -- the type ---------------------------------------------------------------------------------------- */
@@ -301,10 +339,9 @@ static void blocks_dealloc(PyObject *self) {
     PyTypeObject *type = Py_TYPE(self);
     for (size_t i = 0; i < sorted->block_count; i++) Py_XDECREF(sorted->blocks[i].constant);
     PyMem_Free(sorted->blocks);
-    PyMem_Free(sorted->entries);
-    PyMem_Free(sorted->order);
+    PyMem_Free(sorted->data);
+    PyMem_Free(sorted->records);
     PyMem_Free(sorted->starts);
-    Py_XDECREF(sorted->given);
     type->tp_free(self);
     Py_DECREF(type);
 }
@@ -313,38 +350,34 @@ static PyObject *blocks_sort(PyObject *type, PyObject *given) {
     if (!PyTuple_CheckExact(given)) return PyErr_Format(PyExc_TypeError, "blocks must come in a tuple");
     SortedBlocks *sorted = (SortedBlocks *)PyType_GenericAlloc((PyTypeObject *)type, 0);
     if (sorted == NULL) return NULL;
-    sorted->given = Py_NewRef(given);
-    Outcome outcome = sort_blocks(sorted);
+    Outcome outcome = sort_blocks(sorted, given);
     if (outcome == DONE) return (PyObject *)sorted;
     Py_DECREF(sorted);
     return none_unless_failed(outcome);
 }
 
-static inline const Entry *streamed_entry(const SortedBlocks *sorted, size_t position) {
-    if (position + 2 * AHEAD < sorted->entry_count) {
-        const Entry *far = &sorted->entries[sorted->order[position + 2 * AHEAD]];
-        const Entry *near = &sorted->entries[sorted->order[position + AHEAD]];
-        __builtin_prefetch(&far->key);
-        __builtin_prefetch(&far->block);
-        __builtin_prefetch(near->key);
-        __builtin_prefetch(near->values);
-        __builtin_prefetch((void *)((uintptr_t)near->values + 48));
+static inline const Record *streamed_record(const SortedBlocks *sorted, size_t position) {
+    if (position + AHEAD < sorted->record_count) {
+        uintptr_t later = (uintptr_t)sorted->records[position + AHEAD];
+        __builtin_prefetch((void *)later);
+        __builtin_prefetch((void *)(later + 64));
     }
-    return &sorted->entries[sorted->order[position]];
+    return sorted->records[position];
 }
 
 static PyObject *values_of(const SortedBlocks *sorted, size_t start, size_t stop) {
     uint64_t count = 0;
-    for (size_t i = start; i < stop; i++) count += streamed_entry(sorted, i)->count;
+    for (size_t i = start; i < stop; i++) count += streamed_record(sorted, i)->count;
     PyObject *values = count < PY_SSIZE_T_MAX ? PyList_New(count) : PyErr_NoMemory();
     if (values == NULL) return NULL;
     PyObject_GC_UnTrack(values); /* as in table.c: only the engine sees this list, and it is in no cycle */
     PyObject **next = PySequence_Fast_ITEMS(values);
     for (size_t i = start; i < stop; i++) {
-        const Entry *entry = &sorted->entries[sorted->order[i]];
-        const Block *block = &sorted->blocks[entry->block];
-        Cursor in = {entry->values, block->end};
-        for (uint32_t left = entry->count; left > 0; left--, next++) {
+        const Record *record = sorted->records[i];
+        const Block *block = &sorted->blocks[record->block];
+        Cursor in = at_key(sorted, record);
+        skip(&in, 1, 0);
+        for (uint32_t left = record->count; left > 0; left--, next++) {
             *next = block->constant ? Py_NewRef(block->constant) : decoded(&in, block->values_have_tuples);
             if (*next != NULL) continue;
             Py_DECREF(values);
@@ -363,7 +396,7 @@ static PyObject *blocks_take(PyObject *self, PyObject *args) {
     PyObject *keys = PyList_New(stop - start), *columns = keys ? PyList_New(stop - start) : NULL;
     for (Py_ssize_t i = 0; columns != NULL && i < stop - start; i++) {
         const uint32_t *borders = &sorted->starts[start + i];
-        PyObject *key = key_of(sorted, &sorted->entries[sorted->order[borders[0]]]);
+        PyObject *key = key_of(sorted, sorted->records[borders[0]]);
         PyObject *values = key ? values_of(sorted, borders[0], borders[1]) : NULL;
         PyList_SET_ITEM(keys, i, key);
         PyList_SET_ITEM(columns, i, values);

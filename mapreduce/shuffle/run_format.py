@@ -72,7 +72,9 @@ class RunWriter:
         are_small: the caller has weighed all keys and values, and none is large.
     """
 
-    def __init__(self, file: BinaryIO, label: str = "", *, compress: bool = False, are_small: bool = False) -> None:
+    def __init__(
+        self, file: BinaryIO, label: str = "", *, compress: bool = False, are_small: bool = False
+    ) -> None:
         self._file = file
         self._are_small = are_small
         self._block_values = FIRST_BLOCK_VALUES

@@ -58,7 +58,9 @@ def memory_needed(runs: Iterable[RunRange]) -> int:
     )
 
 
-def write_rows(file: BinaryIO, path: str, label: str, rows: Rows, is_sorted: bool, are_small: bool = False) -> RunRange:
+def write_rows(
+    file: BinaryIO, path: str, label: str, rows: Rows, is_sorted: bool, are_small: bool = False
+) -> RunRange:
     """Write rows as one run, from the file's position on.
 
     Args:

@@ -34,7 +34,7 @@ __all__ = ["Cores", "RangeReducer", "Ranges"]
 
 MAX_RANGES = 256
 # About so many values are decoded at a time. With the reducer's results they fit the second-level cache.
-SLICE_VALUES = 2048
+SLICE_VALUES = 512
 CHECK_INTERVAL_S = 0.1
 # With less work left, forking costs about as much as it gains.
 MIN_REMAINING_S = 0.3
