@@ -117,12 +117,13 @@ def rows_by_customer(lines: Iterator[str]) -> Iterator[tuple[str, str]]:
     return ((line.split(",", 2)[column], line) for line in lines)
 
 
-def joined(_: str, rows: Iterable[str]) -> Iterator[tuple[str, tuple[str, ...]]]:
+def joined(_: str, rows: Iterator[str]) -> Iterator[tuple[str, tuple[str, ...]]]:
     # A key's values come in the order of the inputs, and the customers are the first of them.
-    known, *orders = (row.split(",") for row in rows)
+    known = next(rows).split(",")
     if len(known) == CUSTOMER_FIELDS:
         _, name, city = known
-        for order, _, amount, item in orders:
+        for row in rows:
+            order, _, amount, item = row.split(",")
             yield order, (name, city, amount, item)
 
 
