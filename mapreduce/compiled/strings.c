@@ -57,7 +57,7 @@ static void gather(Span source, const uint32_t *starts, size_t count, const char
 }
 
 static PyObject *take(const Column *column, const void *positions, size_t count) {
-    uint32_t *starts = PyMem_New(uint32_t, count), size;
+    uint32_t *starts = PyMem_New(uint32_t, count), size = 0;
     PyObject *offsets = starts != NULL ? PyBytes_FromStringAndSize(NULL, 4 * (count + 1)) : PyErr_NoMemory();
     Outcome outcome = offsets != NULL ? measure(*column, positions, count, PyBytes_AS_STRING(offsets), starts) : FAILED;
     PyObject *data = NULL;
