@@ -9,8 +9,7 @@ or time: combining floats in another order would give other last bits, and any t
 byte for byte.  A round's results are kept apart from the next round's pairs and combined with each other
 once, at the end.
 
-*Encoding early.*  Piled pairs are partitioned and encoded as they come (`mapreduce.shuffle.open_runs`).  They
-still count with the size of their objects, because they may be decoded again to be sorted.
+*Encoding early.*  Piled pairs are partitioned and encoded as they come (`mapreduce.shuffle.open_runs`).
 
 *Spilling.*  What is grouped so far may at any moment (round boundary, with a combiner) go to disk as a sorted
 run for each partition (`mapreduce.shuffle.partitioner`).  Spills are merged in the order they were written
@@ -169,6 +168,7 @@ class MapOutput:
         elif isinstance(self._fresh, GroupsOrPile) and self._should_encode(self._fresh):
             self._show_fresh()
             self._encoded.add(self._fresh.take_so_far())
+            self._value_bytes = 0
 
     def _should_encode(self, fresh: GroupsOrPile) -> bool:
         # Large pairs gain nothing from the cache, and are held twice while they are encoded.
@@ -178,13 +178,10 @@ class MapOutput:
         return is_due and self._encoded.largest_bytes * EARLY_ROOM < self._spill_bytes
 
     @property
-    def _held_keys(self) -> int:
-        return len(self._fresh) + self._encoded.keys
-
-    @property
     def is_small(self) -> bool:
         """True when there are few keys, all in memory."""
-        held_bytes = self._held_keys * self._key_bytes + self._large_bytes + self._combined_large_bytes
+        held_bytes = len(self._fresh) * self._key_bytes + self._large_bytes + self._combined_large_bytes
+        held_bytes += self._encoded.size_bytes
         return self._pairs <= 2 * CHUNK_PAIRS and held_bytes < SMALL_BYTES and not self._spills
 
     def finish(self, file: BinaryIO, path: str) -> list[RunRange | None]:
@@ -197,13 +194,13 @@ class MapOutput:
             self._end_round()
         self._show_fresh()
         groups = self._combined if self._rounds else self._fresh
-        if not self._spills and self._encoded.keys:
+        if not self._spills and self._encoded.size_bytes:
             self._encoded.add(groups.take_rows())
             return self._encoded.finish(file, path)
         if not self._spills:
             rows = groups.take_rows() if self._combine is None else combined(self._combine, groups)
             return self._write(rows, file, path, self._splitter.sorts, self._value_order)
-        if len(groups) or self._encoded.keys:
+        if len(groups) or self._encoded.size_bytes:
             self._spill(groups)
         return self._merge_spills(file, path)
 
@@ -220,7 +217,8 @@ class MapOutput:
         size, self._last_size = min(size, self._last_size), size
         self._value_bytes += count * (8 + size)
         self._key_bytes = max(self._key_bytes, KEY_OVERHEAD_BYTES + encoded_size(key))
-        self._fresh_bytes = self._held_keys * self._key_bytes + self._value_bytes + self._large_bytes
+        self._fresh_bytes = len(self._fresh) * self._key_bytes + self._value_bytes + self._large_bytes
+        self._fresh_bytes += self._encoded.size_bytes
 
     def _show_fresh(self) -> None:
         if self._observe is not None and len(self._fresh):
@@ -243,7 +241,7 @@ class MapOutput:
     def _spill(self, groups: Groups | GroupsOrPile | Pile) -> None:
         path, file = self._files.create()
         with file:
-            if self._encoded.keys:  # these pairs came first
+            if self._encoded.size_bytes:  # these pairs came first
                 self._spills.append(self._encoded.finish(file, path))
             self._spills.append(self._write(groups.take_rows(), file, path, True, self._spill_order))
             self.spilled_bytes += file.tell()

@@ -28,22 +28,17 @@ class OpenRuns:
     """Unsorted runs that grow by blocks.
 
     Attributes:
-        keys: how many have been added, with repetitions.
+        size_bytes: the length of all runs.
+        largest_bytes: the length of the longest.
     """
 
     def __init__(self, partitions: int, splitter: Splitter, label: str) -> None:
         self._partitions, self._splitter, self._label = partitions, splitter, label
         self._runs: dict[int, tuple[RunWriter, _Pieces]] = {}
-        self.keys = 0
-
-    @property
-    def largest_bytes(self) -> int:
-        """The length of the longest run."""
-        return max((writer.bytes_written for writer, _ in self._runs.values()), default=0)
+        self.size_bytes = self.largest_bytes = 0
 
     def add(self, rows: Rows) -> None:
         """Append each row to the run of its partition."""
-        self.keys += len(rows.keys)
         for index, (keys, some) in enumerate(self._splitter.cut(rows.keys, rows.rows, rows.is_distinct)):
             if not keys:
                 continue
@@ -52,6 +47,8 @@ class OpenRuns:
                 self._runs[index] = RunWriter(cast(BinaryIO, pieces), f"{self._label}/{index}"), pieces
             writer, _ = self._runs[index]
             (writer.write_pairs if rows.is_single else writer.write_groups)(keys, some)
+        lengths = [writer.bytes_written for writer, _ in self._runs.values()]
+        self.size_bytes, self.largest_bytes = sum(lengths), max(lengths, default=0)
 
     def finish(self, file: BinaryIO, path: str) -> list[RunRange | None]:
         """Write all runs and start anew; return each partition's range, None where it holds nothing."""
@@ -62,5 +59,5 @@ class OpenRuns:
             for piece in pieces:
                 file.write(piece)
             ranges[index] = RunRange(path, offset, length, writer.keys_written, writer.values_written, False)
-        self.keys = 0
+        self.size_bytes = self.largest_bytes = 0
         return ranges

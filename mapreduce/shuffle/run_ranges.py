@@ -12,7 +12,7 @@ from typing import Any, BinaryIO, NamedTuple, Protocol
 
 from mapreduce.shuffle.groups import Rows
 from mapreduce.shuffle.run_format import RunWriter
-from mapreduce.values.sizes import CHUNK_BYTES, large_bytes, next_chunk
+from mapreduce.values.sizes import CHUNK_BYTES, LARGE_BYTES, large_bytes, next_chunk
 
 __all__ = ["OpenFiles", "RunRange", "memory_needed", "write_merged", "write_rows"]
 
@@ -107,7 +107,8 @@ def write_merged(
     held = held_bytes = 0
     for key, values in groups:
         rest = iter(values)
-        held_bytes += large_bytes([key])
+        if type(key) is not int and (type(key) is not str or len(key) >= LARGE_BYTES):  # saves a call
+            held_bytes += large_bytes([key])
         while some := list(chunk := next_chunk(rest, HELD_VALUES)):
             keys.append(key)
             columns.append(some)
@@ -116,6 +117,8 @@ def write_merged(
             if held >= HELD_VALUES or held_bytes >= CHUNK_BYTES:
                 writer.write_groups(keys, columns)
                 keys, columns, held, held_bytes = [], [], 0, 0
+            else:  # neither limit has ended the chunk, so the values have
+                break
     if keys:
         writer.write_groups(keys, columns)
     length = writer.finish()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import date
 from typing import Any
 
@@ -71,13 +72,24 @@ def test_a_long_range_is_decoded_in_slices() -> None:
     assert [key for some in slices for key in some] == keys
 
 
-@pytest.mark.parametrize("spill_bytes", [9_000, 40_000, 1 << 40])
+@pytest.mark.parametrize("spill_bytes", [12_000, 40_000, 1 << 40])
 @pytest.mark.parametrize("distinct", [37, 1_000], ids=["grouped after all", "piled"])
 def test_pairs_that_are_encoded_early_keep_their_order_across_spills(spill_bytes: int, distinct: int) -> None:
     pairs = [(number * 7 % distinct, number) for number in range(1_100)]
     task = Map()
     memory = Memory(spill_bytes=spill_bytes, sample_pairs=30, early_pairs=10)
     assert merged(task.run(pairs, memory), task) == expected(pairs)
+
+
+def test_encoded_pairs_count_against_memory_with_their_bytes() -> None:
+    pairs, memory = (
+        [(number, number) for number in range(2_000)],
+        Memory(spill_bytes=300_000, sample_pairs=50),
+    )
+    as_objects, encoded = Map(partitions=4), Map(partitions=4)
+    as_objects.run(pairs, memory)
+    encoded.run(pairs, replace(memory, early_pairs=10))
+    assert (as_objects.spills, encoded.spills) == (1, 0)
 
 
 def test_a_run_that_might_not_fit_as_objects_is_encoded_early_no_further() -> None:
