@@ -34,6 +34,7 @@ from mapreduce.errors import BadValue
 from mapreduce.steps.operations import LEFT, RIGHT, UNMATCHED, Join
 
 OUTPUT_BYTES = 4 << 20
+SMALL_ROW_BYTES = 1 << 10
 _SIDE = "#side"
 _PREFIXES = {None: "", LEFT: "#left.", RIGHT: "#right."}
 
@@ -138,15 +139,22 @@ class JoinColumns(Reduction):
         row_bytes = row_sizes(table)[order]
         before = offsets_of(row_bytes)
         output_bytes = counts * row_bytes + (before[starts + rights] - before[starts]) * is_left
-        for start, end in list(pairwise(cuts_of(offsets_of(output_bytes), OUTPUT_BYTES))) or [(0, 0)]:
+        pieces = list(pairwise(cuts_of(offsets_of(output_bytes), OUTPUT_BYTES))) or [(0, 0)]
+        lefts, in_order = table, order
+        if len(pieces) > 2 and before[-1] < SMALL_ROW_BYTES * len(order) and counts.sum() > len(order) // 2:
+            # Moving one whole column at a time misses the cache far less than moving some rows of each.
+            names = [name for name in table.column_names if not name.startswith(_PREFIXES[RIGHT])]
+            lefts, in_order = taken(table.select(names), order), np.arange(len(order))
+        for start, end in pieces:
             some = counts[start:end]
             places = np.repeat(np.arange(start, end), some)
             match = np.arange(len(places)) - np.repeat(offsets_of(some)[:-1], some)
             # A row without a match is its own partner: it is null in the other side's columns.
             partners = np.where(is_left[places] & (rights[places] > 0), starts[places] + match, places)
-            yield self._output(table, order[places], order[partners])
+            yield self._output(table, order[partners], lefts, in_order[places])
 
-    def _output(self, table: pa.Table, lefts: Numbers, rights: Numbers) -> pa.Table:
+    def _output(self, table: pa.Table, rights: Numbers, of_lefts: pa.Table, lefts: Numbers) -> pa.Table:
+        """Return the output for these right rows of a table, and these left rows of the same or a copy."""
         present = table.column_names
         left, right = (
             [name.removeprefix(_PREFIXES[side]) for name in present if name.startswith(_PREFIXES[side])]
@@ -154,6 +162,9 @@ class JoinColumns(Reduction):
         )
         columns = {}
         for name, (side, source) in self._join.output(left, right).items():
-            source, rows = _PREFIXES[side] + source, rights if side == RIGHT else lefts
-            columns[name] = taken(table[source], rows) if source in present else pa.nulls(len(rows))
+            source, (rows, positions) = (
+                _PREFIXES[side] + source,
+                (table, rights) if side == RIGHT else (of_lefts, lefts),
+            )
+            columns[name] = taken(rows[source], positions) if source in present else pa.nulls(len(positions))
         return table_of(columns)

@@ -152,6 +152,8 @@ def start_for_command() -> None:
     if _OPTIONS_WITHOUT_CHILDREN.isdisjoint(argument.partition("=")[0] for argument in sys.argv):
         _start_early()
         atexit.register(discard_early)
+        if _early and any(argument.endswith(".parquet") for argument in sys.argv):
+            _early[-1].tell(IMPORT_ARROW)  # sooner than `expect_job` can
 
 
 def start_for_script() -> None:
@@ -178,8 +180,10 @@ def expect_job(job: Job) -> None:
 
 
 def uses_installed_arrow(job: Job) -> bool:
-    """Whether a job runs on the Arrow and numpy that a new interpreter finds without the job's path."""
-    if not any(step.uses_tables for step in job.steps.values()):
+    """Whether a job needs the Arrow and numpy that a new interpreter finds without the job's path."""
+    steps = job.steps.values()
+    reads_parquet = any(getattr(step.reader, "is_columnar", False) for step in steps)
+    if not (reads_parquet or any(step.uses_tables for step in steps)):
         return False
     import site
     from importlib.util import find_spec
@@ -187,7 +191,7 @@ def uses_installed_arrow(job: Job) -> bool:
     from mapreduce.columns import has_arrow
     from mapreduce.columns.checks import runs_on_arrow
 
-    if not (has_arrow() and any(runs_on_arrow(job, step) for step in job.steps.values())):
+    if not (has_arrow() and (reads_parquet or any(runs_on_arrow(job, step) for step in steps))):
         return False
     installed = tuple(os.path.join(folder, "") for folder in site.getsitepackages())
     origins = (getattr(find_spec(name), "origin", None) or "" for name in ("numpy", "pyarrow"))
