@@ -29,11 +29,12 @@ _KEY = b"ringreduce.key"
 
 
 class Spill(NamedTuple):
-    """Where a temporary run lies."""
+    """Where a temporary run lies, and how many rows it has."""
 
     path: str
     offset: int
     length: int
+    rows: int
 
 
 def write_block(writer: RunWriter, table: pa.Table, key: Names = ()) -> None:
@@ -80,7 +81,7 @@ def spill(tables: Iterable[pa.Table], files: OpenFiles, size_bytes: int = BLOCK_
     with file:
         writer = RunWriter(file, "spill")
         write_blocks(writer, tables, size_bytes)
-        return Spill(path, 0, writer.finish())
+        return Spill(path, 0, writer.finish(), writer.values_written)
 
 
 def read_tables(run: RunRange | Spill, files: OpenFiles) -> Iterator[pa.Table]:

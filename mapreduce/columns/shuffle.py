@@ -32,7 +32,7 @@ from mapreduce.columns.rows import Names
 from mapreduce.columns.schemas import concatenated, conformed, empty_table, unified
 from mapreduce.job import Partitioner
 from mapreduce.shuffle.partitioner import split_by_function
-from mapreduce.shuffle.run_format import BLOCK_BYTES, RunWriter
+from mapreduce.shuffle.run_format import BLOCK_BYTES, RunWriter, read_payloads
 from mapreduce.shuffle.run_ranges import OpenFiles, RunRange
 from mapreduce.values.keys import order_key
 
@@ -174,9 +174,10 @@ class TableOutput:
             offset = file.tell()
             writer = RunWriter(file, f"{self._label}/{partition}")
             for run in spills:
-                write_blocks(writer, read_tables(run, self._files))
+                for codec, payload in read_payloads(self._files.open(run.path), run.offset, run.length):
+                    writer.write_payload(codec, payload, 0)
             write_blocks(writer, held)
-            length, rows = writer.finish(), writer.values_written
+            length, rows = writer.finish(), writer.values_written + sum(run.rows for run in spills)
             ranges.append(
                 RunRange(path=path, offset=offset, length=length, keys=rows, values=rows, is_sorted=False)
             )
@@ -190,7 +191,7 @@ class TableOutput:
                     offset = file.tell()
                     writer = RunWriter(file, "spill")
                     write_blocks(writer, held)
-                    spills.append(Spill(path, offset, writer.finish()))
+                    spills.append(Spill(path, offset, writer.finish(), writer.values_written))
                     held.clear()
             self.spilled_bytes += file.tell()
         self._held_bytes = 0

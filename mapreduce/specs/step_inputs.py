@@ -16,12 +16,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any
 
-from mapreduce.columns.checks import reads_named_columns
+from mapreduce.columns.checks import reads_named_columns, runs_on_arrow
 from mapreduce.errors import UsageError
 from mapreduce.inputs.planning import Source, paths_of, plan_splits
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job, Step
-from mapreduce.plan import Split
+from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
 
 __all__ = ["Items", "OwnInputs", "Window", "all_sources", "is_from_memory", "sources_of", "splits_of"]
 
@@ -30,6 +30,9 @@ FEW_SPLITS = 8
 SPREAD_TASKS = 16
 # More tasks make a combiner less effective, so with one only a smaller input is cut.
 MAX_SPREAD_COMBINED_BYTES = 1 << 20
+# An aggregate on columns reads fast, and each of its tasks may shuffle every key. So it has few, large ones.
+AGGREGATE_TASKS = 16
+MAX_AGGREGATE_SPLIT_BYTES = 256 << 20
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -185,6 +188,8 @@ def splits_of(job: Job, step: Step, sources: Sequence[Source], split_bytes: int)
     own, reader, files = _own(step), step.reader or Text(), sources_of(job, step, sources)
     if own.items is not None:  # each file is a task, however many there are
         splits = [split for file in files for split in plan_splits([file], reader, split_bytes)]
+    elif split_bytes == DEFAULT_SPLIT_BYTES and (larger_bytes := _for_aggregate(job, step, files)):
+        splits = plan_splits(files, reader, larger_bytes, is_filled=True)
     else:
         is_kept = bool(step.keep and step.keep.name and step.map_only)
         splits = plan_splits(files, reader, own.split_bytes or split_bytes, is_stable=is_kept)
@@ -199,3 +204,23 @@ def splits_of(job: Job, step: Step, sources: Sequence[Source], split_bytes: int)
         return splits
     own.window.total = len(splits)
     return splits[own.window.start : own.window.stop]
+
+
+def _for_aggregate(job: Job, step: Step, files: Sequence[Source]) -> int:
+    """Return a larger split size than the default if the step gains by it and cannot notice it; else 0."""
+    size_bytes = min(MAX_AGGREGATE_SPLIT_BYTES, sum(file.size_bytes for file in files) // AGGREGATE_TASKS + 1)
+    if size_bytes <= DEFAULT_SPLIT_BYTES or step.operation is None or step.mapper is not None:
+        return 0
+    from mapreduce.steps.operations import Aggregate
+
+    is_fast = isinstance(step.operation, Aggregate) and runs_on_arrow(job, step)
+    is_bound = _own(step).split_bytes or job.keeps or job.task_timeout_s or step.task_timeout_s
+    return size_bytes if is_fast and not is_bound and all(map(_is_here, files)) else 0
+
+
+def _is_here(file: Source) -> bool:
+    """Tasks on the ring run where their block lies. Of its files, planning sees only the first bytes."""
+    try:
+        return os.path.getsize(file.path) == file.size_bytes
+    except OSError:  # a URL
+        return False

@@ -18,6 +18,7 @@ from mapreduce.columns.arrays import (
     decoded,
     is_valid,
     numbers,
+    slices,
     table_of,
     taken,
 )
@@ -95,10 +96,15 @@ class AggregateColumns(Reduction):
     """Adds rows to the states of their keys as they arrive, and shuffles the states when memory is full.
 
     If nearly every row has a new key, hashing does not pay. For a while, each row is then a state of its own.
+
+    Args:
+        operation: the aggregate.
+        state_bytes: how much the states may take, if that is more than a round of rows.
     """
 
-    def __init__(self, operation: Aggregate) -> None:
+    def __init__(self, operation: Aggregate, state_bytes: int = 0) -> None:
         super().__init__(operation.key)
+        self._state_bytes = state_bytes
         self._operation = operation
 
     def prepare(self, table: pa.Table, input_name: str) -> pa.Table:
@@ -107,13 +113,15 @@ class AggregateColumns(Reduction):
         return super().prepare(table.select(needed) if needed else _nulls(("rows",), len(table)), input_name)
 
     def combined(self, tables: Iterator[pa.Table], size_bytes: int, observe: Observe) -> Iterator[pa.Table]:
+        state_bytes = max(size_bytes, self._state_bytes if compiled.core else 0)
         # Sums of two types merge even if their columns do not, whether or not they meet in one task.
         for _, alike in groupby(tables, _value_types):
             rest = _steps(alike, self.key, size_bytes)
             for first in rest:
-                table, rows, has_paid = self._hashed(chain([first], rest), size_bytes, observe)
+                table, rows, has_paid = self._hashed(chain([first], rest), state_bytes, observe)
                 del first
-                yield table
+                yield from slices(table, size_bytes)
+                del table
                 if not has_paid:
                     unhashed = map(decoded, _first_rows(rest, UNHASHED_FACTOR * rows))
                     yield from (

@@ -178,7 +178,7 @@ class Executor:
                 modules = ARROW_MODULES if self.preloads_arrow else ()
                 early = take_early(may_have_arrow=self.preloads_arrow)
                 self._template = LocalTemplate(modules, self._memory_limit_bytes, started=early)
-        return self._template and self._template.take()
+        return None if self._template is None else self._template.take()
 
     def idle_child(self) -> Child | None:
         """Return a child with nothing to do; None if all are busy."""

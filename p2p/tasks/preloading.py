@@ -47,6 +47,8 @@ MAX_LIBRARY_SETS = 3
 MAX_NAME_CHARS = 256
 # A small job is over by then, so it does not compete for the cores with the fork of the next spare child.
 SPARE_DELAY_S = 0.1
+# A successor waits until no task has run for so long: its imports would slow a job down.
+IDLE_S = 0.5
 
 _BASE: frozenset[str] = frozenset()
 _DEPENDENCIES = ("cloudpickle", "msgpack", "msgspec", "typing_extensions", "xxhash", "zstandard")
@@ -81,7 +83,7 @@ class Preloading:
         memory_bytes: what each child may use.
 
     Attributes:
-        is_busy: tasks are running, so no successor starts.
+        busy_at: when a task was last seen running.
         spares_at: when `tick` replaces the spare children that were taken.
     """
 
@@ -89,7 +91,7 @@ class Preloading:
         self._memory_bytes = memory_bytes
         self._lines: dict[frozenset[str], _Line] = {}
         self._retired: list[Template] = []
-        self.is_busy = False
+        self.busy_at = -inf
         self.spares_at = inf
 
     def warm(self, now: float) -> bool:
@@ -157,7 +159,7 @@ class Preloading:
             if is_spent and now - line.used_at >= KEEP_S:
                 self._drop(libraries)
             else:
-                self._update(line)
+                self._update(line, now)
         if now >= self.spares_at:
             self.spares_at = inf
             for line in self._lines.values():
@@ -174,7 +176,7 @@ class Preloading:
         while self._retired:
             self._retired.pop().close()
 
-    def _update(self, line: _Line) -> None:
+    def _update(self, line: _Line, now: float) -> None:
         if line.current is not None and line.current.is_dead:
             self._retired.append(line.current)
             line.modules = dict.fromkeys(line.current.modules)
@@ -187,7 +189,7 @@ class Preloading:
             elif successor.is_dead:
                 self._retired.append(successor)
                 line.successor, line.has_failed = None, True
-        can_wait = self.is_busy and line.current is not None
+        can_wait = now - self.busy_at < IDLE_S and line.current is not None
         if line.is_due and line.successor is None and not (line.has_failed or can_wait):
             line.is_due = False
             if line.current is None or len(line.modules) > len(line.current.modules):

@@ -411,7 +411,8 @@ class TaskRunner:
             is_recent = now - child.busy_since < KEEP_IDLE_S
             if self._slots_held() > self._slots + is_recent and not (is_recent and child.reservation):
                 self._executor.dismiss(child)
-        self._preloading.is_busy = any(child.orders for child in self._executor.children)
+        if any(child.orders for child in self._executor.children):
+            self._preloading.busy_at = now
         self._preloading.tick(now)
 
     def _slots_held(self) -> int:

@@ -47,6 +47,8 @@ from mapreduce.values.keys import Pair
 
 MAX_ROUND_BYTES = 32 << 20
 MAX_HELD_BYTES = 256 << 20
+# The states of an aggregate are not sorted, so a map task can hold so many times as much of them.
+STATE_FACTOR = 3
 # With this much memory, a task keeps some of what it has freed.
 ROOMY_BYTES = 512 << 20
 # Of a task's memory, the libraries take this much before any row is read.
@@ -55,7 +57,6 @@ LIBRARY_BYTES = 128 << 20
 _ABSENT, _PRESENT = "#absent.", "#present."
 
 _REDUCTIONS: dict[type, Any] = {
-    operations.Aggregate: aggregates.AggregateColumns,
     operations.CountDistinct: aggregates.CountDistinctColumns,
     operations.Distinct: aggregates.DistinctColumns,
     operations.Top: aggregates.TopColumns,
@@ -69,19 +70,21 @@ class TableAttempt(RowAttempt):
     def __init__(self, job: Job, *arguments: Any) -> None:
         super().__init__(job, *arguments)
         step = self._step
+        # Sorting or grouping rows takes about ten times their size.
+        memory_bytes = self._setup.memory_bytes
+        self._held_bytes = min(MAX_HELD_BYTES, max(memory_bytes - LIBRARY_BYTES, memory_bytes // 2) // 16)
         self._writes_tables = writes_tables(step)
         self._reduction: Reduction = UserReduction(step, names_of("key", step.key))
         if isinstance(step.operation, operations.Join):
             self._reduction = joins.JoinColumns(step.operation, self._fields.blank_keys, self._fields.remedy)
+        elif isinstance(step.operation, operations.Aggregate):
+            self._reduction = aggregates.AggregateColumns(step.operation, STATE_FACTOR * self._held_bytes)
         elif step.operation is not None:
             self._reduction = _REDUCTIONS[type(step.operation)](step.operation)
         if self._evolving and isinstance(aggregate := step.operation, operations.Aggregate):
             values = {column for _, _, column in aggregate.results}
             self._evolving.encoded = tuple(name for name in aggregate.key if name not in values)
         self._has_whole_rows = getattr(step.operation, "by_name", False)
-        # Sorting or grouping rows takes about ten times their size.
-        memory_bytes = self._setup.memory_bytes
-        self._held_bytes = min(MAX_HELD_BYTES, max(memory_bytes - LIBRARY_BYTES, memory_bytes // 2) // 16)
         is_own_process = self._cores is not None
         if compiled.core and is_own_process and memory_bytes >= ROOMY_BYTES:
             compiled.core.keep_freed_memory(min(MAX_HELD_BYTES, memory_bytes // 8))
@@ -119,7 +122,7 @@ class TableAttempt(RowAttempt):
             self._write_part(self._tables(order.split), order.out_path)
             return
         label = f"{self._setup.step}/{self._name}"
-        output = TableOutput(self._setup.partitions, self._divide, self._files, label, self._held_bytes)
+        output = TableOutput(self._setup.partitions, self._divide, self._files, label, 2 * self._held_bytes)
         heavy, rows = HeavyKeys(), 0
 
         def observe(table: pa.Table, counts: Numbers | None) -> None:
@@ -162,7 +165,9 @@ class TableAttempt(RowAttempt):
         tables = _begun(map(reduction.receive, self._received(order)))
         if self._has_whole_rows:
             tables = (_filled_up(table, reduction.key) for table in tables)
-        sorter = Sorter(reduction.key, reduction.then, self._files, self._held_bytes)
+        # The rows of an aggregate are wide, so the arrays for sorting them count for less.
+        sorted_bytes = self._held_bytes * (2 if isinstance(reduction, aggregates.AggregateColumns) else 1)
+        sorter = Sorter(reduction.key, reduction.then, self._files, sorted_bytes)
         chunks = _begun(sorter.sorted(tables, only_groups=reduction.only_groups))
         self._meter.input_read()
         self._write_part(reduction.reduce(chunks), order.out_path)

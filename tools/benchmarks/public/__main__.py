@@ -1,7 +1,7 @@
 """Measure questions of public benchmarks beside DuckDB and Polars, and print the table.
 
     python -m tools.benchmarks.public             # all sides, three rounds
-    python -m tools.benchmarks.public --scaling   # ten times the rows, with 1 GiB for each process
+    python -m tools.benchmarks.public --scaling   # ten times the rows, with 1 GiB for each core
 
 Each side is a new process that reads files and writes Parquet, with default options. `peers` submits to two
 peers with two copies of everything, which are running and have run one tiny job on columns. The sides take
@@ -24,6 +24,7 @@ from pathlib import Path
 from statistics import geometric_mean, median
 from typing import Any
 
+from mapreduce.system.machine import usable_cores
 from tools.benchmarks.arguments import one_or_more, positive
 from tools.benchmarks.checkouts import Checkout, conditions
 from tools.benchmarks.compare import AnswersDiffer
@@ -63,7 +64,7 @@ def command_of(name: str, side: str, out: Path, swarm: Standing | None, memory_b
     """Return the command line of one side; it runs in the folder of the inputs."""
     question = QUESTIONS[name]
     if side in RIVALS:
-        limit = [str(memory_bytes)] if memory_bytes else []
+        limit = [str(memory_bytes * usable_cores())] if memory_bytes else []
         return [
             sys.executable,
             str(HERE / "rivals.py"),
@@ -140,7 +141,10 @@ def comparison(found: dict[str, Usages], figure: str) -> list[Row]:
 
 
 def scaling(names: Sequence[str], rows: int, cache: Path) -> list[Row]:
-    """Return the times for so many rows (medians of three) and for ten times as many (one run)."""
+    """Return the times for so many rows (medians of three) and for ten times as many (one run).
+
+    DuckDB, which is one process, gets the memory of all our workers together.
+    """
     table: list[Row] = [
         ("question", "side", f"{rows:,} rows", f"{10 * rows:,} rows", "factor", "largest process")
     ]
