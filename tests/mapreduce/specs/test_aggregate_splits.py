@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce import Job, Parquet, batch, identity, steps
+from mapreduce import Job, Parquet, batch, steps
 from mapreduce.inputs.planning import Source
 from mapreduce.plan import DEFAULT_SPLIT_BYTES
 from mapreduce.specs.step_inputs import splits_of
@@ -49,7 +49,7 @@ def test_a_large_input_has_16_tasks_of_up_to_256_mib(
         steps.sum("n", "key", reader=Parquet(), mapper=batch("arrow")(lambda table: table)),
         steps.distinct("key", reader=Parquet()),
         Job(steps=SUM.steps, task_timeout_s=1),
-        Job(identity, reader=Parquet()),
+        Job(lambda row: [(row["key"], 1)], reader=Parquet()),
     ],
     ids=["plain", "mapper", "distinct", "timeout", "pairs"],
 )

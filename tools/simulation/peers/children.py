@@ -248,7 +248,7 @@ class Children:
             __slots__ = ()
 
             @classmethod
-            def start(cls, _memory_limit_bytes: int, _variables: object = None, **_: bool) -> Child:
+            def start(cls, *_: object, **__: object) -> Child:
                 """See `Child.start`."""
                 return self._started(cls)
 
