@@ -119,7 +119,7 @@ def test_a_job_that_spills_gives_the_same_bytes(place: Place) -> None:
         for number in range(start, start + 1000):
             yield f"key {number * 7919 % 90_000:05}", number / 7
 
-    path = place.lines(*(str(start) for start in range(0, 100_000, 1000)))
+    path = place.lines(*(str(start) for start in range(0, 600_000, 1000)))
     outcomes = [
         place.run(Job(mapper, totals(), setup=setup, teardown=ballast.clear), path, memory_bytes=memory_bytes)
         for memory_bytes in (MIN_MEMORY_BYTES, 4 << 30)
