@@ -32,6 +32,8 @@ from mapreduce.columns.arrays import (
 
 # Of a key in the core. A longer key is numbered in stages.
 MAX_WORDS = 8
+# A hash table that has just grown has eight slots of 8 bytes for each key.
+SLOT_BYTES = 64
 
 
 def grouped(keys: pa.Table) -> tuple[Numbers, Numbers]:
@@ -65,6 +67,11 @@ class KeyIndex:
         self.count = self.size_bytes = 0
         self._known: list[pa.Table] = []
         self._tables: _Tables | None = None
+
+    @property
+    def table_bytes(self) -> int:
+        """About the most that its hash tables take. They copy long strings into buffers that grow by half."""
+        return self._tables.size_bytes + self.size_bytes * 3 // 2 if self._tables else 0
 
     def keys(self) -> pa.Table:
         """Return the keys in the order of their numbers, once a table was added."""
@@ -115,12 +122,11 @@ class _Tables:
 
     def __init__(self, marks: set[int]) -> None:
         self.marks = marks
+        self.size_bytes = 0  # without long strings
         self._tables: dict[object, Any] = {}
 
     def add(self, keys: pa.Table) -> tuple[Numbers, Numbers]:
-        table, columns = self._last_stage(keys, adds=True)
-        ids, firsts = table.add(columns)
-        return np.frombuffer(ids, np.int64), np.frombuffer(firsts, np.int64)
+        return self._added(*self._last_stage(keys, adds=True))
 
     def find(self, keys: pa.Table) -> Numbers:
         table, columns = self._last_stage(keys, adds=False)
@@ -132,9 +138,14 @@ class _Tables:
             self._tables[name] = compiled.core.Index(width)
         return self._tables[name]
 
+    def _added(self, table: Any, columns: tuple[Any, ...]) -> tuple[Numbers, Numbers]:
+        ids, firsts = (np.frombuffer(one, np.int64) for one in table.add(columns))
+        self.size_bytes += len(firsts) * (SLOT_BYTES + 12 * len(columns))  # a string, too, has two words
+        return ids, firsts
+
     def _numbered(self, name: object, width: int, columns: tuple[Any, ...], adds: bool) -> Numbers:
         table = self._table(name, width)
-        return np.frombuffer(table.add(columns)[0] if adds else table.find(columns), np.int64)
+        return self._added(table, columns)[0] if adds else np.frombuffer(table.find(columns), np.int64)
 
     def _last_stage(self, keys: pa.Table, *, adds: bool) -> tuple[Any, tuple[Any, ...]]:
         """Return the table that numbers whole keys, and what it takes."""

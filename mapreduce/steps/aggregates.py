@@ -99,7 +99,7 @@ class AggregateColumns(Reduction):
 
     Args:
         operation: the aggregate.
-        state_bytes: how much the states may take, if that is more than a round of rows.
+        state_bytes: how much the states may take, and their hash tables again, if that is more than a round.
     """
 
     def __init__(self, operation: Aggregate, state_bytes: int = 0) -> None:
@@ -139,7 +139,8 @@ class AggregateColumns(Reduction):
             partial.add(table, Groups(ids, index.count))
             rows += len(table)
             is_futile = rows >= TRIED_ROWS and index.count > MOSTLY_DISTINCT * rows
-            if is_futile or rows >= MAX_COMBINED_ROWS or index.size_bytes + partial.size_bytes > size_bytes:
+            is_full = max(index.size_bytes + partial.size_bytes, index.table_bytes) > size_bytes
+            if is_futile or is_full or rows >= MAX_COMBINED_ROWS:
                 break
         assert partial is not None
         observe(index.keys(), partial.rows(index.count))
