@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import contextmanager, suppress
 from itertools import chain, islice
 from tempfile import TemporaryFile
 from typing import Any, BinaryIO
@@ -174,13 +174,27 @@ def _write(
     first = list(islice(groups, 1))
     if first and row_bytes < LARGE_ROW_BYTES and not any(map(types.is_nested, schema.types)):
         options["use_dictionary"] = [name for name in schema.names if _has_repeats(first[0].select([name]))]
+    with _writing_to(file):
+        writer = open_writer(_Sink(file), schema, **options)
     try:
-        with (
-            writing(str(getattr(file, "name", "the output"))),
-            closing(open_writer(_Sink(file), schema, **options)) as writer,
-        ):
-            for table in chain(_popped(first), groups):
+        for table in chain(_popped(first), groups):  # reads input and runs user code, whose errors are theirs
+            with _writing_to(file):
                 writer.write_table(table, row_group_size=len(table))
+            del table
+    except BaseException:
+        with suppress(Exception):  # the first error is the one to report
+            writer.close()
+        raise
+    with _writing_to(file):
+        writer.close()
+
+
+@contextmanager
+def _writing_to(file: BinaryIO) -> Iterator[None]:
+    """Report the errors of the block as those of writing this file."""
+    try:
+        with writing(str(getattr(file, "name", "the output"))):
+            yield
     except pa.ArrowNotImplementedError as error:
         raise BadValue(f"the output cannot be written as Parquet: {one_line(error)}") from None
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import io
+from collections.abc import Iterator
 from datetime import date
 from decimal import Decimal
 from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -14,6 +17,7 @@ from xxhash import xxh3_128
 
 from mapreduce.columns import parquet_writing
 from mapreduce.columns.parquet_writing import LARGE_ROW_BYTES, write_parquet
+from mapreduce.errors import EnvironmentFailed
 from mapreduce.tasks.task_files import OutputFile
 
 FIRST = pa.table(
@@ -61,3 +65,28 @@ def test_rows_are_written_before_the_last_has_come(tmp_path: Path, monkeypatch: 
         written = []
         write_parquet((written.append(file.tell()) or FIRST for _ in range(9)), file, "")
     assert written[-1] > 1000
+
+
+@pytest.mark.parametrize("error", [FileNotFoundError(2, "No such file"), pa.ArrowNotImplementedError("no")])
+def test_an_error_in_making_the_rows_is_not_blamed_on_the_output(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception
+) -> None:
+    def tables() -> Iterator[pa.Table]:
+        yield from [FIRST] * 9
+        raise error
+
+    monkeypatch.setattr(parquet_writing, "ROW_GROUP_BYTES", 500)
+    with OutputFile(str(tmp_path / "part")) as file, pytest.raises(type(error)):
+        write_parquet(tables(), file, "")
+
+
+@pytest.mark.parametrize("free_bytes", [0, 100, 2000])
+def test_a_full_disk_is_named_whenever_it_fills(free_bytes: int) -> None:
+    class Filling(io.BytesIO):
+        def write(self, data: Any) -> int:
+            if self.tell() + len(data) > free_bytes:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            return super().write(data)
+
+    with pytest.raises(EnvironmentFailed, match="no space left"):
+        write_parquet([FIRST], Filling(), "")
