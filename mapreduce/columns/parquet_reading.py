@@ -111,6 +111,8 @@ class _Source:
 
     def _reader(self, encoded: tuple[str, ...]) -> Any:
         if encoded not in self._readers:
+            if len(self._readers) > 1:  # each row group of a wide file may need another one
+                self._readers.popitem()
             self._readers[encoded] = open_reader(
                 self._file,
                 metadata=self._footer,

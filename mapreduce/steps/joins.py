@@ -162,9 +162,7 @@ class JoinColumns(Reduction):
         )
         columns = {}
         for name, (side, source) in self._join.output(left, right).items():
-            source, (rows, positions) = (
-                _PREFIXES[side] + source,
-                (table, rights) if side == RIGHT else (of_lefts, lefts),
-            )
+            source = _PREFIXES[side] + source
+            rows, positions = (table, rights) if side == RIGHT else (of_lefts, lefts)
             columns[name] = taken(rows[source], positions) if source in present else pa.nulls(len(positions))
         return table_of(columns)
