@@ -55,7 +55,7 @@ from typing import Any
 
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.inputs.names import one_line, shown
-from mapreduce.inputs.remarks import JOURNAL
+from mapreduce.inputs.remarks import JOURNAL, is_hidden
 from mapreduce.outputs.publishing import SUCCESS, TEMPORARY, part_name
 from mapreduce.outputs.replacing import is_part, names_listed
 from mapreduce.outputs.staging import FOLDER, PROBE, StagedPart, Staging, Storage
@@ -229,18 +229,19 @@ class RemoteOutput:
 
     def _finish_directly(self, listing: bytes) -> None:
         self._check_marker()
-        if not all(map(_is_temporary, self._storage.sizes())):  # it ended before our marker was written
-            raise OutputError(f"{self._name}: another job has written here meanwhile; choose another output")
+        self._check_still_free()
         self._visible = [*self._ready, SUCCESS]  # before: an interruption must find them
         self._has_changed = True
         self._storage.upload(self._ready)
+        sizes = {name: os.path.getsize(path) for name, path in self._ready.items()}
+        self._check_sizes("", sizes)
         self._check_marker()
         self._own_markers.append(None)
         with suppress(Exception):  # the marker is not worth a finished job
             if self._has_folder:
                 self._storage.remove_folder(self._folder)
             self._storage.remove([TEMPORARY])
-        self._mark_complete(listing, {name: os.path.getsize(path) for name, path in self._ready.items()})
+        self._mark_complete(listing, sizes)
 
     def _finish_staged(self, listing: bytes) -> None:
         self._storage.make(self._folder)
@@ -254,9 +255,9 @@ class RemoteOutput:
         self._storage.upload(uploads)
         self._check_marker()
         self._check_sizes(self._folder, dict(files.values()))
-        old = self._old_files(self._storage.sizes())
-        if old and not self._overwrite:
-            raise OutputError(f"{self._name}: another job has written here meanwhile; choose another output")
+        if not self._overwrite:
+            self._check_still_free()
+        old = self._old_files(self._storage.sizes()) if self._overwrite else []
         journal = {
             "version": JOURNAL_VERSION,
             "folder": self._folder,
@@ -308,13 +309,10 @@ class RemoteOutput:
         """Write `_SUCCESS`, and withdraw it if another job has changed the output."""
         self._storage.write(SUCCESS, listing)
         found = self._storage.sizes()
-        is_whole = {
-            name: found[name] for name in found if not _is_temporary(name) and name != SUCCESS
-        } == sizes
         journal = self._storage.read(JOURNAL) if JOURNAL in found else None
         if self._journal is not None:  # a direct upload has removed its marker
             self._check_marker()
-        if not is_whole or journal != self._journal:
+        if _data_files(found) != sizes or journal != self._journal:
             self._withdraw(is_spoiled=True)
             raise OutputError(f"{self._name}: another job has written here meanwhile; choose another output")
         self._has_changed = False
@@ -355,6 +353,15 @@ class RemoteOutput:
         self._storage.move({f"{self._folder}/{PROBE}": first})
 
     # -- checks ----------------------------------------------------------------------------------------
+
+    def _check_still_free(self) -> None:
+        """Fail if another job may have published here, before this one wrote its marker."""
+        found = self._storage.sizes()
+        if name := SUCCESS if SUCCESS in found else min(_data_files(found), default=""):
+            raise OutputError(
+                f"{self._name}: another job or program has written {shown(name)} here meanwhile; "
+                "choose another output"
+            )
 
     def _old_files(self, found: dict[str, int]) -> list[str]:
         """Return the names of an earlier job's files, or raise `OutputError` if there are others."""
@@ -442,6 +449,11 @@ class RemoteOutput:
 
 def _is_temporary(name: str) -> bool:
     return name.partition(".")[0] == TEMPORARY
+
+
+def _data_files(found: dict[str, int]) -> dict[str, int]:
+    """Return the entries that can be a job's parts or files of keys: none is hidden, or a folder."""
+    return {name: size for name, size in found.items() if size != FOLDER and not is_hidden(name)}
 
 
 def _is_ours(error: Exception) -> bool:

@@ -148,6 +148,46 @@ def test_a_staged_part_that_is_cut_short_replaces_nothing(store: Any, tmp_path: 
     assert visible() == OLD
 
 
+def written(output: RemoteOutput) -> RemoteOutput:
+    """Write the parts of `NEW` locally."""
+    output.prepare()
+    for part in range(2):
+        Path(output.attempt_path(part, 0)).write_text(f"new {part}")
+        output.commit(part, 0)
+    return output
+
+
+@pytest.mark.parametrize("always_stages", [False, True])
+@pytest.mark.parametrize("name", [".DS_Store", "_metadata", "logs/task-1"])
+def test_a_hidden_file_or_a_folder_that_appears_during_a_job_stays(name: str, always_stages: bool) -> None:
+    output = written(RemoteOutput(UrlStorage(URL), always_stages=always_stages))
+    fill({name: b"other"})
+    output.finish()
+    assert {one: UrlStorage(URL).read(one) for one in (*NEW, name)} == {**NEW, name: b"other"}
+
+
+@pytest.mark.parametrize("always_stages", [False, True])
+def test_a_visible_file_that_appears_during_a_job_is_named(always_stages: bool) -> None:
+    output = written(RemoteOutput(UrlStorage(URL), always_stages=always_stages))
+    fill({"notes": b"other"})
+    with pytest.raises(OutputError, match="has written notes here meanwhile"):
+        output.finish()
+    output.abort()
+    assert visible() == {"notes": b"other"}
+
+
+def test_an_upload_that_is_cut_short_is_not_blamed_on_another_job(store: Any) -> None:
+    class Cutting(UrlStorage):
+        def upload(self, sources: Any) -> None:
+            fill(dict.fromkeys(sources, b"new"))
+
+    output = written(RemoteOutput(Cutting(URL)))
+    with pytest.raises(EnvironmentFailed, match="cut short"):
+        output.finish()
+    output.abort()
+    assert not store.store
+
+
 def test_of_two_jobs_that_overwrite_the_earlier_fails(store: Any, tmp_path: Path) -> None:
     fill(OLD)
     first, second = (staged(RemoteOutput(UrlStorage(URL), overwrite=True), tmp_path) for _ in range(2))
