@@ -2,8 +2,11 @@
 
 The garbage collector runs in whichever thread allocates past its threshold. A finalizer may need the thread
 that made its object, as an SQLite connection does. So automatic collection pauses during each round, and
-nothing is allocated between rounds. The pause sets the threshold to 0: user code and the engine switch the
+nothing is allocated between rounds. The pause raises the threshold: user code and the engine switch the
 collector with `gc.disable`, and a round that restored that switch could undo theirs.
+
+User code may save the threshold during a round and restore it later. The raised one is a number that nobody
+would choose, so the next round recognises it and ends that pause too.
 
 Shell: waits, and sets the collector's threshold.
 """
@@ -19,7 +22,9 @@ __all__ = ["in_round", "repeat"]
 in_round = _thread.RLock()  # type: ignore[attr-defined,unused-ignore]
 """Held during a round of any thread."""
 
-_PAUSED = (0,)
+_RAISED = 10_000_019
+_PAUSED = (_RAISED,)
+_usual = [gc.get_threshold()[0]]  # before the latest pause
 
 
 def repeat(work: Callable[[], float], first_pause_s: float, stopping: _thread.LockType) -> None:
@@ -30,13 +35,13 @@ def repeat(work: Callable[[], float], first_pause_s: float, stopping: _thread.Lo
     while not wait(*waiting):
         enter()
         try:
-            threshold = gc.get_threshold()
-            gc.set_threshold(*_PAUSED)
+            if 0 < (threshold := gc.get_threshold()[0]) < _RAISED:
+                _usual[0] = threshold
+                gc.set_threshold(*_PAUSED)
             try:
                 waiting = (True, work())
             finally:
-                if gc.get_threshold()[0] == 0:  # else user code has set another
-                    gc.set_threshold(*threshold)
-                del threshold  # its memory serves the next round
+                if gc.get_threshold()[0] == _RAISED:  # else user code has set another
+                    gc.set_threshold(_usual[0])
         finally:
             leave()

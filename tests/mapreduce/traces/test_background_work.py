@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import gc
+from _thread import allocate_lock
+from collections.abc import Callable
 from threading import Event, get_ident
 from types import SimpleNamespace
 from typing import Any
@@ -10,7 +12,7 @@ from typing import Any
 import pytest
 
 from mapreduce.tasks.attempts import watching
-from mapreduce.traces import sampler, stack_readers
+from mapreduce.traces import rounds, sampler, stack_readers
 from mapreduce.traces.live import unpack_live
 from mapreduce.traces.stack_times import StackTimes
 
@@ -49,6 +51,41 @@ def test_finalizers_do_not_run_in_a_sampling_thread(thread: str, monkeypatch: py
         found.stop()
     gc.collect()
     assert (finalized_in, gc.get_threshold()) == ([get_ident()], threshold)
+
+
+def run_rounds(*works: Callable[[], object]) -> None:
+    """Run one round for each function."""
+    waiting, stopping = list(works), allocate_lock()
+    stopping.acquire()
+
+    def work() -> float:
+        waiting.pop(0)()
+        if not waiting:
+            stopping.release()
+        return 0.0
+
+    rounds.repeat(work, 0.0, stopping)
+
+
+def test_collection_resumes_after_user_code_restores_the_threshold_of_a_round() -> None:
+    usual, saved = gc.get_threshold(), []
+    try:
+        run_rounds(lambda: saved.extend(gc.get_threshold()))
+        gc.set_threshold(*saved)
+        run_rounds(list)
+        assert gc.get_threshold() == usual
+    finally:
+        gc.set_threshold(*usual)
+
+
+@pytest.mark.parametrize("threshold", [0, 5_000, 1 << 30])
+def test_a_threshold_that_user_code_sets_during_a_round_stays(threshold: int) -> None:
+    usual = gc.get_threshold()
+    try:
+        run_rounds(lambda: gc.set_threshold(threshold), list)
+        assert gc.get_threshold() == (threshold, *usual[1:])
+    finally:
+        gc.set_threshold(*usual)
 
 
 @pytest.mark.parametrize(
