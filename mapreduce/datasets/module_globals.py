@@ -115,11 +115,19 @@ def reached(functions: Iterable[Any]) -> tuple[list[FunctionType], dict[Place, A
     found = [one for one in seen.values() if isinstance(one, FunctionType)]
     names = {name for one in found for name in _names(one.__code__) if not name.startswith("__")}
     for kind in seen.values():
-        if isinstance(kind, type) and _is_own(kind.__module__) and "<" not in kind.__qualname__:
+        if isinstance(kind, type) and _is_own(kind.__module__) and _is_found_by_name(kind):
             for name in () if issubclass(kind, Enum) else names.intersection(vars(kind)):
                 if isinstance(value := vars(kind)[name], FunctionType) or not hasattr(type(value), "__get__"):
                     values[kind.__module__, f"{kind.__qualname__}.{name}"] = value
     return found, values
+
+
+def _is_found_by_name(kind: type) -> bool:
+    """Whether a worker can find a class. It cannot after `Row = namedtuple("Record", ...)`, for example."""
+    found: Any = sys.modules.get(kind.__module__)
+    for name in kind.__qualname__.split("."):
+        found = getattr(found, "__dict__", {}).get(name)
+    return found is kind
 
 
 def _is_data(value: Any) -> bool:

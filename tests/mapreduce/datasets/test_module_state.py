@@ -87,6 +87,22 @@ def test_literals_and_definitions_need_no_second_import(module: Any, monkeypatch
     assert sent(settings.plain) == {"Limits.most"}
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "from collections import namedtuple\nRow = namedtuple('Record', 'a')",
+        "Row = type('Record', (), {'_fields': ('a',)})",
+        "def single(kind): return kind()\n@single\nclass Row: _fields = tuple('a')",
+    ],
+)
+def test_a_class_that_its_module_has_under_no_such_name_is_left_alone(
+    module: Any, text: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(imported_values, "_after_import", lambda places: dict.fromkeys(places, "another"))
+    found = sent(module(f"{text}\ndef names(): return Row._fields").names)
+    assert not [name for name in found if "." in name]
+
+
 @pytest.mark.slow
 def test_a_computed_global_is_sent_once_it_has_changed_also_before_the_first_action(module: Any) -> None:
     settings = module(SETTINGS)
