@@ -37,7 +37,7 @@ from mapreduce.shuffle.run_ranges import (
 )
 from mapreduce.values.columns import encoded_size
 from mapreduce.values.keys import Pair, in_key_order
-from mapreduce.values.sizes import large_bytes, next_chunk
+from mapreduce.values.sizes import large_bytes, next_chunk, weight_of
 from mapreduce.values.value_order import ValueOrder, sort_values
 
 __all__ = ["EARLY_PAIRS", "MapOutput"]
@@ -56,7 +56,8 @@ SMALL_BYTES = 4 << 20
 # Piled pairs are encoded once there are so many for each partition: fewer do not repay the cost of a block.
 EARLY_PAIRS = 512
 # Whoever sorts a run may have to decode all of it, and objects are many times as large as their encoding.
-# Once a run has this fraction of `spill_bytes`, pairs stay objects, whose real size can be seen.
+# So the largest run counts as objects. That is an estimate from samples: once a run has this fraction of
+# `spill_bytes`, pairs stay objects, whose real size can be seen.
 EARLY_ROOM = 32
 
 
@@ -118,6 +119,7 @@ class MapOutput:
             self._fresh = GroupsOrPile(sample_pairs)
         self._early_pairs = None if splitter.sorts else early_pairs
         self._encoded = OpenRuns(partitions, splitter, label)
+        self._decoded_bytes = 0  # what the encoded pairs would take as objects
         self._combined = Groups()
         self._rounds = 0
         self._pairs = 0
@@ -167,6 +169,8 @@ class MapOutput:
             self._fresh_bytes = self._value_bytes = self._large_bytes = 0
         elif isinstance(self._fresh, GroupsOrPile) and self._should_encode(self._fresh):
             self._show_fresh()
+            pair_bytes = self._key_bytes + VALUE_OVERHEAD_BYTES + 2 * weight_of(value)
+            self._decoded_bytes += len(self._fresh) * pair_bytes
             self._encoded.add(self._fresh.take_so_far())
             self._value_bytes = 0
 
@@ -218,7 +222,9 @@ class MapOutput:
         self._value_bytes += count * (8 + size)
         self._key_bytes = max(self._key_bytes, KEY_OVERHEAD_BYTES + encoded_size(key))
         self._fresh_bytes = len(self._fresh) * self._key_bytes + self._value_bytes + self._large_bytes
-        self._fresh_bytes += self._encoded.size_bytes
+        if size_bytes := self._encoded.size_bytes:
+            largest_decoded_bytes = self._decoded_bytes * self._encoded.largest_bytes // size_bytes
+            self._fresh_bytes += max(size_bytes, largest_decoded_bytes)
 
     def _show_fresh(self) -> None:
         if self._observe is not None and len(self._fresh):
@@ -243,6 +249,7 @@ class MapOutput:
         with file:
             if self._encoded.size_bytes:  # these pairs came first
                 self._spills.append(self._encoded.finish(file, path))
+                self._decoded_bytes = 0
             self._spills.append(self._write(groups.take_rows(), file, path, True, self._spill_order))
             self.spilled_bytes += file.tell()
 

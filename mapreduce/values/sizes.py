@@ -17,7 +17,7 @@ from typing import Any, Protocol
 from mapreduce import compiled
 from mapreduce.values.kinds import ATOMS, PLAIN_KINDS, kind_of
 
-__all__ = ["CHUNK_BYTES", "Chunk", "chunks", "large_bytes", "next_chunk"]
+__all__ = ["CHUNK_BYTES", "Chunk", "chunks", "large_bytes", "next_chunk", "weight_of"]
 
 CHUNK_BYTES = 4 << 20
 # The compiled core has the next four, too.
@@ -45,7 +45,7 @@ class Chunk(Protocol):
 def next_chunk(items: Iterator[Any], max_items: int, max_bytes: int = CHUNK_BYTES) -> Chunk:
     """Like `islice`, but also stop after the item with which the large ones reach `max_bytes`."""
     if compiled.core:
-        chunk: Chunk = compiled.core.Chunk(items, max_items, max_bytes, ATOMS, _weight)
+        chunk: Chunk = compiled.core.Chunk(items, max_items, max_bytes, ATOMS, weight_of)
         return chunk
     return _Chunk(items, max_items, max_bytes)
 
@@ -62,7 +62,7 @@ def chunks(
 def large_bytes(items: list[Any], max_bytes: int = 1 << 62) -> int:
     """Return the weight of the large items of a list; counting stops once it reaches `max_bytes`."""
     if compiled.core:
-        return compiled.core.large_bytes(items, max_bytes, ATOMS, _weight)
+        return compiled.core.large_bytes(items, max_bytes, ATOMS, weight_of)
     kinds = set(map(type, items))
     if kinds <= {str, bytes} and max(map(len, items), default=0) < LARGE_BYTES:
         return 0
@@ -92,7 +92,7 @@ class _Chunk:
                 ):
                     yield item
                     continue
-            weight = _weight(item)
+            weight = weight_of(item)
             if weight >= LARGE_BYTES:
                 self.large_bytes += weight
             yield item
@@ -100,7 +100,7 @@ class _Chunk:
                 return
 
 
-def _weight(value: Any) -> int:
+def weight_of(value: Any) -> int:
     """Return the lengths of all strings in a value, plus `ITEM_BYTES` for each item of a container."""
     total, level = 0, [value]
     for _ in range(MAX_DEPTH):

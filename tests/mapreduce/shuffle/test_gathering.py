@@ -92,11 +92,21 @@ def test_encoded_pairs_count_against_memory_with_their_bytes() -> None:
     assert (as_objects.spills, encoded.spills) == (1, 0)
 
 
+@pytest.mark.parametrize(("partitions", "spills"), [(1, 1), (4, 0)])
+def test_a_run_that_would_not_fit_as_objects_is_left_sorted(partitions: int, spills: int) -> None:
+    task = Map(partitions=partitions)
+    memory = Memory(spill_bytes=1 << 20, sample_pairs=100, early_pairs=10)
+    runs = task.run(((number, [[]] * 20) for number in range(1_000)), memory)
+    assert (task.spills, {run.is_sorted for run in runs if run}) == (spills, {bool(spills)})
+
+
 def test_a_run_that_might_not_fit_as_objects_is_encoded_early_no_further() -> None:
     task = Map()
     memory = Memory(spill_bytes=1 << 20, sample_pairs=100, early_pairs=10)
-    [run] = task.run(((number, [[]] * 20) for number in range(3_000)), memory)
+    # The sample of each chunk is None, so the estimate misses the lists.
+    [run] = task.run(((number, [[]] * 20 if number % 3 else None) for number in range(3_000)), memory)
     assert run is not None
+    assert not run.is_sorted
     *_, (last_keys, _, _) = read_blocks(task.files.open(run.path), run.offset, run.length)
     assert len(last_keys) > 1_000
 
