@@ -49,13 +49,13 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.inputs.names import one_line, shown
-from mapreduce.inputs.remarks import JOURNAL, is_hidden
+from mapreduce.inputs.remarks import JOURNAL
 from mapreduce.outputs.publishing import SUCCESS, TEMPORARY, part_name
 from mapreduce.outputs.replacing import is_part, names_listed
 from mapreduce.outputs.staging import FOLDER, PROBE, StagedPart, Staging, Storage
@@ -312,7 +312,7 @@ class RemoteOutput:
         journal = self._storage.read(JOURNAL) if JOURNAL in found else None
         if self._journal is not None:  # a direct upload has removed its marker
             self._check_marker()
-        if _data_files(found) != sizes or journal != self._journal:
+        if _data_files(found, sizes) != sizes or journal != self._journal:
             self._withdraw(is_spoiled=True)
             raise OutputError(f"{self._name}: another job has written here meanwhile; choose another output")
         self._has_changed = False
@@ -357,7 +357,7 @@ class RemoteOutput:
     def _check_still_free(self) -> None:
         """Fail if another job may have published here, before this one wrote its marker."""
         found = self._storage.sizes()
-        if name := SUCCESS if SUCCESS in found else min(_data_files(found), default=""):
+        if name := SUCCESS if SUCCESS in found else min(_data_files(found, self._ready), default=""):
             raise OutputError(
                 f"{self._name}: another job or program has written {shown(name)} here meanwhile; "
                 "choose another output"
@@ -451,9 +451,9 @@ def _is_temporary(name: str) -> bool:
     return name.partition(".")[0] == TEMPORARY
 
 
-def _data_files(found: dict[str, int]) -> dict[str, int]:
-    """Return the entries that can be a job's parts or files of keys: none is hidden, or a folder."""
-    return {name: size for name, size in found.items() if size != FOLDER and not is_hidden(name)}
+def _data_files(found: dict[str, int], own: Container[str]) -> dict[str, int]:
+    """Return the entries that are named like parts, or like this job's files. Tasks may write others."""
+    return {name: size for name, size in found.items() if is_part(name) or name in own}
 
 
 def _is_ours(error: Exception) -> bool:

@@ -158,8 +158,8 @@ def written(output: RemoteOutput) -> RemoteOutput:
 
 
 @pytest.mark.parametrize("always_stages", [False, True])
-@pytest.mark.parametrize("name", [".DS_Store", "_metadata", "logs/task-1"])
-def test_a_hidden_file_or_a_folder_that_appears_during_a_job_stays(name: str, always_stages: bool) -> None:
+@pytest.mark.parametrize("name", [".DS_Store", "_metadata", "logs/task-1", "notes"])
+def test_another_file_or_a_folder_that_appears_during_a_job_stays(name: str, always_stages: bool) -> None:
     output = written(RemoteOutput(UrlStorage(URL), always_stages=always_stages))
     fill({name: b"other"})
     output.finish()
@@ -167,13 +167,13 @@ def test_a_hidden_file_or_a_folder_that_appears_during_a_job_stays(name: str, al
 
 
 @pytest.mark.parametrize("always_stages", [False, True])
-def test_a_visible_file_that_appears_during_a_job_is_named(always_stages: bool) -> None:
+def test_another_part_that_appears_during_a_job_is_named(always_stages: bool) -> None:
     output = written(RemoteOutput(UrlStorage(URL), always_stages=always_stages))
-    fill({"notes": b"other"})
-    with pytest.raises(OutputError, match="has written notes here meanwhile"):
+    fill({"part-00007": b"other"})
+    with pytest.raises(OutputError, match="has written part-00007 here meanwhile"):
         output.finish()
     output.abort()
-    assert visible() == {"notes": b"other"}
+    assert visible() == {"part-00007": b"other"}
 
 
 def test_an_upload_that_is_cut_short_is_not_blamed_on_another_job(store: Any) -> None:
