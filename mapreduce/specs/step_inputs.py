@@ -31,7 +31,7 @@ SPREAD_TASKS = 16
 # More tasks make a combiner less effective, so with one only a smaller input is cut.
 MAX_SPREAD_COMBINED_BYTES = 1 << 20
 # An aggregate on columns reads fast, and each of its tasks may shuffle every key. So it has few, large ones.
-AGGREGATE_TASKS = 16
+AGGREGATE_TASKS = 8
 MAX_AGGREGATE_SPLIT_BYTES = 256 << 20
 
 

@@ -34,9 +34,9 @@ def tasks(job: Job, sources: list[Source], split_bytes: int = DEFAULT_SPLIT_BYTE
 
 
 @pytest.mark.parametrize(
-    ("count", "size_mib", "expected"), [(1, 256, 8), (1, 2048, 16), (128, 16, 16), (1, 8192, 32)]
+    ("count", "size_mib", "expected"), [(1, 128, 4), (1, 1024, 8), (64, 16, 8), (1, 8192, 32)]
 )
-def test_a_large_input_has_16_tasks_of_up_to_256_mib(
+def test_a_large_input_has_8_tasks_of_up_to_256_mib(
     tmp_path: Path, count: int, size_mib: int, expected: int
 ) -> None:
     assert tasks(SUM, files(tmp_path, count, size_mib * MIB)) == expected

@@ -72,7 +72,7 @@ def with_prices(lines: Table) -> Any:
 
     # `pyarrow.table`, or a Python number as an argument, would import pandas where that is installed.
     table = pa.RecordBatchReader.from_stream(lines).read_all()
-    one = pc.sign(table["l_extendedprice"])[0]
+    one = pc.sign(table["l_extendedprice"][:1])[0]
     net = pc.multiply(table["l_extendedprice"], pc.subtract(one, table["l_discount"]))
     return table.append_column("net", net).append_column(
         "gross", pc.multiply(net, pc.add(one, table["l_tax"]))
