@@ -61,7 +61,7 @@ from mapreduce.tasks.orders import (
 )
 from mapreduce.tasks.output_drain import OutputDrain
 from mapreduce.tasks.ranges.reducing import Cores
-from mapreduce.tasks.starting import ARROW_MODULES, BE_LOCAL_TEMPLATE, BE_TEMPLATE, IMPORT_ARROW, LIMIT_BYTES
+from mapreduce.tasks.starting import ARROW_MODULES, BE_LOCAL_TEMPLATE, IMPORT_ARROW, LIMIT_BYTES
 from mapreduce.tasks.starting.imports import Imports
 from mapreduce.tasks.starting.process import child_command, limit_memory
 from mapreduce.tasks.task_files import SharedRuns
@@ -104,17 +104,17 @@ def _prepared(socket_fd: int) -> int:
         word = IMPORT_ARROW
         while word == IMPORT_ARROW:
             word = channel.recv(LIMIT_BYTES, socket.MSG_WAITALL | socket.MSG_PEEK)
-            if word in (IMPORT_ARROW, BE_TEMPLATE, BE_LOCAL_TEMPLATE):
+            if word in (IMPORT_ARROW, BE_LOCAL_TEMPLATE):
                 channel.recv(LIMIT_BYTES, socket.MSG_WAITALL)
             for name in ARROW_MODULES if word == IMPORT_ARROW else ():
                 with suppress(Exception):  # the job imports it again, and then gets the error
                     import_module(name)
         channel.detach()
-    if word not in (BE_TEMPLATE, BE_LOCAL_TEMPLATE):
+    if word != BE_LOCAL_TEMPLATE:
         return socket_fd
     from mapreduce.tasks.starting.template import serve
 
-    return serve(socket_fd, rehearses=word == BE_TEMPLATE)
+    return serve(socket_fd, rehearses=False)
 
 
 def send(channel: socket.socket, payload: bytes) -> None:

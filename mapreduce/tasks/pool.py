@@ -52,7 +52,7 @@ from mapreduce.tasks.orders import (
     unpack_report,
 )
 from mapreduce.tasks.starting import ARROW_MODULES
-from mapreduce.tasks.starting.process import take_early
+from mapreduce.tasks.starting.process import Started, take_early
 
 if TYPE_CHECKING:
     from mapreduce.tasks.reservations import Reservations
@@ -176,8 +176,8 @@ class Executor:
 
             if CAN_FORK:
                 modules = ARROW_MODULES if self.preloads_arrow else ()
-                early = take_early(may_have_arrow=self.preloads_arrow)
-                self._template = LocalTemplate(modules, self._memory_limit_bytes, started=early)
+                first = take_early(may_have_arrow=self.preloads_arrow) or Started()
+                self._template = LocalTemplate(modules, self._memory_limit_bytes, started=first)
         return None if self._template is None else self._template.take()
 
     def idle_child(self) -> Child | None:

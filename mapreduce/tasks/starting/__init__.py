@@ -7,7 +7,6 @@ LIMIT_BYTES = 8
 
 # These may precede the limit, which never has its highest bit set.
 IMPORT_ARROW = b"\xffarrow  "
-BE_TEMPLATE = b"\xffpeer   "
 BE_LOCAL_TEMPLATE = b"\xfflocal  "
 ARROW_MODULES = ("mapreduce.tasks.attempts.table_attempt", "mapreduce.columns.reading")
 

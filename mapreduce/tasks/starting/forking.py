@@ -21,7 +21,7 @@ from dataclasses import dataclass
 
 from mapreduce.tasks.child_output import ChildOutput
 from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.starting import BE_LOCAL_TEMPLATE, BE_TEMPLATE, LIMIT_BYTES, NOTICE_FORMAT, STARTED
+from mapreduce.tasks.starting import BE_LOCAL_TEMPLATE, LIMIT_BYTES, NOTICE_FORMAT, STARTED
 from mapreduce.tasks.starting.process import Started
 
 __all__ = ["CAN_FORK", "LocalTemplate", "Template"]
@@ -65,7 +65,7 @@ class Template:
         modules: to import, in this order.
         memory_limit_bytes: of the template and of each child, 0 for no limit.
         packages: a directory in which to look for the modules first; "" for none.
-        started: the process that becomes the template; default: a new one.
+        started: a new child that becomes the template, without rehearsals; default: a process of its own.
 
     Attributes:
         is_ready: it has imported the modules and forked a child.
@@ -74,8 +74,6 @@ class Template:
     Raises:
         OSError: there is no room for another process or descriptor.
     """
-
-    _role = BE_TEMPLATE
 
     def __init__(
         self,
@@ -90,8 +88,10 @@ class Template:
         self._forks: dict[int, _Fork] = {}
         self._spare: Child | None = None
         self._is_forking = True
-        started = started or Started()
-        started.tell(self._role)
+        if started is None:
+            started = Started(as_template=True)
+        else:
+            started.tell(BE_LOCAL_TEMPLATE)
         os.close(started.output_fd)
         self._process = started.process
         self._control = started.connect(memory_limit_bytes)
@@ -217,8 +217,6 @@ class Template:
 
 class LocalTemplate(Template):
     """The template of an embedded run. It has no spare child, and its caller can afford to wait."""
-
-    _role = BE_LOCAL_TEMPLATE
 
     def take(self) -> Child | None:
         """Return a new child, or None if the template cannot fork one."""

@@ -50,8 +50,10 @@ __all__ = [
 PACKAGE_ROOT = os.path.abspath(os.path.join(__file__, *[os.pardir] * 4))
 _BOOT = (
     "import gc, sys; gc.disable(); sys.path.append({root!r}) if {root!r} not in sys.path else None; "
-    "from mapreduce.tasks.child import main; main({socket_fd})"
+    "from mapreduce.tasks.child import main; {start}"
 )
+_AS_CHILD = "main({})"
+_AS_TEMPLATE = "from mapreduce.tasks.starting.template import serve; main(serve({}, rehearses=True))"
 _DEFAULTS = {
     # Arrow's default allocator reserves 1 GB, which counts against a task's memory limit.
     "ARROW_DEFAULT_MEMORY_POOL": "system",
@@ -77,7 +79,7 @@ class Started:
         OSError: there is no room for another process or descriptor; nothing is left behind.
     """
 
-    def __init__(self, *, variables: Mapping[str, str] | None = None) -> None:
+    def __init__(self, *, as_template: bool = False, variables: Mapping[str, str] | None = None) -> None:
         self.inherited = _inheritance()
         self.has_arrow = False
         with ExitStack() as passed_on, ExitStack() as undo:
@@ -88,7 +90,7 @@ class Started:
             undo.callback(os.close, self.output_fd)
             passed_on.callback(os.close, output)
             self.process = subprocess.Popen(
-                child_command(theirs.fileno()),
+                child_command(theirs.fileno(), as_template=as_template),
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
@@ -120,10 +122,11 @@ class Started:
         os.close(self.output_fd)
 
 
-def child_command(socket_fd: int) -> list[str]:
+def child_command(socket_fd: int, *, as_template: bool = False) -> list[str]:
     """Return the command line of a child, or a template, that inherits its socket under this number."""
+    start = (_AS_TEMPLATE if as_template else _AS_CHILD).format(socket_fd)
     # -P: a file of the user's called socket.py must not become the standard library's.
-    return [sys.executable, "-P", "-c", _BOOT.format(root=PACKAGE_ROOT, socket_fd=socket_fd)]
+    return [sys.executable, "-P", "-c", _BOOT.format(root=PACKAGE_ROOT, start=start)]
 
 
 def limit_memory(limit_bytes: int) -> None:
