@@ -247,9 +247,8 @@ def test_a_killed_worker_leaves_no_trace_in_a_replaced_output_on_s3(
     assert killed.exists()
     found = {name.removeprefix("bkt/out/"): data for name, data in s3.objects.items() if "/out/" in name}
     assert found == place.parts(job, path)
-    assert not any(
-        request.startswith("GET /bkt/out/_temporary.") and "probe" not in request for request in s3.asked
-    )
+    fetched = {one for one in s3.asked if one.startswith("GET /bkt/out/_temporary.") and "probe" not in one}
+    assert fetched <= {"GET /bkt/out/_temporary.publishing"}  # the journal, but no staged part
     cluster.await_workers()
     place.mark = "unused"  # the replacement worker has inherited the mark
 
