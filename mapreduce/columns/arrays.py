@@ -231,8 +231,18 @@ def _bitmap(valid: Numbers | None) -> pa.Buffer | None:
     return None if valid is None or valid.all() else pa.py_buffer(np.packbits(valid, bitorder="little"))
 
 
+def gathered(values: Numbers, positions: Numbers) -> Numbers:
+    """Return `values.take(positions)` of a flat array. The core is twice as fast, as it fetches ahead."""
+    if compiled.core and positions.dtype == np.int64:
+        found = np.empty(len(positions), values.dtype)
+        source, rows = np.ascontiguousarray(values), np.ascontiguousarray(positions)
+        if compiled.core.take_numbers(source, values.itemsize, rows, found):
+            return found
+    return values.take(positions)
+
+
 def _taken_numbers(array: pa.Array, positions: Numbers) -> pa.Array:
-    values = numbers(array, f"u{array.type.byte_width}").take(positions)
+    values = gathered(numbers(array, f"u{array.type.byte_width}"), positions)
     if (valid := _taken_validity(array, positions)) is not None:
         values *= valid  # the bytes under a null may be any, but those of a block must not
     return pa.Array.from_buffers(array.type, len(values), [_bitmap(valid), pa.py_buffer(values)])
@@ -240,13 +250,16 @@ def _taken_numbers(array: pa.Array, positions: Numbers) -> pa.Array:
 
 def _taken_lists(array: pa.Array, positions: Numbers) -> pa.Array:
     before = _offsets(array)
-    items = before.take(positions)
-    lengths = np.diff(before).take(positions)
+    if len(array) <= 16 * len(positions) and (np.diff(before) == 1).all():  # as the terms of most sums are
+        buffers = [None, pa.py_buffer(np.arange(len(positions) + 1, dtype=np.int32))]
+        children = [taken(list_items(array), positions)]
+        return pa.Array.from_buffers(array.type, len(positions), buffers, 0, children=children)
+    items = gathered(before, positions)
+    lengths = gathered(before[1:], positions) - items
     offsets = offsets_of(lengths)
     if offsets[-1] >= 1 << 31:
         return array.take(array_of(positions))  # which reports it
-    if not (lengths == 1).all():
-        items = np.repeat(items - offsets[:-1], lengths) + np.arange(offsets[-1])
+    items = np.repeat(items - offsets[:-1], lengths) + np.arange(offsets[-1])
     buffers = [None, pa.py_buffer(offsets.astype(np.int32))]
     return pa.Array.from_buffers(
         array.type, len(positions), buffers, 0, children=[taken(array.values, items)]

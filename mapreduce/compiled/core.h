@@ -8,6 +8,7 @@
 
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>
+#include <float.h>
 #include <math.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -17,6 +18,16 @@
 
 /* Deeper data is left to Python, which has the real limits and their messages. */
 #define MAX_DEPTH 32
+
+/* Floats are added and divided here only if each operation rounds once, to a double. */
+#if FLT_EVAL_METHOD == 0 && !defined(__FAST_MATH__)
+#define HAS_EXACT_DOUBLES true
+#else
+#define HAS_EXACT_DOUBLES false
+#endif
+
+/* Fetching ahead in less memory than this only costs time. */
+#define CACHED_BYTES (512 << 10)
 
 /* FAILED: an exception is set.  DECLINED: the data is not plain, and Python takes over. */
 typedef enum { FAILED = -1, DONE = 0, DECLINED = 1 } Outcome;
@@ -215,9 +226,11 @@ Function core_pile, core_kept_pairs, core_kept_lists, core_are_plain_pairs;    /
 Function core_pack_column, core_encode_msgpack, core_partitions, core_divided; /* packing.c */
 Function core_use_huge_pages, core_keep_freed_memory;                          /* buffer.c */
 Function core_row_partitions;                                                  /* packing.c */
-Function core_add_integers, core_add_floats, core_best_rows, core_parse_numbers; /* numbers.c */
+Function core_add_integers, core_add_floats, core_keep_extremes, core_best_rows; /* numbers.c */
+Function core_parse_numbers;                                                   /* parsing.c */
+Function core_take_numbers, core_take_strings;                                 /* taking.c */
 Function core_sort, core_rank_strings;                                         /* sorting.c */
-Function core_take_strings, core_join_strings, core_split_fields;              /* strings.c */
+Function core_join_strings, core_split_fields;                                 /* strings.c */
 Function core_encode_text, core_encode_jsonl, core_lines;                      /* text.c */
 Function core_large_bytes;                                                     /* sizes.c */
 extern PyType_Spec blocks_spec;                                                /* blocks.c */

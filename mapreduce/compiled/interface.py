@@ -136,6 +136,9 @@ class Core(Protocol):
     def lines(self, data: bytes, stop: int, /) -> list[str] | None:
         """Return the lines of `data[:stop]`; declines invalid UTF-8, a lone \\r and byte order marks."""
 
+    def take_numbers(self, values: Any, width: int, positions: Any, out: Any, /) -> bool:
+        """Fill `out` with the values of `width` bytes at 64-bit positions; False if one does not exist."""
+
     def take_strings(self, column: tuple[Any, Any], positions: Any, /) -> tuple[bytes, bytes] | None:
         """Return the values at 64-bit positions. A column is Arrow's buffers: (32-bit offsets, data)."""
 
@@ -172,6 +175,12 @@ class Core(Protocol):
 
     def add_floats(self, state: Any, ids: Any, values: Any, /) -> bytes | None:
         """Add floats exactly to their groups' two floats; return (id, float) of the terms that do not fit."""
+
+    def keep_extremes(self, best: Any, ids: Any, values: Any, are_floats: bool, smallest: bool, /) -> bool:
+        """Keep each group's least or greatest `ordered_codes`, given codes or floats of 64 bits; skips NaN.
+
+        Returns False, with only some rows seen, at the worst possible code.
+        """
 
     def best_rows(self, ids: Any, codes: Any, groups: int, n: int, /) -> bytes:
         """Return the rows with each group's `n` least 64-bit codes, sorted by group, code and row."""

@@ -15,8 +15,8 @@
 __asm__(".pushsection " READ_ONLY_SECTION "\n" LABEL("ringreduce_sources")
         EMBED("blocks.c")
         EMBED("buffer.c") EMBED("core.h") EMBED("grouping.c") EMBED("module.c") EMBED("numbers.c")
-        EMBED("packing.c") EMBED("pairs.c") EMBED("sizes.c") EMBED("sorting.c") EMBED("strings.c")
-        EMBED("table.c") EMBED("text.c")
+        EMBED("packing.c") EMBED("pairs.c") EMBED("parsing.c") EMBED("sizes.c") EMBED("sorting.c")
+        EMBED("strings.c") EMBED("table.c") EMBED("taking.c") EMBED("text.c")
         ".byte 0\n.popsection\n");
 extern const char sources[] __asm__("ringreduce_sources") __attribute__((visibility("hidden")));
 
@@ -36,6 +36,7 @@ static PyMethodDef functions[] = {
     FUNCTION(encode_msgpack),
     FUNCTION(encode_text),
     FUNCTION(join_strings),
+    FUNCTION(keep_extremes),
     FUNCTION(keep_freed_memory),
     FUNCTION(kept_lists),
     FUNCTION(kept_pairs),
@@ -50,6 +51,7 @@ static PyMethodDef functions[] = {
     FUNCTION(sort),
     FUNCTION(sources),
     FUNCTION(split_fields),
+    FUNCTION(take_numbers),
     FUNCTION(take_strings),
     FUNCTION(use_huge_pages),
     {0},

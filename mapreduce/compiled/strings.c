@@ -26,66 +26,7 @@ static PyObject *finish_column(Builder *builder, Outcome outcome) {
     return offsets;
 }
 
-/* -- taking and joining ------------------------------------------------------------------------------ */
-
-/* Write the offsets of the values at some positions, and where each begins in the column. */
-static Outcome measure(const Column column, const void *positions, size_t count, char *offsets, uint32_t *starts) {
-    size_t total = 0;
-    memset(offsets, 0, 4);
-    for (size_t i = 0; i < count; i++) {
-        Span value;
-        if (i + 2 * AHEAD < count)
-            __builtin_prefetch((void *)((uintptr_t)column.offsets.buf + 4 * word_at(positions, i + 2 * AHEAD)));
-        TRY(value_at(&column, word_at(positions, i), &value));
-        starts[i] = (uint32_t)(value.data - (unsigned char *)column.data.buf);
-        uint32_t end = (uint32_t)(total += value.size);
-        memcpy(offsets + 4 * (i + 1), &end, 4);
-    }
-    return total > INT32_MAX ? DECLINED : DONE;
-}
-
-/* Short values are copied by one fixed move, which is far cheaper than a call. */
-static void gather(Span source, const uint32_t *starts, size_t count, const char *offsets, char *data, size_t size) {
-    for (size_t i = 0; i < count; i++) {
-        uint32_t ends[2];
-        memcpy(ends, offsets + 4 * i, sizeof ends);
-        if (i + 2 * AHEAD < count) __builtin_prefetch(source.data + starts[i + 2 * AHEAD]);
-        size_t start = starts[i], length = ends[1] - ends[0];
-        if (length <= 16 && start + 16 <= source.size && (size_t)ends[0] + 16 <= size) memcpy(data + ends[0], source.data + start, 16);
-        else if (length) memcpy(data + ends[0], source.data + start, length);
-    }
-}
-
-static PyObject *take(const Column *column, const void *positions, size_t count) {
-    uint32_t *starts = PyMem_New(uint32_t, count), size = 0;
-    PyObject *offsets = starts != NULL ? PyBytes_FromStringAndSize(NULL, 4 * (count + 1)) : PyErr_NoMemory();
-    Outcome outcome = offsets != NULL ? measure(*column, positions, count, PyBytes_AS_STRING(offsets), starts) : FAILED;
-    PyObject *data = NULL;
-    if (outcome == DONE) {
-        memcpy(&size, PyBytes_AS_STRING(offsets) + 4 * count, 4);
-        if ((data = PyBytes_FromStringAndSize(NULL, size)) == NULL) outcome = FAILED;
-    }
-    /* A small column, such as a dictionary, is padded, so that its last values need no call either. */
-    unsigned char padded[256 + 16] = {0};
-    Span source = {column->data.buf, column->data.len};
-    if (source.size && source.size <= sizeof padded - 16) source = (Span){memcpy(padded, source.data, source.size), sizeof padded};
-    if (outcome == DONE && size) gather(source, starts, count, PyBytes_AS_STRING(offsets), PyBytes_AS_STRING(data), size);
-    PyMem_Free(starts);
-    if (outcome == DONE) return Py_BuildValue("NN", offsets, data);
-    Py_XDECREF(offsets);
-    return none_unless_failed(outcome);
-}
-
-PyObject *core_take_strings(PyObject *Py_UNUSED(module), PyObject *args) {
-    PyObject *pair;
-    Py_buffer positions;
-    Column column = {0};
-    if (!PyArg_ParseTuple(args, "Oy*", &pair, &positions)) return NULL;
-    PyObject *taken = open_column(pair, &column) ? take(&column, positions.buf, positions.len / 8) : NULL;
-    close_column(&column);
-    PyBuffer_Release(&positions);
-    return taken;
-}
+/* -- joining ----------------------------------------------------------------------------------------- */
 
 static Outcome join(PyObject *pairs, Column *columns, Py_ssize_t rows, Builder *builder) {
     Py_ssize_t width = PyTuple_GET_SIZE(pairs);
@@ -167,29 +108,30 @@ static inline Outcome read_field(const Csv *csv, const unsigned char **at, const
 
 typedef struct {
     const unsigned char *text;
-    size_t size, fields;
+    size_t size, fields, lines, quotes;
     uint16_t starts[BLOCK_BYTES + 16]; /* of each field, and of the one that would follow */
 } Block;
 
-static size_t count_of(const Block *block, unsigned char byte) {
-    uint16_t count = 0; /* narrow, so that the loop is vectorized well */
-    for (size_t at = 0; at < block->size; at++) count += block->text[at] == byte;
-    return count;
-}
-
-static void find_starts(Block *block, unsigned char delimiter) {
+/* Also counts the lines, and the bytes that equal `quote`. */
+static void find_starts(Block *block, unsigned char delimiter, unsigned char quote) {
     const unsigned char *text = block->text;
     uint16_t *next = block->starts;
-    size_t at = 0, size = block->size;
+    size_t at = 0, size = block->size, lines = 0, quotes = 0;
     *next++ = 0;
 #ifdef __SSE2__
+    __m128i zero = _mm_setzero_si128(), all_lines = zero, all_quotes = zero;
     for (; at + 64 <= size; at += 64) {
         uint64_t found = 0;
+        __m128i some_lines = zero, some_quotes = zero; /* a count in each byte; a match is -1 */
         for (int part = 0; part < 64; part += 16) {
             __m128i bytes = _mm_loadu_si128((const __m128i *)(text + at + part));
-            __m128i ends = _mm_or_si128(_mm_cmpeq_epi8(bytes, _mm_set1_epi8(delimiter)), _mm_cmpeq_epi8(bytes, _mm_set1_epi8('\n')));
-            found |= (uint64_t)_mm_movemask_epi8(ends) << part;
+            __m128i feeds = _mm_cmpeq_epi8(bytes, _mm_set1_epi8('\n'));
+            found |= (uint64_t)_mm_movemask_epi8(_mm_or_si128(_mm_cmpeq_epi8(bytes, _mm_set1_epi8(delimiter)), feeds)) << part;
+            some_lines = _mm_sub_epi8(some_lines, feeds);
+            some_quotes = _mm_sub_epi8(some_quotes, _mm_cmpeq_epi8(bytes, _mm_set1_epi8(quote)));
         }
+        all_lines = _mm_add_epi64(all_lines, _mm_sad_epu8(some_lines, zero));
+        all_quotes = _mm_add_epi64(all_quotes, _mm_sad_epu8(some_quotes, zero));
         uint64_t bits = found - (found >> 1 & 0x5555555555555555u); /* count them, without assuming POPCNT */
         bits = (bits & 0x3333333333333333u) + (bits >> 2 & 0x3333333333333333u);
         uint16_t *end = next + (((bits + (bits >> 4)) & 0x0F0F0F0F0F0F0F0Fu) * 0x0101010101010101u >> 56);
@@ -197,11 +139,17 @@ static void find_starts(Block *block, unsigned char delimiter) {
             for (int i = 0; i < 8; i++, found &= found - 1) next[i] = at + 1 + __builtin_ctzll(found | 1ull << 63);
         next = end;
     }
+    lines = word_at(&all_lines, 0) + word_at(&all_lines, 1);
+    quotes = word_at(&all_quotes, 0) + word_at(&all_quotes, 1);
 #endif
     for (; at < size; at++) {
         *next = at + 1;
         next += text[at] == delimiter || text[at] == '\n';
+        lines += text[at] == '\n';
+        quotes += text[at] == quote;
     }
+    block->lines = lines;
+    block->quotes = quotes;
     block->fields = next - block->starts - 1;
 }
 
@@ -212,7 +160,7 @@ static inline bool is_enclosed(const Block *block, size_t field, int quote) {
 
 /* Whether each line has its fields, and each quote is the first or last byte of a field that has both. */
 static bool is_simple(const Block *block, const Csv *csv, size_t quotes) {
-    if (count_of(block, '\n') * csv->width != block->fields) return false;
+    if (block->lines * csv->width != block->fields) return false;
     for (size_t field = csv->width; field <= block->fields; field += csv->width)
         if (block->text[block->starts[field] - 1] != '\n') return false;
     size_t enclosed = 0;
@@ -248,8 +196,8 @@ static Outcome split_simple(const Csv *csv, const unsigned char **at, const unsi
         block.text = *at;
         block.size = Py_MIN(BLOCK_BYTES, end - *at - 16);
         while (block.size && block.text[block.size - 1] != '\n') block.size--;
-        find_starts(&block, csv->delimiter);
-        size_t quotes = csv->quote < 0 ? 0 : count_of(&block, csv->quote);
+        find_starts(&block, csv->delimiter, csv->quote);
+        size_t quotes = csv->quote < 0 ? 0 : block.quotes;
         if (!block.size || !is_simple(&block, csv, quotes)) break;
         for (Py_ssize_t i = 0; i < csv->width; i++)
             if (csv->is_wanted[i]) TRY(copy_column(&block, i, csv->width, quotes ? csv->quote : -1, &builders[i]));

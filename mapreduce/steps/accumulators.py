@@ -154,6 +154,11 @@ class _BestNumbers:
     def add(self, groups: Groups, column: pa.Array) -> None:
         self._codes = with_room(self._codes, groups.total, self._worst)
         self._has_worst = with_room(self._has_worst, groups.total)
+        if compiled.core and not column.null_count:
+            are_floats = types.is_floating(self._kind)
+            values = filled(column, np.float64) if are_floats else ordered_codes(column)
+            if compiled.core.keep_extremes(self._codes, groups.ids, values, are_floats, self._smallest):
+                return
         ids, codes = groups.ids, ordered_codes(column)
         if (rows := comparable(column)) is not None:
             ids, codes = ids[rows], codes[rows]

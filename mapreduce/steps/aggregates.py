@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import chain, groupby
+from itertools import chain, groupby, pairwise
 from random import Random
 
 import numpy as np
@@ -31,7 +31,7 @@ from mapreduce.columns.ordering import (
     check_sortable,
     group,
 )
-from mapreduce.columns.reduction import Observe, Reduction, whole_groups
+from mapreduce.columns.reduction import Observe, Reduction
 from mapreduce.columns.rows import Names, check_columns
 from mapreduce.columns.shuffle import rounds
 from mapreduce.steps.accumulators import accumulator
@@ -154,7 +154,7 @@ class AggregateColumns(Reduction):
 
     def reduce(self, chunks: Iterator[Sorted]) -> Iterator[pa.Table]:
         table = None
-        for table, is_first in whole_groups((chunk.rows(), chunk.is_first) for chunk in chunks):
+        for table, is_first in _whole_keys(chunks):
             yield self._results(table, is_first)
         if table is None:
             nothing = self._unhashed(_nulls(self._operation.needed, 0), lambda *_: None)
@@ -180,6 +180,20 @@ class AggregateColumns(Reduction):
             else:
                 columns[result] = final_sums(name, state, groups, counts, mean=function == "mean")
         return table_of(columns)
+
+
+def _whole_keys(chunks: Iterator[Sorted]) -> Iterator[tuple[pa.Table, Numbers]]:
+    """Like `whole_groups`, but without a copy: no user code sees where these rows are cut."""
+    rest: list[tuple[pa.Table, Numbers]] = []  # the last key, which may continue
+    for chunk in chunks:
+        tables, flags = zip(*rest, (chunk.rows(), chunk.is_first), strict=True)
+        table, is_first = pa.concat_tables(tables), np.concatenate(flags)
+        firsts = np.flatnonzero(is_first)
+        last = int(firsts.max(initial=0))
+        for start, end in pairwise([*firsts[:-1:STEP_ROWS].tolist(), last]):
+            yield table.slice(start, end - start), is_first[start:end]
+        rest = [(table.slice(last), is_first[last:])]
+    yield from rest
 
 
 def _value_types(table: pa.Table) -> list[pa.DataType]:

@@ -8,6 +8,7 @@ import re
 import struct
 import sys
 from array import array
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from fractions import Fraction
@@ -94,6 +95,52 @@ def _float_sums(rng: Random) -> None:
         assert sum(map(Fraction, terms)) == sum(map(Fraction, given))
 
 
+def _long_float_sums(rng: Random) -> None:
+    """Blocks of rows in few groups. Values of one sign near a power of two need the most bits."""
+    groups, exponent = rng.choice((1, 2, 300)), rng.choice((-1_030, -901, -899, 0, 899, 901))
+    some = [
+        math.ldexp(1 - rng.random() / 99, exponent - rng.choice((0, 0, 0, 20, 37, 90))) for _ in range(20)
+    ]
+    values = array("d", rng.choices(some, k=rng.choice((5_000, 1 << 15, 70_000))))
+    ids, state = array("q", rng.choices(range(groups), k=len(values))), array("d", [0] * 2 * groups)
+    terms = Counter(struct.iter_unpack("qd", core.add_floats(state, ids, values)))
+    terms.update((at // 2, term) for at, term in enumerate(state))
+    terms.subtract(Counter(zip(ids, values, strict=True)))
+    differences = [Fraction()] * groups
+    for (group, term), times in terms.items():
+        differences[group] += times * Fraction(term)
+    assert not any(differences)
+
+
+def _extremes(rng: Random) -> None:
+    ids, smallest = _ids(rng), rng.random() < 0.5
+    pick, worst = (min, (1 << 63) - 1) if smallest else (max, -(1 << 63))
+    some = [math.nan, -math.nan, math.inf, -math.inf, 0.0, *(_float(rng, 99) for _ in range(20))]
+    floats, integers = array("d", rng.choices(some, k=len(ids))), array("q", [_integer(rng) for _ in ids])
+    for values in (floats, integers):
+        state = array("q", [worst] * GROUPS)
+        is_done = core.keep_extremes(state, ids, values, values is floats, smallest)
+        assert is_done == (values is floats or worst not in integers)
+        for group, code in enumerate(state if is_done else ()):
+            own = [value for of, value in zip(ids, values, strict=True) if of == group and value == value]
+            bits = struct.pack("q", code ^ (1 << 63) - 1 if values is floats and code < 0 else code)
+            assert struct.unpack(values.typecode, bits)[0] == pick(own) if own else code == worst
+
+
+def _taking(rng: Random) -> None:
+    width, count = rng.randint(1, 20), rng.choice((1, 50))
+    values = [rng.randbytes(width) for _ in range(count)]
+    rows = array("q", rng.choices(range(count), k=rng.choice((0, 1, 99))))
+    wanted, out = [values[row] for row in rows], bytearray(width * len(rows))
+    assert core.take_numbers(b"".join(values), width, rows, out)
+    assert out == b"".join(wanted)
+    assert core.take_strings(column_of(values), rows) == column_of(wanted)
+    rows.append(rng.choice((-1, count, 1 << 62)))
+    for size in (len(rows), len(rows) - 1):
+        assert not core.take_numbers(b"".join(values), width, rows, bytearray(width * size))
+    assert core.take_strings(column_of(values), rows) is None
+
+
 def _best(rng: Random) -> None:
     ids, n, some = _ids(rng), rng.choice((1, 2, 5, 999)), [_integer(rng) for _ in range(9)]
     codes = array("q", rng.choices(some, k=len(ids)))
@@ -104,12 +151,14 @@ def _best(rng: Random) -> None:
 
 def _parsing(rng: Random) -> None:
     for _ in range(50):
-        text = "".join(rng.choices("-.e0123456789", (2, 2, 1, *[5] * 10), k=rng.randrange(21)))
+        text = "".join(rng.choices("-.e/:é0123456789", (2, 4, *[0.4] * 4, *[5] * 10), k=rng.randrange(21)))
+        offsets, data = column_of([text.encode()])
+        data += rng.randbytes(rng.choice((0, 8)))  # with room behind it, a short number is read as one word
         digits = sum(map(str.isdigit, text))
         for kind, code, pattern, most in ((int, "q", r"-?\d+", 18), (float, "d", r"-?\d*\.?\d*", 15)):
             is_simple = re.fullmatch(pattern, text) and 0 < digits <= most
             expected = array(code, [kind(text)]).tobytes() if is_simple else None
-            assert core.parse_numbers(column_of([text.encode()]), kind is float) == expected, text
+            assert core.parse_numbers((offsets, data), kind is float) == expected, text
 
 
 def _key_columns(rng: Random, rows: int) -> tuple[tuple[Any, ...], list[Any]]:
@@ -146,8 +195,10 @@ def _partitioning(rng: Random) -> None:
 
 def compare(seed: int) -> None:
     """Raise AssertionError unless each function gives what its definition says."""
-    for check in (_numbering, _integer_sums, _float_sums, _best, _parsing, _partitioning):
+    for check in (_numbering, _integer_sums, _float_sums, _extremes, _taking, _best, _parsing, _partitioning):
         check(Random(seed))
+    if seed % 4 == 0:
+        _long_float_sums(Random(seed))
 
 
 def direct_calls(rng: Random) -> list[Callable[[], Any]]:
@@ -178,6 +229,7 @@ def direct_calls(rng: Random) -> list[Callable[[], Any]]:
         (core.add_integers, bytearray(16 * GROUPS), ids, values, 1, True),
         (core.add_integers, bytearray(8 * GROUPS), ids, b"", 0, False),
         (core.add_floats, bytearray(16 * GROUPS), ids, values),
+        (core.keep_extremes, bytearray(8 * GROUPS), ids, values, True, False),
         (core.best_rows, ids, values, GROUPS, 3),
         (core.parse_numbers, (offsets, b"1" * len(data)), True),
         (core.row_partitions, key_columns, rows, 3, hash, os.fsencode(os.devnull)),

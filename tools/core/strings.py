@@ -71,6 +71,7 @@ def direct_calls(rng: Random) -> list[Callable[[], Any]]:
     column = offsets, data
     return [
         partial(core.take_strings, column, array("q", range(len(offsets) - rng.randrange(2)))),
+        partial(core.take_strings, column_of([b"ab", b"cd"]), array("q", [1, 0, rng.randrange(3)])),
         partial(core.join_strings, (column, column), len(offsets) - 1),
         partial(core.rank_strings, column),
         partial(core.split_fields, text, ord(","), ord('"'), b"\1\0\1"),

@@ -77,6 +77,49 @@ def test_every_function_is_exact_however_often_memory_is_full(
     assert results(operation, states) == [(key, *[expected(key, *one) for one in wanted]) for key in range(9)]
 
 
+@pytest.mark.parametrize("chunk_rows", [1, 3, 7, 100])
+def test_a_key_gets_one_result_wherever_its_sorted_states_are_cut(
+    chunk_rows: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(aggregates, "STEP_ROWS", 2)
+    operation = Aggregate(key=("k",), results=(("n", "count", None),))
+    counts = [9, 1, 1, 2, 1, 8, 1, 3]
+    rounds = [pa.table({"k": [key for key, count in enumerate(counts) if count > at]}) for at in range(9)]
+    whole = sort(
+        concatenated([one for table in rounds for one in shuffled(operation, [table], 1 << 20)]), ("k",)
+    )
+    chunks = (
+        whole._replace(order=whole.order[at : at + chunk_rows], is_first=whole.is_first[at : at + chunk_rows])
+        for at in range(0, sum(counts), chunk_rows)
+    )
+    found = pa.concat_tables(AggregateColumns(operation).reduce(chunks))
+    assert found.to_pydict() == {"k": list(range(len(counts))), "n": counts}
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        (pa.array([(1 << 63) - 1, -(1 << 63), 5]), [((1 << 63) - 1,) * 2, (-(1 << 63), 5)]),
+        (pa.array([0, (1 << 64) - 1, 5], pa.uint64()), [(0, 0), (5, (1 << 64) - 1)]),
+        (pa.array([math.nan, -math.inf, math.nan], pa.float32()), [(None, None), (-math.inf, -math.inf)]),
+        (pa.array([-math.nan, 0.0, -0.0]), [(None, None), (-0.0, 0.0)]),
+    ],
+)
+def test_minima_and_maxima_reach_the_ends_of_their_type_and_skip_nan(values: pa.Array, expected: Any) -> None:
+    operation = Aggregate(key=("k",), results=(("least", "min", "v"), ("most", "max", "v")))
+    found = results(operation, shuffled(operation, [pa.table({"k": [0, 1, 1], "v": values})], 1 << 20))
+    assert repr([row[1:] for row in found]) == repr(expected)
+
+
+@pytest.mark.parametrize("odd", [0.0, 1e-30, 1e300, math.inf])
+def test_a_sum_of_many_floats_in_few_groups_is_exact(odd: float) -> None:
+    values = np.append(np.random.default_rng(1).uniform(-30, 100, 70_000).round(2), [odd, 1e17, -1e17])
+    keys = np.arange(len(values)) % 2
+    operation = Aggregate(key=("k",), results=(("sum", "sum", "v"),))
+    found = results(operation, shuffled(operation, [pa.table({"k": keys, "v": values})], 1 << 24))
+    assert found == [(key, math.fsum(values[keys == key])) for key in (0, 1)]
+
+
 def test_hashing_is_given_up_while_keys_are_distinct_and_then_tried_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

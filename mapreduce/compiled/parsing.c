@@ -1,0 +1,84 @@
+/* Numbers parsed from a column of strings. */
+#include "core.h"
+
+/* Digits without a sign: their value, and how many of them follow the point. */
+typedef struct {
+    uint64_t number;
+    size_t decimals;
+} Digits;
+
+static inline Outcome read_digits(Span text, bool is_float, Digits *found) {
+    const unsigned char *end = text.data + text.size, *point = NULL;
+    uint64_t number = 0;
+    for (const unsigned char *at = text.data; at < end; at++) {
+        unsigned digit = *at - '0';
+        if (digit <= 9) number = 10 * number + digit;
+        else if (*at == '.' && is_float && point == NULL) point = at;
+        else return DECLINED;
+    }
+    size_t digits = text.size - (point != NULL);
+    *found = (Digits){number, point != NULL ? end - point - 1 : 0};
+    return !digits || digits > (is_float ? 15 : 18) ? DECLINED : DONE;
+}
+
+/* The same for 1 to 8 bytes in a little-endian word.  No branch depends on their count, which is hard to predict. */
+static inline Outcome read_word(uint64_t word, size_t size, bool is_float, Digits *found) {
+    const uint64_t ones = UINT64_MAX / 0xFF;
+    word = (word ^ '0' * ones) << (64 - 8 * size); /* digits from 0 to 9, with leading zeros */
+    uint64_t others = ((word + 0x76 * ones) | word) & 0x80 * ones;
+    found->decimals = 0;
+    if (others) {
+        int at = __builtin_ctzll(others) - 7;
+        if (!is_float || size == 1 || others & (others - 1) || (word >> at & 0xFF) != ('.' ^ '0')) return DECLINED;
+        uint64_t before = ((uint64_t)1 << at) - 1;
+        word = (word & ~before << 8) | (word & before) << 8;
+        found->decimals = 7 - at / 8;
+    }
+    word = (word * 10 + (word >> 8)) & 0x00FF00FF00FF00FF; /* join neighbours: two digits, then four, then eight */
+    word = (word * 100 + (word >> 16)) & 0x0000FFFF0000FFFF;
+    found->number = (word * 10000 + (word >> 32)) & 0xFFFFFFFF;
+    return DONE;
+}
+
+/* A float holds 15 digits and their power of ten exactly, so their quotient is rounded once (Clinger 1990). */
+static inline Outcome parse(Span text, const unsigned char *readable_end, bool is_float, char *out) {
+    static const double powers[] = {1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15};
+    if (!text.size) return DECLINED;
+    uint64_t is_negative = text.data[0] == '-';
+    text = (Span){text.data + is_negative, text.size - is_negative};
+    Digits digits;
+    bool is_one_word = !PY_BIG_ENDIAN && text.size - 1 < 8 && readable_end - text.data >= 8;
+    TRY(is_one_word ? read_word(word_at(text.data, 0), text.size, is_float, &digits) : read_digits(text, is_float, &digits));
+    uint64_t number = digits.number;
+    if (is_float) {
+        double value = (double)(int64_t)number / powers[digits.decimals];
+        memcpy(&number, &value, 8);
+        number |= is_negative << 63;
+    } else {
+        number = (number ^ -is_negative) + is_negative;
+    }
+    memcpy(out, &number, 8);
+    return DONE;
+}
+
+static inline Outcome parse_all(const Column column, bool is_float, char *out) {
+    for (size_t row = 0; row < column.count; row++) {
+        Span text;
+        TRY(value_at(&column, row, &text));
+        TRY(parse(text, (unsigned char *)column.data.buf + column.data.len, is_float, out + 8 * row));
+    }
+    return DONE;
+}
+
+PyObject *core_parse_numbers(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *pair;
+    int is_float;
+    Column column = {0};
+    if (!PyArg_ParseTuple(args, "Op", &pair, &is_float) || !open_column(pair, &column)) return NULL;
+    PyObject *numbers = PyBytes_FromStringAndSize(NULL, 8 * column.count);
+    Outcome outcome = numbers == NULL ? FAILED : HAS_EXACT_DOUBLES ? DONE : DECLINED;
+    if (outcome == DONE) outcome = parse_all(column, is_float, PyBytes_AS_STRING(numbers));
+    close_column(&column);
+    if (outcome != DONE) Py_XSETREF(numbers, none_unless_failed(outcome));
+    return numbers;
+}
