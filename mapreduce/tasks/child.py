@@ -63,7 +63,7 @@ from mapreduce.tasks.output_drain import OutputDrain
 from mapreduce.tasks.ranges.reducing import Cores
 from mapreduce.tasks.starting import ARROW_MODULES, BE_LOCAL_TEMPLATE, IMPORT_ARROW, LIMIT_BYTES
 from mapreduce.tasks.starting.imports import Imports
-from mapreduce.tasks.starting.process import child_command, limit_memory
+from mapreduce.tasks.starting.memory_limit import limit_memory
 from mapreduce.tasks.task_files import SharedRuns
 from mapreduce.traces.meter import keep_status_open
 from mapreduce.values import classes
@@ -188,6 +188,8 @@ def _begin_anew(channel: socket.socket, place: _Place) -> None:
     The parent sends nothing behind an order of such a job, so all that it has sent was read.
     """
     from tempfile import TemporaryFile
+
+    from mapreduce.tasks.starting.process import child_command
 
     # Without a name, as the job may be over by now, and its directory gone.
     with TemporaryFile() as sent:

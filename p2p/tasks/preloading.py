@@ -16,9 +16,11 @@ and submodules that a job has imported and that its code names (`p2p.tasks.job_i
   share its template.
 * A job that computes the names of its imports adds nothing to a template of libraries.
 
-A template never changes. When its list has grown, a successor starts between jobs, and replaces it once
-ready. If the successor fails, that list stops growing until it expires. No task fails or waits because of a
-template: without one, a child is a new interpreter.
+When a list has grown by a few modules of packages that are known to be harmless, the template imports them
+as soon as none of its children is in use. Otherwise, or once a template has died, a successor starts between
+jobs, and replaces it once ready; that takes as long as all its imports. If the successor fails, that list
+stops growing until it expires. No task fails because of a template: without one, a child is a new
+interpreter.
 
 This module starts processes.
 """
@@ -49,6 +51,8 @@ MAX_NAME_CHARS = 256
 SPARE_DELAY_S = 0.1
 # A successor waits until no task has run for so long: its imports would slow a job down.
 IDLE_S = 0.5
+# A template imports so many itself. A job that arrives meanwhile waits for it, up to `FORK_LIMIT_S`.
+MAX_EXTENSION_MODULES = 64
 
 _BASE: frozenset[str] = frozenset()
 _DEPENDENCIES = ("cloudpickle", "msgpack", "msgspec", "typing_extensions", "xxhash", "zstandard")
@@ -73,6 +77,7 @@ class _Line:
     successor: Template | None = None
     is_due: bool = False
     has_failed: bool = False
+    has_died: bool = False
     packages: str = ""
 
 
@@ -177,10 +182,12 @@ class Preloading:
             self._retired.pop().close()
 
     def _update(self, line: _Line, now: float) -> None:
+        if line.current is not None:
+            line.current.poll()
         if line.current is not None and line.current.is_dead:
             self._retired.append(line.current)
             line.modules = dict.fromkeys(line.current.modules)
-            line.current, line.is_due, line.has_failed = None, True, False
+            line.current, line.is_due, line.has_failed, line.has_died = None, True, False, True
         if (successor := line.successor) is not None:
             successor.poll()
             if successor.is_ready:
@@ -189,12 +196,22 @@ class Preloading:
             elif successor.is_dead:
                 self._retired.append(successor)
                 line.successor, line.has_failed = None, True
-        can_wait = now - self.busy_at < IDLE_S and line.current is not None
-        if line.is_due and line.successor is None and not (line.has_failed or can_wait):
-            line.is_due = False
-            if line.current is None or len(line.modules) > len(line.current.modules):
-                with suppress(OSError):  # the next job tries again
-                    line.successor = Template(list(line.modules), self._memory_bytes, line.packages)
+        if line.is_due and line.successor is None and not line.has_failed:
+            line.is_due = not self._catch_up(line, now)
+
+    def _catch_up(self, line: _Line, now: float) -> bool:
+        """Get a template with all modules of a list under way; return False if that has to wait."""
+        if line.current is not None:
+            known = set(line.current.modules)
+            if not (missing := [name for name in line.modules if name not in known]):
+                return True
+            if not line.has_died and _is_small_extension(missing, known):
+                return line.current.extend(missing)
+            if now - self.busy_at < IDLE_S:
+                return False
+        with suppress(OSError):  # the next job tries again
+            line.successor = Template(list(line.modules), self._memory_bytes, line.packages)
+        return True
 
     def _drop(self, libraries: frozenset[str]) -> None:
         line = self._lines.pop(libraries)
@@ -207,6 +224,12 @@ def _packages(modules: Sequence[str]) -> set[str]:
 
 def _is_in_base(package: str) -> bool:
     return package in _IN_BASE or package.startswith("_sysconfigdata")
+
+
+def _is_small_extension(missing: Sequence[str], known: set[str]) -> bool:
+    return len(missing) <= MAX_EXTENSION_MODULES and all(
+        _is_in_base(package) or package in _SHARED_WHOLE & known for package in _packages(missing)
+    )
 
 
 def _libraries(modules: Sequence[str], code: JobImports) -> frozenset[str]:

@@ -17,7 +17,7 @@ from mapreduce.tasks.attempts.task_errors import describe
 from mapreduce.tasks.attempts.watching import AttemptWatch
 from mapreduce.tasks.orders import Order, ReduceOrder, StepSetup, TaskProgress, pack_report
 from mapreduce.tasks.ranges.reducing import Cores
-from mapreduce.tasks.starting.process import use_memory_reserve
+from mapreduce.tasks.starting.memory_limit import use_memory_reserve
 from mapreduce.tasks.task_files import SharedRuns, stay_one
 from mapreduce.traces.sampler import sampler
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 
 from mapreduce.tasks.child_output import ChildOutput
 from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.starting import BE_LOCAL_TEMPLATE, LIMIT_BYTES, NOTICE_FORMAT, STARTED
+from mapreduce.tasks.starting import BE_LOCAL_TEMPLATE, EXTEND, FORK, LIMIT_BYTES, NOTICE_FORMAT, STARTED
 from mapreduce.tasks.starting.process import Started
 
 __all__ = ["CAN_FORK", "LocalTemplate", "Template"]
@@ -88,6 +88,7 @@ class Template:
         self._forks: dict[int, _Fork] = {}
         self._spare: Child | None = None
         self._is_forking = True
+        self._importing: tuple[str, ...] = ()
         if started is None:
             started = Started(as_template=True)
         else:
@@ -95,9 +96,7 @@ class Template:
         os.close(started.output_fd)
         self._process = started.process
         self._control = started.connect(memory_limit_bytes)
-        names = " ".join([*modules, ""]).encode(errors="replace")[:MAX_NAMES_BYTES].rpartition(b" ")[0]
-        path = os.fsencode(packages)
-        self._send(b"".join(len(part).to_bytes(LIMIT_BYTES) + part for part in (path, names)) + b"\0")
+        self._send(_with_size(os.fsencode(packages)) + _listed(modules) + FORK)
         self._control.setblocking(False)
 
     @property
@@ -105,6 +104,21 @@ class Template:
         """Whether a child that was taken from it still lives."""
         spare = self._spare and self._spare.process
         return any(fork.returncode is None and fork is not spare for fork in self._forks.values())
+
+    def extend(self, modules: Sequence[str]) -> bool:
+        """Have it import more modules; return False if it is busy. They join `modules` when that is done.
+
+        A failure ends the template, so this waits until none of its children is in use.
+        """
+        self.poll()
+        if self.is_dead or self.is_in_use or self._is_forking:
+            return False
+        if self._spare is not None:  # it ends when its socket closes
+            self._forks[self._spare.pid].returncode = 0
+        self._drop_spare()
+        self._importing, self._is_forking = (*self._importing, *modules), True
+        self._send(EXTEND + _listed(modules) + FORK)
+        return True
 
     def take(self) -> Child | None:
         """Return a new child, or None if there is none within `FORK_LIMIT_S`."""
@@ -139,7 +153,7 @@ class Template:
         """Have a child forked ahead, unless there is one."""
         if self._spare is None and not self._is_forking:
             self._is_forking = True
-            self._send(b"\0")
+            self._send(FORK)
 
     def poll(self) -> None:
         """Take the notices of children that have started or ended, without waiting."""
@@ -187,6 +201,7 @@ class Template:
         fork = self._forks[pid] = _Fork(pid)
         channel, output = socket.socket(fileno=descriptors[0]), ChildOutput(descriptors[1])
         self._spare = _ForkedChild(process=fork, channel=channel, output=output, template=self)
+        self.modules, self._importing = self.modules + self._importing, ()
         self.is_ready, self._is_forking = True, False
 
     def _fork_failed(self) -> None:
@@ -213,6 +228,14 @@ class Template:
     def _send(self, data: bytes) -> None:
         with suppress(OSError):  # it has died, which `poll` will find
             self._control.sendall(data)
+
+
+def _listed(modules: Sequence[str]) -> bytes:
+    return _with_size(" ".join([*modules, ""]).encode(errors="replace")[:MAX_NAMES_BYTES].rpartition(b" ")[0])
+
+
+def _with_size(data: bytes) -> bytes:
+    return len(data).to_bytes(LIMIT_BYTES) + data
 
 
 class LocalTemplate(Template):

@@ -29,7 +29,7 @@ from mapreduce.tasks.starting import IMPORT_ARROW, LIMIT_BYTES
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Iterator, Mapping
 
     from mapreduce.job import Job
 
@@ -39,11 +39,9 @@ __all__ = [
     "child_command",
     "early_child",
     "expect_job",
-    "limit_memory",
     "start_for_command",
     "start_for_script",
     "take_early",
-    "use_memory_reserve",
     "uses_installed_arrow",
 ]
 
@@ -61,9 +59,7 @@ _DEFAULTS = {
     "OPENBLAS_THREAD_TIMEOUT": "20",
 }
 _OPTIONS_WITHOUT_CHILDREN = frozenset({"-h", "--help", "--inline", "--on"})
-RESERVE_BYTES = 32 << 20
 _early: list[Started] = []
-_raise_limit: list[Callable[[], None]] = []
 
 
 class Started:
@@ -127,27 +123,6 @@ def child_command(socket_fd: int, *, as_template: bool = False) -> list[str]:
     start = (_AS_TEMPLATE if as_template else _AS_CHILD).format(socket_fd)
     # -P: a file of the user's called socket.py must not become the standard library's.
     return [sys.executable, "-P", "-c", _BOOT.format(root=PACKAGE_ROOT, start=start)]
-
-
-def limit_memory(limit_bytes: int) -> None:
-    """Limit what this process may allocate; 0 for no limit."""
-    if limit_bytes:
-        import resource
-
-        # RLIMIT_DATA counts what is allocated, RLIMIT_AS would count mapped files and reserved space too.
-        with suppress(ValueError, OSError):  # a stricter limit is already in force
-            hard_bytes = resource.getrlimit(resource.RLIMIT_DATA)[1]
-            if not 0 <= hard_bytes < limit_bytes + RESERVE_BYTES:
-                hard_bytes = min(limit_bytes + RESERVE_BYTES, sys.maxsize)
-            resource.setrlimit(resource.RLIMIT_DATA, (limit_bytes, hard_bytes))
-            raised = hard_bytes, hard_bytes
-            _raise_limit[:] = [lambda: resource.setrlimit(resource.RLIMIT_DATA, raised)]
-
-
-def use_memory_reserve() -> None:
-    """Allow `RESERVE_BYTES` more, to report a lack of memory before the process ends. Allocates nothing."""
-    if _raise_limit:
-        _raise_limit[0]()
 
 
 def start_for_command() -> None:

@@ -9,7 +9,8 @@ A new interpreter costs more than a small job, and a fork about a millisecond. T
 sender    message                                 meaning
 ========  ======================================  ========================================================
 peer      memory limit, a directory, names        import these modules, from that directory if it has them
-peer      one byte                                fork a child
+peer      `FORK`                                  fork a child
+peer      `EXTEND`, names                         import these modules too; no child is in use
 a child   its pid, `STARTED`, two descriptors     it leads a session; its orders and its output go there
 template  a pid and an exit code                  that child has ended; pid 0: the fork failed
 ========  ======================================  ========================================================
@@ -43,8 +44,8 @@ from mapreduce.loading.code import executing_user_code
 from mapreduce.loading.environment import use_packages
 from mapreduce.system import failpoints
 from mapreduce.tasks import task_files
-from mapreduce.tasks.starting import LIMIT_BYTES, NOTICE_FORMAT, STARTED
-from mapreduce.tasks.starting.process import limit_memory
+from mapreduce.tasks.starting import EXTEND, LIMIT_BYTES, NOTICE_FORMAT, STARTED
+from mapreduce.tasks.starting.memory_limit import limit_memory
 
 __all__ = ["serve"]
 
@@ -64,25 +65,31 @@ def serve(control_fd: int, *, rehearses: bool) -> int:
     with socket.socket(fileno=low_fd) as control:
         limit_memory(_number(control))
         use_packages(os.fsdecode(_bytes(control)))
-        names = _bytes(control).decode().split()
-        descriptors = os.listdir("/proc/self/fd")
-        signal.alarm(IMPORT_LIMIT_S)
-        seeders = _import(names)
-        for _ in range(REHEARSALS if rehearses else 0):
-            _rehearse(unless_readable=[])
-        if not _can_fork() or os.listdir("/proc/self/fd") != descriptors:
-            os._exit(1)
-        signal.alarm(0)
-        gc.freeze()  # a collection in a child would write to, and so copy, all shared memory
-        _fork_on_request(control)
+        seeders = _preload(control, REHEARSALS if rehearses else 0)
+        _fork_on_request(control, lambda: seeders.extend(_preload(control, 0)))
         os.setsid()
         task_files.be_the_one()
-        for seed in seeders:
+        for seed in dict.fromkeys(seeders):
             seed()
         orders_fd = _connect(control)
     if rehearses:
         _rehearse(unless_readable=[orders_fd])
     return orders_fd
+
+
+def _preload(control: socket.socket, rehearsals: int) -> list[Callable[[], object]]:
+    """Import the modules that the peer names, or exit if they cannot be shared. Returns like `_import`."""
+    names = _bytes(control).decode().split()
+    descriptors = os.listdir("/proc/self/fd")
+    signal.alarm(IMPORT_LIMIT_S)
+    seeders = _import(names)
+    for _ in range(rehearsals):
+        _rehearse(unless_readable=[])
+    if not _can_fork() or os.listdir("/proc/self/fd") != descriptors:
+        os._exit(1)
+    signal.alarm(0)
+    gc.freeze()  # a collection in a child would write to, and so copy, all shared memory
+    return seeders
 
 
 def _rehearse(unless_readable: list[int]) -> None:
@@ -155,7 +162,7 @@ def _can_fork() -> bool:
     return False
 
 
-def _fork_on_request(control: socket.socket) -> None:
+def _fork_on_request(control: socket.socket, extend: Callable[[], None]) -> None:
     """Run the template's loop; returns only in a child."""
     woken, wake = os.pipe()
     os.set_blocking(wake, False)
@@ -169,8 +176,11 @@ def _fork_on_request(control: socket.socket) -> None:
                 os.read(woken, 1 << 12)
                 _report_exits(control, children)
             if control.fileno() in ready:
-                if not control.recv(1):
+                if not (request := control.recv(1)):
                     _end(children)
+                if request == EXTEND:
+                    extend()
+                    continue
                 try:
                     pid = os.fork()
                 except OSError:

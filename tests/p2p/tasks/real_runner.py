@@ -92,11 +92,13 @@ class RealRunner:
         return events
 
     def settle(self) -> None:
-        """Wait until no template is starting."""
+        """Wait until no template is starting or importing."""
         self.runner.warm()
         self.runner.pump()
         lines = self.runner._preloading._lines.values()
-        self.until(lambda: all(line.successor is None for line in lines))
+        self.until(
+            lambda: not any(line.successor or (line.current and line.current._importing) for line in lines)
+        )
 
     def until(self, is_reached: Callable[[], bool], events: list[RunnerEvent] | None = None) -> None:
         """Drive the runner as a peer does."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -91,3 +93,65 @@ def test_a_job_that_only_mentions_a_library_or_puts_another_path_first_does_not_
     look = "\ndef look(): return os.environ.get('OF_A_LIBRARY')"
     assert peer.run(peer.open("library = 'a library'  # do not import library" + look)) == "None"
     assert peer.run(peer.open("import sys\nsys.path[:0] = ['/nowhere']\n" + IS_PRELOADED)) == "False"
+
+
+def job_importing(module: str) -> str:
+    """Return a job that tells whether a module was preloaded, and which template it was forked from."""
+    look = "def look(): return f'{WAS} {os.getppid()}'"
+    return f"import sys\nWAS = {module!r} in sys.modules\nimport {module}\n{look}"
+
+
+def run_to_end(peer: RealRunner, source: str) -> list[str]:
+    seen = peer.run(job := peer.open(source)).split()
+    peer.runner.drop_job(job)
+    peer.settle()
+    return seen
+
+
+def test_a_few_more_standard_modules_need_no_new_template(
+    peer: RealRunner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(preloading, "IDLE_S", 0.0)
+    peer.settle()
+    was_preloaded, template = run_to_end(peer, job_importing("colorsys"))
+    assert was_preloaded == "False"
+    assert run_to_end(peer, job_importing("colorsys")) == ["True", template]
+
+
+def test_many_more_modules_get_a_new_template_once_the_peer_is_idle(
+    peer: RealRunner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(preloading, "MAX_EXTENSION_MODULES", 0)
+    monkeypatch.setattr(preloading, "IDLE_S", math.inf)
+    peer.settle()
+    peer.runner._preloading.busy_at = 0.0
+    first = run_to_end(peer, job_importing("colorsys"))
+    assert run_to_end(peer, job_importing("colorsys")) == first
+    monkeypatch.setattr(preloading, "IDLE_S", 0.0)
+    peer.settle()
+    was_preloaded, template = run_to_end(peer, job_importing("colorsys"))
+    assert was_preloaded == "True"
+    assert template != first[1]
+
+
+def test_a_module_that_ends_a_template_fails_no_job_and_ends_only_one(
+    peer: RealRunner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(preloading, "IDLE_S", 0.0)
+    monkeypatch.setattr(preloading, "_IN_BASE", preloading._IN_BASE | {"library"})
+    (peer.input.parent / "site/library.py").write_text("FILE = open(__file__)")
+    peer.settle()
+    runs = [run_to_end(peer, job_importing("library")) for _ in range(4)]
+    assert {was_preloaded for was_preloaded, _ in runs} == {"False"}
+    assert runs[0] != runs[1] == runs[2] == runs[3]
+    assert runs[3][1] != str(os.getpid())
+
+
+def test_a_template_imports_nothing_while_one_of_its_children_is_in_use(peer: RealRunner) -> None:
+    peer.settle()
+    peer.run(job := peer.open(job_importing("colorsys")))
+    (line,) = peer.runner._preloading._lines.values()
+    peer.until(lambda: not line.current._is_forking)
+    assert not line.current.extend(["colorsys"])
+    peer.runner.drop_job(job)
+    assert line.current.extend(["colorsys"])

@@ -1,0 +1,35 @@
+"""The limit on what a child's process may allocate.
+
+Shell: sets a limit of this process.
+"""
+
+from __future__ import annotations
+
+import resource
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+
+__all__ = ["limit_memory", "use_memory_reserve"]
+
+RESERVE_BYTES = 32 << 20
+_raise_limit: list[Callable[[], None]] = []
+
+
+def limit_memory(limit_bytes: int) -> None:
+    """Limit what this process may allocate; 0 for no limit."""
+    if limit_bytes:
+        # RLIMIT_DATA counts what is allocated, RLIMIT_AS would count mapped files and reserved space too.
+        with suppress(ValueError, OSError):  # a stricter limit is already in force
+            hard_bytes = resource.getrlimit(resource.RLIMIT_DATA)[1]
+            if not 0 <= hard_bytes < limit_bytes + RESERVE_BYTES:
+                hard_bytes = min(limit_bytes + RESERVE_BYTES, sys.maxsize)
+            resource.setrlimit(resource.RLIMIT_DATA, (limit_bytes, hard_bytes))
+            raised = hard_bytes, hard_bytes
+            _raise_limit[:] = [lambda: resource.setrlimit(resource.RLIMIT_DATA, raised)]
+
+
+def use_memory_reserve() -> None:
+    """Allow `RESERVE_BYTES` more, to report a lack of memory before the process ends. Allocates nothing."""
+    if _raise_limit:
+        _raise_limit[0]()
