@@ -122,7 +122,6 @@ def run_compare(options: argparse.Namespace, say: Say) -> str:
         if question.on_columns and not has_arrow():
             results.left_out.append(f"{question.title} is left out: {INSTALL}")
             continue
-        able = [side for side in sides if not (question.on_columns and isinstance(side, InCheckout))]
         spec = InputSpec(
             kind=question.kind,
             size_bytes=int(options.size * question.share),
@@ -133,7 +132,7 @@ def run_compare(options: argparse.Namespace, say: Say) -> str:
         read_through(inputs)
         out = cache / f"out-{os.getpid()}"
         try:
-            compare(name, inputs, able, options.rounds, out, results, say, kill=name in options.kill)
+            compare(name, inputs, sides, options.rounds, out, results, say, kill=name in options.kill)
         finally:
             # After each row, and whatever ends it: a call that is cut short has not been for nothing.
             if options.json is not None:

@@ -13,6 +13,7 @@ This module runs processes and writes files.
 from __future__ import annotations
 
 import argparse
+import math
 import shutil
 import subprocess
 import sys
@@ -29,7 +30,7 @@ from tools.benchmarks.arguments import one_or_more, positive
 from tools.benchmarks.checkouts import Checkout, conditions
 from tools.benchmarks.compare import AnswersDiffer
 from tools.benchmarks.inputs import read_through
-from tools.benchmarks.processes import CommandFailed, Usage, measure
+from tools.benchmarks.processes import CommandFailed, Usage, measure, tree_cpu_s
 from tools.benchmarks.public.questions import IN_THE_MEAN, QUESTIONS, SCALED, USUAL, agree, summary
 from tools.benchmarks.rounds import in_turns
 from tools.benchmarks.sides import ENVIRONMENT, REPOSITORY, Standing, standing
@@ -39,6 +40,7 @@ HERE = Path(__file__).parent
 RIVALS = ("duckdb", "polars")
 OURS = ("embedded", "peers")
 SCALING_BYTES = 1 << 30
+IDLE_LOOKS, IDLE_LOOK_S, IDLE_SHARE = 20, 0.5, 0.2
 
 Usages = dict[str, list[Usage]]
 
@@ -117,7 +119,19 @@ def measured(name: str, folder: Path, sides: Sequence[str], rounds: int, memory_
 
     with ExitStack() as stack:
         swarm = stack.enter_context(standing(2, folder, on_columns=True)) if "peers" in sides else None
+        if swarm:
+            await_idle(swarm)
         return in_turns(sides, rounds, run)
+
+
+def await_idle(swarm: Standing) -> None:
+    """Wait until the peers have preloaded Arrow, which would slow down the side that comes first."""
+    used_s = -math.inf
+    for _ in range(IDLE_LOOKS):
+        before_s, used_s = used_s, sum(map(tree_cpu_s, swarm.pids))
+        if used_s - before_s < IDLE_SHARE * IDLE_LOOK_S:
+            return
+        time.sleep(IDLE_LOOK_S)
 
 
 def comparison(found: dict[str, Usages], figure: str) -> list[Row]:
