@@ -9,7 +9,6 @@ Shell: builds on the readers, which open files.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from functools import reduce
 from itertools import compress
 from typing import Any
@@ -33,6 +32,7 @@ from mapreduce.columns.arrays import (
     table_of,
 )
 from mapreduce.columns.conversion import ARROW_TYPES
+from mapreduce.lean_dataclass import lean_dataclass
 from mapreduce.readers.field_types import (
     EXACT_FLOATS,
     NOT_CONVERTIBLE,
@@ -91,7 +91,7 @@ def parse_json(data: bytes, schema: pa.Schema, *, ignore_others: bool) -> pa.Tab
     return table if len(table) == lines else None
 
 
-@dataclass(frozen=True, slots=True)
+@lean_dataclass(frozen=True, slots=True)
 class ParsedTable(Parsed):
     """Lines of CSV as a table, one row each."""
 
@@ -186,6 +186,8 @@ class TableParser(Parser):
         if name is None:
             return False
         offsets, data = bytes_of(fields[0])
+        if name not in data.tobytes():
+            return False
         starts = offsets[:-1][first == len(name)]
         for at, byte in reversed(list(enumerate(name))):
             starts = starts[data[starts + at] == byte]

@@ -11,7 +11,6 @@ import re
 from collections.abc import Collection, Mapping
 from datetime import date
 from typing import Any
-from urllib.parse import unquote
 
 from mapreduce.errors import InputError
 from mapreduce.inputs.names import shown
@@ -31,7 +30,13 @@ def folder_columns(input_name: str) -> dict[str, str | None]:
     if path.startswith(("http://", "https://")):
         path = path.partition("?")[0]
     found = filter(None, map(_FOLDER.fullmatch, path.split("/")[:-1]))
-    return {unquote(one[1]): None if one[2] == _NULL else unquote(one[2]) for one in found}
+    return {_unquoted(one[1]): None if one[2] == _NULL else _unquoted(one[2]) for one in found}
+
+
+def _unquoted(text: str) -> str:
+    from urllib.parse import unquote  # slow to import, and most inputs have no such folders
+
+    return unquote(text)
 
 
 def folder_values(

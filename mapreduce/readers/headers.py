@@ -16,7 +16,8 @@ from __future__ import annotations
 import csv
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+
+from mapreduce.lean_dataclass import lean_dataclass
 
 Row = list[str]
 Parse = Callable[[Iterable[str], str], Iterator[Row]]
@@ -29,7 +30,7 @@ _NUMBER = re.compile(r"[-+]?[\d.,]*\d[\d.,]*%?")
 _QUOTED_BEHIND_BLANKS = re.compile(r" +\".*\"", re.DOTALL)
 
 
-@dataclass(frozen=True, slots=True)
+@lean_dataclass(frozen=True, slots=True)
 class Beginning:
     """What is known of a table when its first lines have been seen.
 

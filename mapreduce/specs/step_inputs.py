@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from typing import Any
 
 from mapreduce.columns.checks import reads_named_columns, runs_on_arrow
@@ -21,6 +21,7 @@ from mapreduce.errors import UsageError
 from mapreduce.inputs.planning import Source, paths_of, plan_splits
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job, Step
+from mapreduce.lean_dataclass import lean_dataclass
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
 
 __all__ = ["Items", "OwnInputs", "Window", "all_sources", "is_from_memory", "sources_of", "splits_of"]
@@ -33,9 +34,12 @@ MAX_SPREAD_COMBINED_BYTES = 1 << 20
 # An aggregate on columns reads fast, and each of its tasks may shuffle every key. So it has few, large ones.
 AGGREGATE_TASKS = 8
 MAX_AGGREGATE_SPLIT_BYTES = 256 << 20
+# Row groups are large, so one split of Parquet may have twice the rows of another. So many of the last splits
+# are halved, and the workers end at about the same time.
+HALVED_SPLITS = 2
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@lean_dataclass(frozen=True, slots=True, eq=False)
 class Items:
     """Values from memory, of which each task reads `per_task`."""
 
@@ -43,7 +47,7 @@ class Items:
     per_task: int
 
 
-@dataclass(slots=True, eq=False)
+@lean_dataclass(slots=True, eq=False)
 class Window:
     """The splits from `start` to before `stop`. Planning sets `total` to the number of all splits."""
 
@@ -52,7 +56,7 @@ class Window:
     total: int = 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@lean_dataclass(frozen=True, slots=True, kw_only=True)
 class OwnInputs:
     """What a step reads instead of the job's inputs.
 
@@ -78,7 +82,7 @@ class OwnInputs:
         return self.items or self.paths
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@lean_dataclass(frozen=True, slots=True, kw_only=True)
 class _OwnSource(Source):
     owner: Items | tuple[str, ...] = ()
 
@@ -193,13 +197,14 @@ def splits_of(job: Job, step: Step, sources: Sequence[Source], split_bytes: int)
     else:
         is_kept = bool(step.keep and step.keep.name and step.map_only)
         splits = plan_splits(files, reader, own.split_bytes or split_bytes, is_stable=is_kept)
-    if own.spreads and not own.split_bytes and len(splits) < FEW_SPLITS:
+    is_one_file = len(files) == 1 and own.paths == (files[0].name,)
+    if not own.split_bytes and (is_one_file or not own.is_stable):
         size_bytes = sum(file.size_bytes for file in files)
-        is_one_file = [file.name for file in files] == list(own.paths[:2]) and len(files) == 1
-        if (is_one_file or not own.is_stable) and not (
-            step.combiner and size_bytes > MAX_SPREAD_COMBINED_BYTES
-        ):
+        is_combined = step.combiner and size_bytes > MAX_SPREAD_COMBINED_BYTES
+        if own.spreads and len(splits) < FEW_SPLITS and not is_combined:
             splits = plan_splits(files, reader, min(split_bytes, size_bytes // SPREAD_TASKS + 1))
+        elif len(splits) > 1 and split_bytes == DEFAULT_SPLIT_BYTES and _has_finer_end(job, step, files):
+            splits[-HALVED_SPLITS:] = [half for split in splits[-HALVED_SPLITS:] for half in _halves(split)]
     if own.window is None:
         return splits
     own.window.total = len(splits)
@@ -216,6 +221,22 @@ def _for_aggregate(job: Job, step: Step, files: Sequence[Source]) -> int:
     is_fast = isinstance(step.operation, Aggregate) and runs_on_arrow(job, step)
     is_bound = _own(step).split_bytes or job.keeps or job.task_timeout_s or step.task_timeout_s
     return size_bytes if is_fast and not is_bound and all(map(_is_here, files)) else 0
+
+
+def _has_finer_end(job: Job, step: Step, files: Sequence[Source]) -> bool:
+    """Whether a step reads large Parquet files, and its number of tasks is free: released steps' is not."""
+    if not getattr(step.reader, "is_columnar", False) or not all(map(_is_here, files[-HALVED_SPLITS:])):
+        return False
+    is_free = step.operation is not None and step.mapper is None and not (job.keeps or step.map_only)
+    return isinstance(step.inputs, OwnInputs) or is_free
+
+
+def _halves(split: Split) -> list[Split]:
+    if split.end - split.start <= DEFAULT_SPLIT_BYTES // 2:  # also whole files, whose end is -1
+        return [split]
+    middle = (split.start + split.end) // 2
+    bounds = (split.start, middle), (middle, split.end)
+    return [replace(split, start=start, end=end, size_bytes=end - start) for start, end in bounds]
 
 
 def _is_here(file: Source) -> bool:

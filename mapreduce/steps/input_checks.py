@@ -66,6 +66,8 @@ def checked_sources(
         sources = [source for source in sources if source not in stale] if stale else sources
     for step, reader, files in _files_by_reader(job, sources):
         _check_folders(step, reader, files, warn)
+        if type(reader) is readers.Parquet:  # first: naming another reader imports it
+            continue
         if type(reader) is readers.JsonLines and (reader.types or reader.columns):
             _check_json_fields(step, reader, files, warn)
     return list(sources)
@@ -103,7 +105,7 @@ def _check_later_join(name: str, step: Step, join: Join) -> None:
 
 def _check_folders(step: Step, reader: Any, files: Sequence[Source], warn: Warn) -> None:
     """Warn of columns in folder names that a reader leaves out, and refuse those of several types."""
-    if type(reader) not in (readers.Csv, readers.JsonLines, readers.Parquet):
+    if type(reader) is not readers.Parquet and type(reader) not in (readers.Csv, readers.JsonLines):
         return
     examples: dict[str, dict[type, str]] = {}
     for folder in dict.fromkeys(file.name[: file.name.rfind("/") + 1] for file in files):

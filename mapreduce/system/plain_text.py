@@ -19,23 +19,24 @@ _ACTIVE = (
     "\x00-\x1f\x7f-\x9f\ud800-\udfff\u2028\u2029"
     "\u00ad\u061c\u180e\u200b\u200e\u200f\u202a-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb"
 )
-_IN_A_LINE = re.compile(f"[{_ACTIVE}]")
-_IN_LINES = re.compile(rf"(?![\n\t])[{_ACTIVE}]")
+# Compiled when they are needed: every command imports this module, and most texts are printable.
+_IN_A_LINE = f"[{_ACTIVE}]"
+_IN_LINES = rf"(?![\n\t])[{_ACTIVE}]"
 
 
 def is_plain(text: str) -> bool:
     """Tell whether a text can be shown as it is, on one line."""
-    return _IN_A_LINE.search(text) is None
+    return text.isprintable() or re.search(_IN_A_LINE, text) is None
 
 
 def plain(text: str) -> str:
     """Return a text on one line, without anything that a terminal obeys."""
-    return _IN_A_LINE.sub(_shown, text)
+    return text if text.isprintable() else re.sub(_IN_A_LINE, _shown, text)
 
 
 def plain_lines(text: str) -> str:
     """Return a text of several lines, which may hold tabs, without anything else that a terminal obeys."""
-    return _IN_LINES.sub(_shown, text.replace("\r\n", "\n"))
+    return re.sub(_IN_LINES, _shown, text.replace("\r\n", "\n"))
 
 
 def size_text(size_bytes: float) -> str:

@@ -7,10 +7,11 @@ Reports come back as msgpack, never as pickle, because user code runs on the sen
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from mapreduce.lean_dataclass import lean_dataclass
 from mapreduce.plan import Split
 from mapreduce.shuffle.run_ranges import RunRange
 from mapreduce.shuffle.run_table import NO_RUNS, RunTable
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from mapreduce.inputs.identities import Identity
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@lean_dataclass(frozen=True, slots=True, kw_only=True)
 class StepSetup:
     """What all tasks of a step share; sent to a child before its first order of the step.
 
@@ -70,7 +71,7 @@ class InPlaceFiles(NamedTuple):
     are_own: bool = False  # of a `peers:` input; see `mapreduce.inputs.own_files`
 
 
-@dataclass(frozen=True, slots=True)
+@lean_dataclass(frozen=True, slots=True)
 class MapOrder:
     """Run one attempt of a map task; `out_path` is where the part of a map-only step goes.
 
@@ -91,7 +92,7 @@ class MapOrder:
         return MapOrder, fields
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@lean_dataclass(frozen=True, slots=True, kw_only=True)
 class ReduceOrder:
     """Run one attempt of a reduce task over the runs of its partition, given in map task order."""
 
@@ -103,7 +104,7 @@ class ReduceOrder:
     step_is_empty: bool = False  # no partition has any input
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@lean_dataclass(frozen=True, slots=True, kw_only=True)
 class SampleOrder:
     """Map the beginning of a split and report at most `keys` of the keys it gives."""
 
@@ -165,7 +166,7 @@ def crash_path(work_dir: str, pid: int) -> str:
     return f"{work_dir}/crash.{pid}"
 
 
-@dataclass(slots=True)
+@lean_dataclass(slots=True)
 class TaskDone:
     """An attempt succeeded; its files are complete.
 
@@ -197,7 +198,7 @@ class TaskDone:
     measures: bytes = b""
 
 
-@dataclass(slots=True)
+@lean_dataclass(slots=True)
 class TaskError:
     """An attempt failed by an exception.
 
@@ -219,7 +220,7 @@ class TaskError:
     measures: bytes = b""
 
 
-@dataclass(slots=True)
+@lean_dataclass(slots=True)
 class TaskProgress:
     """A sign of life of the running attempt: bytes of input read so far, and what user code says it does.
 
@@ -241,7 +242,7 @@ class TaskProgress:
     stacks: bytes = b""
 
 
-@dataclass(slots=True)
+@lean_dataclass(slots=True)
 class TaskLock:
     """The running attempt wants a named lock, or lets go of it.
 

@@ -10,12 +10,13 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from mapreduce.inputs.names import is_ring
+from mapreduce.lean_dataclass import lean_dataclass
 from p2p.cli.options import Where, split_addresses
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ WORTH_TELLING = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@lean_dataclass(frozen=True, slots=True, kw_only=True)
 class FollowOptions:
     """What a command wants of the job that it follows.
 
