@@ -2,7 +2,7 @@
 
 `dataclasses` compiles up to six methods for each class, which together take a tenth of a small job's time.
 Here it compiles only `__init__`, and all classes share the other methods. Only the type checker enforces
-`frozen`, so classes that users see are ordinary dataclasses.
+`frozen`, so the classes of the public interface are ordinary dataclasses.
 """
 
 from __future__ import annotations
@@ -21,13 +21,15 @@ T = TypeVar("T")
 def lean_dataclass(
     *, frozen: bool = False, slots: bool = False, kw_only: bool = False, eq: bool = True
 ) -> Callable[[type[T]], type[T]]:
-    """Take the arguments of `dataclasses.dataclass`."""
+    """These arguments mean what they do for `dataclasses.dataclass`. The class needs at least one field."""
 
     def decorate(given: type[T]) -> type[T]:
         cls: Any = dataclass(eq=False, repr=False, slots=slots, kw_only=kw_only)(given)
         methods: dict[str, Any] = {"__repr__": _repr}
         if eq:
             methods |= _comparisons([one.name for one in fields(cls) if one.compare], frozen)
+        if frozen and slots:  # pickled as a dataclass is, for a child of another release than its peer
+            methods |= {"__getstate__": _values, "__setstate__": _set_values}
         for name in methods.keys() - vars(cls).keys():
             setattr(cls, name, methods[name])
         return cls  # type: ignore[no-any-return]
@@ -45,6 +47,15 @@ def _comparisons(names: list[str], is_hashable: bool) -> dict[str, Any]:
         return hash(values(self))
 
     return {"__eq__": equals, "__hash__": __hash__ if is_hashable else None}
+
+
+def _values(self: Any) -> list[Any]:
+    return [getattr(self, one.name) for one in fields(self)]
+
+
+def _set_values(self: Any, values: list[Any]) -> None:
+    for one, value in zip(fields(self), values, strict=False):
+        setattr(self, one.name, value)
 
 
 def _repr(self: Any) -> str:

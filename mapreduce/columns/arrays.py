@@ -231,7 +231,7 @@ def _bitmap(valid: Numbers | None) -> pa.Buffer | None:
     return None if valid is None or valid.all() else pa.py_buffer(np.packbits(valid, bitorder="little"))
 
 
-def gathered(values: Numbers, positions: Numbers) -> Numbers:
+def taken_values(values: Numbers, positions: Numbers) -> Numbers:
     """Return `values.take(positions)` of a flat array. The core is twice as fast, as it fetches ahead."""
     if compiled.core and positions.dtype == np.int64:
         found = np.empty(len(positions), values.dtype)
@@ -242,7 +242,7 @@ def gathered(values: Numbers, positions: Numbers) -> Numbers:
 
 
 def _taken_numbers(array: pa.Array, positions: Numbers) -> pa.Array:
-    values = gathered(numbers(array, f"u{array.type.byte_width}"), positions)
+    values = taken_values(numbers(array, f"u{array.type.byte_width}"), positions)
     if (valid := _taken_validity(array, positions)) is not None:
         values *= valid  # the bytes under a null may be any, but those of a block must not
     return pa.Array.from_buffers(array.type, len(values), [_bitmap(valid), pa.py_buffer(values)])
@@ -250,12 +250,13 @@ def _taken_numbers(array: pa.Array, positions: Numbers) -> pa.Array:
 
 def _taken_lists(array: pa.Array, positions: Numbers) -> pa.Array:
     before = _offsets(array)
-    if len(array) <= 16 * len(positions) and (np.diff(before) == 1).all():  # as the terms of most sums are
+    # Lists of one item, as most exact sums are. Looking at all lengths pays only if many rows are taken.
+    if len(array) <= 16 * len(positions) and (np.diff(before) == 1).all():
         buffers = [None, pa.py_buffer(np.arange(len(positions) + 1, dtype=np.int32))]
         children = [taken(list_items(array), positions)]
         return pa.Array.from_buffers(array.type, len(positions), buffers, 0, children=children)
-    items = gathered(before, positions)
-    lengths = gathered(before[1:], positions) - items
+    items = taken_values(before, positions)
+    lengths = taken_values(before[1:], positions) - items
     offsets = offsets_of(lengths)
     if offsets[-1] >= 1 << 31:
         return array.take(array_of(positions))  # which reports it

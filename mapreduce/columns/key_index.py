@@ -23,12 +23,12 @@ from mapreduce.columns.arrays import (
     as_binary,
     buffers_of,
     decoded,
-    gathered,
     is_valid,
     numbers,
     size_of,
     stored,
     taken,
+    taken_values,
 )
 
 # Of a key in the core. A longer key is numbered in stages.
@@ -173,7 +173,7 @@ class _Tables:
             (codes,) = self._words(at, array.dictionary, adds)
             indices = numbers(array.indices, f"i{kind.index_type.byte_width}")
             if not array.null_count:
-                return [gathered(codes, indices.astype(np.int64))]
+                return [taken_values(codes, indices.astype(np.int64))]
             return [codes.take(indices, mode="clip") if len(codes) else np.zeros(len(array), np.int64)]
         if not _is_fixed(kind):
             return [self._numbered(at, 0, buffers_of(as_binary(array)), adds)]

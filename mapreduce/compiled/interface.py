@@ -179,7 +179,7 @@ class Core(Protocol):
     def keep_extremes(self, best: Any, ids: Any, values: Any, are_floats: bool, smallest: bool, /) -> bool:
         """Keep each group's least or greatest `ordered_codes`, given codes or floats of 64 bits; skips NaN.
 
-        Returns False, with only some rows seen, at the worst possible code.
+        Stops and returns False at the code that marks an empty group: the greatest or least of 64 bits.
         """
 
     def best_rows(self, ids: Any, codes: Any, groups: int, n: int, /) -> bytes:

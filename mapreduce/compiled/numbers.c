@@ -14,17 +14,17 @@
 
 typedef struct {
     Py_buffer state, ids, values;
-} Sums;
+} Buffers;
 
 static Outcome wrong_sizes(void) {
     PyErr_SetString(PyExc_ValueError, "each row needs a value and the number of a group");
     return FAILED;
 }
 
-static void close_sums(Sums *sums) {
-    PyBuffer_Release(&sums->state);
-    PyBuffer_Release(&sums->ids);
-    PyBuffer_Release(&sums->values);
+static void close_buffers(Buffers *given) {
+    PyBuffer_Release(&given->state);
+    PyBuffer_Release(&given->ids);
+    PyBuffer_Release(&given->values);
 }
 
 static inline void add_word(void *words, size_t index, uint64_t more) {
@@ -37,7 +37,7 @@ typedef struct {
     char *states;
     const void *ids, *values;
     size_t groups, count;
-    size_t fetched; /* the rows before this one fetch a later row's state; 0 if all states fit in the cache */
+    size_t prefetch_end; /* the rows before this one fetch a later row's state; 0 if all states fit in the cache */
 } Rows;
 
 static Rows rows_of(const Py_buffer *ids, const void *values, void *states, size_t groups, size_t state_bytes) {
@@ -46,20 +46,20 @@ static Rows rows_of(const Py_buffer *ids, const void *values, void *states, size
     return (Rows){states, ids->buf, values, groups, count, fetches ? count - 3 * AHEAD : 0};
 }
 
-static Rows rows_of_sums(const Sums *sums, size_t state_bytes) {
-    return rows_of(&sums->ids, sums->values.buf, sums->state.buf, sums->state.len / state_bytes, state_bytes);
+static Rows rows_in(const Buffers *given, size_t state_bytes) {
+    return rows_of(&given->ids, given->values.buf, given->state.buf, given->state.len / state_bytes, state_bytes);
 }
 
 static inline void prefetch_state(const Rows rows, size_t state_bytes, size_t row) {
-    if (row < rows.fetched)
+    if (row < rows.prefetch_end)
         __builtin_prefetch((void *)((uintptr_t)rows.states + state_bytes * word_at(rows.ids, row + 3 * AHEAD)), 1);
 }
 
 /* -- integers ---------------------------------------------------------------------------------------- */
 
-static inline Outcome add_halves(const Sums *sums, size_t width, bool is_signed) {
-    const Rows rows = rows_of_sums(sums, 16 * width);
-    if ((size_t)sums->values.len != 8 * width * rows.count) return wrong_sizes();
+static inline Outcome add_halves(const Buffers *given, size_t width, bool is_signed) {
+    const Rows rows = rows_in(given, 16 * width);
+    if ((size_t)given->values.len != 8 * width * rows.count) return wrong_sizes();
     for (size_t row = 0; row < rows.count; row++) {
         uint64_t id = word_at(rows.ids, row);
         if (id >= rows.groups) return wrong_sizes();
@@ -85,14 +85,14 @@ static Outcome count_rows(const Rows rows) {
 }
 
 PyObject *core_add_integers(PyObject *Py_UNUSED(module), PyObject *args) {
-    Sums sums;
+    Buffers given;
     int width, is_signed;
-    if (!PyArg_ParseTuple(args, "w*y*y*ip", &sums.state, &sums.ids, &sums.values, &width, &is_signed)) return NULL;
+    if (!PyArg_ParseTuple(args, "w*y*y*ip", &given.state, &given.ids, &given.values, &width, &is_signed)) return NULL;
     Outcome outcome = width < 0 || width > 4    ? wrong_sizes()
-                      : width == 0              ? count_rows(rows_of_sums(&sums, 8))
-                      : width == 1 && is_signed ? add_halves(&sums, 1, true)
-                                                : add_halves(&sums, width, is_signed);
-    close_sums(&sums);
+                      : width == 0              ? count_rows(rows_in(&given, 8))
+                      : width == 1 && is_signed ? add_halves(&given, 1, true)
+                                                : add_halves(&given, width, is_signed);
+    close_buffers(&given);
     return none_unless_failed(outcome);
 }
 
@@ -144,7 +144,7 @@ static Outcome add_each(const Rows rows, size_t start, size_t end, Buffer *left_
 #define MAX_LEVEL_SUMS 1024
 #define LANES 4 /* neighbouring rows of one group use different sums, if there is room */
 
-/* Return the e of some rows; it is 1025 if any is not finite. */
+/* Return an e with every |value| < 2^e; 1025 if any is not finite. */
 static int exponent_above(const void *values, size_t start, size_t end) {
     uint64_t most = 0;
 #ifdef __SSE2__ /* the exponent lies in the highest 16 bits */
@@ -178,10 +178,10 @@ static Outcome add_in_levels(const Rows rows, size_t start, size_t end, Buffer *
     return DONE;
 }
 
-static Outcome add_floats(const Sums *sums, Buffer *left_over) {
-    const Rows rows = rows_of_sums(sums, 16);
+static Outcome add_floats(const Buffers *given, Buffer *left_over) {
+    const Rows rows = rows_in(given, 16);
     if (!HAS_EXACT_DOUBLES) return DECLINED;
-    if (sums->values.len != sums->ids.len) return wrong_sizes();
+    if (given->values.len != given->ids.len) return wrong_sizes();
     for (size_t start = 0; start < rows.count; start += BLOCK_ROWS) {
         size_t end = Py_MIN(rows.count, start + BLOCK_ROWS);
         bool has_few_groups = rows.groups <= MAX_LEVEL_SUMS && 16 * rows.groups <= end - start;
@@ -191,11 +191,11 @@ static Outcome add_floats(const Sums *sums, Buffer *left_over) {
 }
 
 PyObject *core_add_floats(PyObject *Py_UNUSED(module), PyObject *args) {
-    Sums sums;
+    Buffers given;
     Buffer left_over = {0};
-    if (!PyArg_ParseTuple(args, "w*y*y*", &sums.state, &sums.ids, &sums.values)) return NULL;
-    Outcome outcome = add_floats(&sums, &left_over);
-    close_sums(&sums);
+    if (!PyArg_ParseTuple(args, "w*y*y*", &given.state, &given.ids, &given.values)) return NULL;
+    Outcome outcome = add_floats(&given, &left_over);
+    close_buffers(&given);
     return finish_buffer(&left_over, outcome);
 }
 
@@ -218,14 +218,14 @@ static inline Outcome keep_extremes(const Rows rows, bool are_floats, bool small
 }
 
 PyObject *core_keep_extremes(PyObject *Py_UNUSED(module), PyObject *args) {
-    Sums sums;
+    Buffers given;
     int are_floats, smallest;
-    if (!PyArg_ParseTuple(args, "w*y*y*pp", &sums.state, &sums.ids, &sums.values, &are_floats, &smallest)) return NULL;
-    const Rows rows = rows_of_sums(&sums, 8);
-    Outcome outcome = sums.values.len != sums.ids.len ? wrong_sizes()
+    if (!PyArg_ParseTuple(args, "w*y*y*pp", &given.state, &given.ids, &given.values, &are_floats, &smallest)) return NULL;
+    const Rows rows = rows_in(&given, 8);
+    Outcome outcome = given.values.len != given.ids.len ? wrong_sizes()
                       : smallest                      ? keep_extremes(rows, are_floats, true)
                                                       : keep_extremes(rows, are_floats, false);
-    close_sums(&sums);
+    close_buffers(&given);
     return outcome == FAILED ? NULL : PyBool_FromLong(outcome == DONE);
 }
 

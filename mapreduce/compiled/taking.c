@@ -4,11 +4,12 @@
 /* -- values of one size ------------------------------------------------------------------------------ */
 
 static inline Outcome take_fixed(Span source, size_t width, const void *positions, size_t count, char *out) {
-    size_t size = source.size / width, fetched = source.size > CACHED_BYTES && count > 2 * AHEAD ? count - 2 * AHEAD : 0;
+    size_t rows = source.size / width;
+    size_t prefetch_end = source.size > CACHED_BYTES && count > 2 * AHEAD ? count - 2 * AHEAD : 0;
     for (size_t i = 0; i < count; i++) {
         uint64_t row = word_at(positions, i);
-        if (row >= size) return DECLINED;
-        if (i < fetched) __builtin_prefetch((void *)((uintptr_t)source.data + width * word_at(positions, i + 2 * AHEAD)));
+        if (row >= rows) return DECLINED;
+        if (i < prefetch_end) __builtin_prefetch((void *)((uintptr_t)source.data + width * word_at(positions, i + 2 * AHEAD)));
         memcpy(out + width * i, source.data + width * row, width);
     }
     return DONE;
@@ -102,8 +103,9 @@ static PyObject *take_alike(const Column *column, size_t size, const void *posit
 }
 
 static PyObject *take(const Column *column, const void *positions, size_t count) {
-    size_t alike = column->count / 16 <= count ? common_size(column) : 0;
-    if (alike) return take_alike(column, alike, positions, count);
+    /* Looking at every offset pays only if a good share of the rows is taken. */
+    size_t value_bytes = column->count / 16 <= count ? common_size(column) : 0;
+    if (value_bytes) return take_alike(column, value_bytes, positions, count);
     uint32_t *starts = PyMem_New(uint32_t, count), size = 0;
     PyObject *offsets = starts != NULL ? PyBytes_FromStringAndSize(NULL, 4 * (count + 1)) : PyErr_NoMemory();
     Outcome outcome = offsets != NULL ? measure(*column, positions, count, PyBytes_AS_STRING(offsets), starts) : FAILED;

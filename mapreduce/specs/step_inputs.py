@@ -34,8 +34,8 @@ MAX_SPREAD_COMBINED_BYTES = 1 << 20
 # An aggregate on columns reads fast, and each of its tasks may shuffle every key. So it has few, large ones.
 AGGREGATE_TASKS = 8
 MAX_AGGREGATE_SPLIT_BYTES = 256 << 20
-# Row groups are large, so one split of Parquet may have twice the rows of another. So many of the last splits
-# are halved, and the workers end at about the same time.
+# Row groups are large, so one split of Parquet may have twice the rows of another. The last splits are
+# halved, so that workers end closer together.
 HALVED_SPLITS = 2
 
 
@@ -203,8 +203,9 @@ def splits_of(job: Job, step: Step, sources: Sequence[Source], split_bytes: int)
         is_combined = step.combiner and size_bytes > MAX_SPREAD_COMBINED_BYTES
         if own.spreads and len(splits) < FEW_SPLITS and not is_combined:
             splits = plan_splits(files, reader, min(split_bytes, size_bytes // SPREAD_TASKS + 1))
-        elif len(splits) > 1 and split_bytes == DEFAULT_SPLIT_BYTES and _has_finer_end(job, step, files):
-            splits[-HALVED_SPLITS:] = [half for split in splits[-HALVED_SPLITS:] for half in _halves(split)]
+        elif split_bytes == DEFAULT_SPLIT_BYTES and _may_halve_last_splits(job, step):
+            last = splits[-HALVED_SPLITS:]
+            splits[-HALVED_SPLITS:] = [half for split in last for half in _halves(split, files)]
     if own.window is None:
         return splits
     own.window.total = len(splits)
@@ -223,16 +224,18 @@ def _for_aggregate(job: Job, step: Step, files: Sequence[Source]) -> int:
     return size_bytes if is_fast and not is_bound and all(map(_is_here, files)) else 0
 
 
-def _has_finer_end(job: Job, step: Step, files: Sequence[Source]) -> bool:
-    """Whether a step reads large Parquet files, and its number of tasks is free: released steps' is not."""
-    if not getattr(step.reader, "is_columnar", False) or not all(map(_is_here, files[-HALVED_SPLITS:])):
-        return False
-    is_free = step.operation is not None and step.mapper is None and not (job.keeps or step.map_only)
-    return isinstance(step.inputs, OwnInputs) or is_free
+def _may_halve_last_splits(job: Job, step: Step) -> bool:
+    """Whether a step reads Parquet, and is a dataset's or cannot notice its splits."""
+    is_ready_made = step.operation is not None and step.mapper is None and not (job.keeps or step.map_only)
+    is_of_dataset = isinstance(step.inputs, OwnInputs)
+    return getattr(step.reader, "is_columnar", False) and (is_of_dataset or is_ready_made)
 
 
-def _halves(split: Split) -> list[Split]:
-    if split.end - split.start <= DEFAULT_SPLIT_BYTES // 2:  # also whole files, whose end is -1
+def _halves(split: Split, files: Sequence[Source]) -> list[Split]:
+    """Halve a split if it is a large piece of a local file. A whole file may be one row group."""
+    is_large = split.end - split.start > DEFAULT_SPLIT_BYTES // 2
+    own = (file for file in reversed(files) if file.path == split.path and file.size_bytes > split.size_bytes)
+    if not (is_large and any(map(_is_here, own))):
         return [split]
     middle = (split.start + split.end) // 2
     bounds = (split.start, middle), (middle, split.end)

@@ -154,7 +154,7 @@ class AggregateColumns(Reduction):
 
     def reduce(self, chunks: Iterator[Sorted]) -> Iterator[pa.Table]:
         table = None
-        for table, is_first in _whole_keys(chunks):
+        for table, is_first in _whole_groups_uncopied(chunks):
             yield self._results(table, is_first)
         if table is None:
             nothing = self._unhashed(_nulls(self._operation.needed, 0), lambda *_: None)
@@ -182,7 +182,7 @@ class AggregateColumns(Reduction):
         return table_of(columns)
 
 
-def _whole_keys(chunks: Iterator[Sorted]) -> Iterator[tuple[pa.Table, Numbers]]:
+def _whole_groups_uncopied(chunks: Iterator[Sorted]) -> Iterator[tuple[pa.Table, Numbers]]:
     """Like `whole_groups`, but without a copy: no user code sees where these rows are cut."""
     rest: list[tuple[pa.Table, Numbers]] = []  # the last key, which may continue
     for chunk in chunks:

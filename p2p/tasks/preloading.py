@@ -17,10 +17,10 @@ and submodules that a job has imported and that its code names (`p2p.tasks.job_i
 * A job that computes the names of its imports adds nothing to a template of libraries.
 
 When a list has grown by a few modules of packages that are known to be harmless, the template imports them
-as soon as none of its children is in use. Otherwise, or once a template has died, a successor starts between
-jobs, and replaces it once ready; that takes as long as all its imports. If the successor fails, that list
-stops growing until it expires. No task fails because of a template: without one, a child is a new
-interpreter.
+as soon as no task runs and none of its children is in use. Otherwise, or once that has ended a template, a
+successor starts between jobs, and replaces it once ready; that takes as long as all its imports. If the
+successor fails, that list stops growing until it expires. No task fails because of a template: without one, a
+child is a new interpreter.
 
 This module starts processes.
 """
@@ -51,7 +51,7 @@ MAX_NAME_CHARS = 256
 SPARE_DELAY_S = 0.1
 # A successor waits until no task has run for so long: its imports would slow a job down.
 IDLE_S = 0.5
-# A template imports so many itself. A job that arrives meanwhile waits for it, up to `FORK_LIMIT_S`.
+# The most that a template imports itself. If a job arrives meanwhile, the peer waits up to `FORK_LIMIT_S`.
 MAX_EXTENSION_MODULES = 64
 
 _BASE: frozenset[str] = frozenset()
@@ -77,7 +77,7 @@ class _Line:
     successor: Template | None = None
     is_due: bool = False
     has_failed: bool = False
-    has_died: bool = False
+    can_extend: bool = True
     packages: str = ""
 
 
@@ -109,6 +109,7 @@ class Preloading:
 
     def fork(self, opened: OpenedJob, now: float) -> Child | None:
         """Return a new child for a job, or None if no template is ready."""
+        self.busy_at = now  # so no template begins to import while this job needs it
         self.warm(now)
         self.tick(now)
         ready = {libraries: line.current for libraries, line in self._lines.items() if line.current}
@@ -164,7 +165,9 @@ class Preloading:
             if is_spent and now - line.used_at >= KEEP_S:
                 self._drop(libraries)
             else:
-                self._update(line, now)
+                self._poll(line)
+                if line.is_due and line.successor is None and not line.has_failed:
+                    line.is_due = not self._catch_up(line, now)
         if now >= self.spares_at:
             self.spares_at = inf
             for line in self._lines.values():
@@ -181,13 +184,15 @@ class Preloading:
         while self._retired:
             self._retired.pop().close()
 
-    def _update(self, line: _Line, now: float) -> None:
+    def _poll(self, line: _Line) -> None:
+        """Retire a template that has died or whose successor is ready, and a successor that has failed."""
         if line.current is not None:
             line.current.poll()
         if line.current is not None and line.current.is_dead:
             self._retired.append(line.current)
             line.modules = dict.fromkeys(line.current.modules)
-            line.current, line.is_due, line.has_failed, line.has_died = None, True, False, True
+            line.can_extend &= not line.current.is_extending
+            line.current, line.is_due, line.has_failed = None, True, False
         if (successor := line.successor) is not None:
             successor.poll()
             if successor.is_ready:
@@ -196,8 +201,6 @@ class Preloading:
             elif successor.is_dead:
                 self._retired.append(successor)
                 line.successor, line.has_failed = None, True
-        if line.is_due and line.successor is None and not line.has_failed:
-            line.is_due = not self._catch_up(line, now)
 
     def _catch_up(self, line: _Line, now: float) -> bool:
         """Get a template with all modules of a list under way; return False if that has to wait."""
@@ -205,8 +208,8 @@ class Preloading:
             known = set(line.current.modules)
             if not (missing := [name for name in line.modules if name not in known]):
                 return True
-            if not line.has_died and _is_small_extension(missing, known):
-                return line.current.extend(missing)
+            if line.can_extend and _is_small_extension(missing, known):
+                return self.busy_at < now and line.current.extend(missing)
             if now - self.busy_at < IDLE_S:
                 return False
         with suppress(OSError):  # the next job tries again

@@ -47,6 +47,7 @@ def test_it_compares_hashes_and_prints_like_a_dataclass(options):
 def test_it_can_be_replaced_and_pickled():
     copy = pickle.loads(pickle.dumps(replace(Point(x=1), note="kept")))
     assert (copy, copy.note) == (Point(x=1), "kept")
+    assert copy.__getstate__() == [1, "kept"]  # as of a frozen dataclass with slots
 
 
 def test_methods_of_its_own_stay():

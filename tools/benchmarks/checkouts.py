@@ -43,9 +43,9 @@ from pathlib import Path
 from tools.benchmarks.questions import Question
 from tools.benchmarks.sides import Embedded, OurSwarm
 
-job, options, more, inputs, out, swarm = json.loads(sys.argv[1])
+job, options, newer_fields, inputs, out, swarm = json.loads(sys.argv[1])
 side = OurSwarm(swarm[0], swarm[1], Path(swarm[2])) if swarm else Embedded()
-question = Question(title="", kind="", asked="", job=job, options=tuple(options), **more)
+question = Question(title="", kind="", asked="", job=job, options=tuple(options), **newer_fields)
 run = side.answer(question, list(map(Path, inputs)), Path(out))
 Path(out, "_run.json").write_text(json.dumps(dataclasses.asdict(run)))
 """
@@ -132,8 +132,8 @@ class InCheckout:
         side, root = self.side, self.checkout.root
         swarm = (side.peers, side.replicas, side.directory) if isinstance(side, OurSwarm) else None
         job = REPOSITORY / question.job if "/" in question.job else question.job
-        more = {"on_columns": True} if question.on_columns else {}  # release 0.1.0 has no columns
-        asked = json.dumps([job, question.options, more, list(inputs), out, swarm], default=str)
+        newer_fields = {"on_columns": True} if question.on_columns else {}  # release 0.1.0 has no columns
+        asked = json.dumps([job, question.options, newer_fields, list(inputs), out, swarm], default=str)
         command = [self.checkout.python, "-c", _ANSWER, asked]
         measure(command, environment={"PYTHONPATH": str(root)}, directory=root, is_watched=False)
         return Run(**json.loads((out / "_run.json").read_text()))

@@ -89,6 +89,7 @@ class Template:
         self._spare: Child | None = None
         self._is_forking = True
         self._importing: tuple[str, ...] = ()
+        self._is_late = False
         if started is None:
             started = Started(as_template=True)
         else:
@@ -104,6 +105,11 @@ class Template:
         """Whether a child that was taken from it still lives."""
         spare = self._spare and self._spare.process
         return any(fork.returncode is None and fork is not spare for fork in self._forks.values())
+
+    @property
+    def is_extending(self) -> bool:
+        """Whether it has not yet finished the imports of `extend`."""
+        return bool(self._importing)
 
     def extend(self, modules: Sequence[str]) -> bool:
         """Have it import more modules; return False if it is busy. They join `modules` when that is done.
@@ -125,7 +131,8 @@ class Template:
         self.poll()
         is_in_demand = self._spare is None
         self.ask_for_spare()
-        self._wait(lambda: not self._is_forking, FORK_LIMIT_S)
+        self._wait(lambda: not self._is_forking, 0 if self._is_late else FORK_LIMIT_S)
+        self._is_late = self.is_extending  # slow imports cost the peer only one wait
         child = self._take_spare()
         if child is not None and is_in_demand:
             self.ask_for_spare()
@@ -202,7 +209,7 @@ class Template:
         channel, output = socket.socket(fileno=descriptors[0]), ChildOutput(descriptors[1])
         self._spare = _ForkedChild(process=fork, channel=channel, output=output, template=self)
         self.modules, self._importing = self.modules + self._importing, ()
-        self.is_ready, self._is_forking = True, False
+        self.is_ready, self._is_forking, self._is_late = True, False, False
 
     def _fork_failed(self) -> None:
         self._is_forking = False  # the next `take` asks again

@@ -78,7 +78,7 @@ def serve(control_fd: int, *, rehearses: bool) -> int:
 
 
 def _preload(control: socket.socket, rehearsals: int) -> list[Callable[[], object]]:
-    """Import the modules that the peer names, or exit if they cannot be shared. Returns like `_import`."""
+    """Import the modules that the peer names, or exit if they cannot be shared. Return their seeders."""
     names = _bytes(control).decode().split()
     descriptors = os.listdir("/proc/self/fd")
     signal.alarm(IMPORT_LIMIT_S)

@@ -78,3 +78,10 @@ def test_the_last_two_splits_of_parquet_are_halved_if_they_are_large(
     splits = splits_of(job, job.steps[job.last_step], files(tmp_path, 1, size_mib * MIB), DEFAULT_SPLIT_BYTES)
     assert [(split.end - split.start) / MIB for split in splits] == expected_mib
     assert all(one.end == following.start for one, following in pairwise(splits))
+
+
+def test_whole_parquet_files_and_those_on_the_ring_are_not_halved(tmp_path: Path) -> None:
+    job = steps.sum("n", "key", reader=Parquet())
+    assert tasks(job, files(tmp_path, 2, 30 * MIB)) == 2
+    (head,) = files(tmp_path, 1, 100)
+    assert tasks(job, [replace(head, size_bytes=128 * MIB)]) == 4

@@ -97,7 +97,7 @@ class RealRunner:
         self.runner.pump()
         lines = self.runner._preloading._lines.values()
         self.until(
-            lambda: not any(line.successor or (line.current and line.current._importing) for line in lines)
+            lambda: not any(line.successor or (line.current and line.current.is_extending) for line in lines)
         )
 
     def until(self, is_reached: Callable[[], bool], events: list[RunnerEvent] | None = None) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from mapreduce.tasks.starting.forking import FORK_LIMIT_S
 from p2p.tasks import preloading
 from tests.p2p.tasks.real_runner import RealRunner, real_runner
 
@@ -124,7 +125,6 @@ def test_many_more_modules_get_a_new_template_once_the_peer_is_idle(
     monkeypatch.setattr(preloading, "MAX_EXTENSION_MODULES", 0)
     monkeypatch.setattr(preloading, "IDLE_S", math.inf)
     peer.settle()
-    peer.runner._preloading.busy_at = 0.0
     first = run_to_end(peer, job_importing("colorsys"))
     assert run_to_end(peer, job_importing("colorsys")) == first
     monkeypatch.setattr(preloading, "IDLE_S", 0.0)
@@ -155,3 +155,17 @@ def test_a_template_imports_nothing_while_one_of_its_children_is_in_use(peer: Re
     assert not line.current.extend(["colorsys"])
     peer.runner.drop_job(job)
     assert line.current.extend(["colorsys"])
+
+
+def test_a_peer_waits_only_once_for_a_template_whose_imports_hang(
+    peer: RealRunner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (peer.input.parent / "site/library.py").write_text("import threading\nthreading.Event().wait()")
+    peer.settle()
+    (line,) = peer.runner._preloading._lines.values()
+    waits: list[float] = []
+    monkeypatch.setattr(line.current, "_wait", lambda _, limit_s: waits.append(limit_s))
+    assert line.current.extend(["library"])
+    assert [line.current.take() for _ in range(3)] == [None] * 3
+    assert waits == [FORK_LIMIT_S, 0, 0]
+    assert peer.run(peer.open("def look(): return 1")) == "1"

@@ -36,7 +36,7 @@ PHASES = {
     "group, join": ("/steps/",),
     "shuffle: partition": ("shuffle.py:divide_by",),
     "shuffle: blocks": ("columns/blocks.py", "shuffle.py:TableOutput", "shuffle.py:rounds", "/run_format.py"),
-    "shuffle: sort": ("shuffle.py:Sorter", ":Sorted.rows", ":whole_groups", "._in_key_order"),
+    "shuffle: sort": ("shuffle.py:Sorter", ":Sorted.rows", "whole_groups", "._in_key_order"),
     "write": ("columns/encoding.py", "/outputs/", "._write"),
     "other": (),
 }

@@ -40,6 +40,7 @@ HERE = Path(__file__).parent
 RIVALS = ("duckdb", "polars")
 OURS = ("embedded", "peers")
 SCALING_BYTES = 1 << 30
+# Peers are idle if they use less than this share of a core between two looks. After the last, all go on.
 IDLE_LOOKS, IDLE_LOOK_S, IDLE_SHARE = 20, 0.5, 0.2
 
 Usages = dict[str, list[Usage]]
