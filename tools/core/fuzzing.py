@@ -229,6 +229,8 @@ def check_memory(seed: int) -> None:
                         call()
                     finally:
                         hooks.remove_mem_hooks()
+        # The cache of attributes keeps names that were made at run time, such as those of `reprlib`.
+        (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()
         gc.collect()
         counts.append(sys.getallocatedblocks())
     # The list of counts itself grows by one block a round.
