@@ -232,7 +232,7 @@ def _bitmap(valid: Numbers | None) -> pa.Buffer | None:
 
 
 def taken_values(values: Numbers, positions: Numbers) -> Numbers:
-    """Return `values.take(positions)` of a flat array. The core is twice as fast, as it fetches ahead."""
+    """Return `values.take(positions)` of a flat array. The core is faster, and fetches ahead."""
     if compiled.core and positions.dtype == np.int64:
         found = np.empty(len(positions), values.dtype)
         source, rows = np.ascontiguousarray(values), np.ascontiguousarray(positions)
