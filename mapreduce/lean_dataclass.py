@@ -1,8 +1,8 @@
 """A cheaper `dataclass` for the engine's own classes that every command or child imports.
 
 `dataclasses` compiles up to six methods for each class, which together take a tenth of a small job's time.
-Here it compiles only `__init__`, and all classes share the other methods. Only the type checker enforces
-`frozen`, so the classes of the public interface are ordinary dataclasses.
+Here it compiles only `__init__` and `__hash__`, and all classes share the others. Only the type checker
+enforces `frozen`, so the classes of the public interface are ordinary dataclasses.
 """
 
 from __future__ import annotations
@@ -24,10 +24,12 @@ def lean_dataclass(
     """These arguments mean what they do for `dataclasses.dataclass`. The class needs at least one field."""
 
     def decorate(given: type[T]) -> type[T]:
-        cls: Any = dataclass(eq=False, repr=False, slots=slots, kw_only=kw_only)(given)
+        has_hash = eq and frozen
+        cls: Any = dataclass(eq=False, repr=False, unsafe_hash=has_hash, slots=slots, kw_only=kw_only)(given)
         methods: dict[str, Any] = {"__repr__": _repr}
         if eq:
-            methods |= _comparisons([one.name for one in fields(cls) if one.compare], frozen)
+            # A class that has got a hash keeps it; any other loses that of `object`.
+            methods |= {"__eq__": _equality(cls), "__hash__": None}
         if frozen and slots:  # pickled as a dataclass is, for a child of another release than its peer
             methods |= {"__getstate__": _values, "__setstate__": _set_values}
         for name in methods.keys() - vars(cls).keys():
@@ -37,16 +39,13 @@ def lean_dataclass(
     return decorate
 
 
-def _comparisons(names: list[str], is_hashable: bool) -> dict[str, Any]:
-    values = attrgetter(*names)
+def _equality(cls: Any) -> Callable[[Any, Any], Any]:
+    values = attrgetter(*[one.name for one in fields(cls) if one.compare])
 
     def equals(self: Any, other: Any) -> Any:
         return values(self) == values(other) if type(other) is type(self) else NotImplemented
 
-    def __hash__(self: Any) -> int:  # noqa: N807  # it becomes that method
-        return hash(values(self))
-
-    return {"__eq__": equals, "__hash__": __hash__ if is_hashable else None}
+    return equals
 
 
 def _values(self: Any) -> list[Any]:

@@ -213,11 +213,6 @@ def impurities(source: str) -> Iterator[str]:
             yield f"line {found.line}: imports {found.module}"
     # A hash that nobody looks at only asks whether there is one.
     dropped = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
-    # What `__hash__` returns only serves dicts and sets, as with a dataclass.
-    methods = (
-        node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef) and node.name == "__hash__"
-    )
-    dropped |= {last.value for one in methods if isinstance(last := one.body[-1], ast.Return) and last.value}
     for node in ast.walk(tree):
         match node:
             case ast.Call(func=ast.Name(id="hash")) if node in dropped:
