@@ -10,6 +10,7 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from math import inf
 from typing import Any, TypeVar
 
 import msgspec
@@ -37,6 +38,14 @@ LEFT_OUT = "(more was printed than is kept: lines are left out here)"
 AnswerT = TypeVar("AnswerT")
 LogCursor = dict[tuple[str, int], int]
 """How far a log was read: the last serial, by peer and session."""
+
+
+def _patience_s(offer: t.TracePiece) -> float:
+    return 0.0 if offer.is_current else LEADER_WAIT_S if offer.sizes else inf
+
+
+def _is_whole(trace: JobTrace) -> bool:
+    return trace.is_complete and len(trace.leaders) > trace.summary.leader_changes
 
 
 class TraceClient(JobClient):
@@ -90,12 +99,19 @@ class TraceClient(JobClient):
         self._copies.move_to_end(job)
         if len(self._copies) > MAX_COPIES:
             self._copies.popitem(last=False)
-        if not copy.has_ended:
-            self._fetch(copy)
+        if copy.has_ended:
+            return build_trace(copy.parts, None if view is None else head_of(view))
+        self._fetch(copy)
         if view is None and not copy.has_ended:
             view = self.view(job)
             self._fetch(copy)  # the journal must not be older than the view
-        return build_trace(copy.parts, None if view is None else head_of(view))
+        head = None if view is None else head_of(view)
+        trace = build_trace(copy.parts, head)
+        if copy.has_ended and self.silent and not _is_whole(trace):
+            # A peer may know of the end without having the journals, and answer first.
+            self._fetch(copy, patience_s=None)
+            trace = build_trace(copy.parts, head)
+        return trace
 
     def history(self, prefix: str = "") -> list[JobSummary]:
         """Return the finished jobs whose ids begin so, newest first."""
@@ -146,10 +162,9 @@ class TraceClient(JobClient):
                     yield member.id, row
                 page = self._ask_more(member, question(member), t.OutputIs) if page.has_more else None
 
-    def _fetch(self, copy: TraceCopy) -> None:
-        def patience_s(offer: t.TracePiece) -> float:
-            return 0.0 if offer.is_current else LEADER_WAIT_S if offer.sizes else self._timeout_s
-
+    def _fetch(
+        self, copy: TraceCopy, patience_s: Callable[[t.TracePiece], float] | None = _patience_s
+    ) -> None:
         question = t.AskTrace(number=0, job=copy.job, wants_data=False)
         for member, offer in self._ask_all(lambda _: question, t.TracePiece, patience_s):
             while copy.lacks(offer.sizes):

@@ -53,7 +53,7 @@ class TracePiece(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         number: of a client's question.
-        is_current: the sender leads the job, or has its whole trace.
+        is_current: the sender leads the job, or knows of its end; then it has most likely the whole trace.
         is_answer: to a peer's question or piece.
     """
 

@@ -205,8 +205,9 @@ class TraceKeeper(JobPart):
             self._tell_group(copy.offer())
 
     def end_job(self, job: str) -> None:
-        """Store its trace, if this peer has voted for its end."""
-        if job in self._open or job not in self._history.files:
+        """Store its trace, if this peer knows of its end and has journals, or a group to get them from."""
+        has_group = self._registers.job_group(job) is not None  # a mere holder of the result has none
+        if job in self._open or (has_group and job not in self._history.files):
             record = self._finals.get(job) or self._finals.as_told(job)
             if record is not None:
                 self._finish(job, record)

@@ -13,6 +13,8 @@ from p2p.messages.traces import AskHistory, AskTrace
 from p2p.traces import copies
 from p2p.traces.copies import TraceCopy
 from tests.mapreduce.traces.test_archive import parts_of
+from tests.p2p.jobs.test_result_keeper import JOB as ENDED_JOB
+from tests.p2p.jobs.test_result_keeper import Ended
 from tests.p2p.memory_swarm import WALL_S, Asker, MemorySwarm
 
 JOB = "a" * 32
@@ -54,3 +56,16 @@ def test_a_long_history_is_listed_in_pages(tmp_path: Path) -> None:
         first = Asker(swarm).ask(node, AskHistory(number=1))
         rest = Asker(swarm).ask(node, AskHistory(number=2, cursor=first.cursor))
     assert (len({*first.jobs, *rest.jobs}), rest.cursor) == (150, "")
+
+
+def test_a_holder_of_a_result_outside_the_jobs_group_keeps_no_trace_that_lacks_the_journals(
+    tmp_path: Path,
+) -> None:
+    with closing(Ended(tmp_path)) as swarm:
+        stored = {}
+        for name in "ad":  # only the first is of the group
+            parts = swarm.nodes[name].engine.parts
+            parts.finals.records.keep(swarm.record())
+            parts.traces.end_job(ENDED_JOB)
+            stored[name] = Asker(swarm).ask(swarm.nodes[name], AskTrace(number=1, job=ENDED_JOB)).is_current
+    assert stored == {"a": True, "d": False}
