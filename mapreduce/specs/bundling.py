@@ -246,7 +246,10 @@ def _imported(source: bytes) -> list[str]:
     except (SyntaxError, ValueError):  # a template, a module for another Python: it travels as it is
         return []
     names = []
-    for node in ast.walk(tree):
+    statements: list[ast.AST] = [tree]
+    for node in statements:  # grows; expressions are most of the tree, and hold no import
+        for block in ("body", "handlers", "orelse", "finalbody", "cases"):
+            statements += getattr(node, block, ())
         if isinstance(node, ast.Import):
             names += [alias.name.partition(".")[0] for alias in node.names]
         elif isinstance(node, ast.ImportFrom) and node.level == 0 and node.module:

@@ -235,6 +235,10 @@ class Executor:
         """Return a descriptor that is readable when `wait` has something to give at once."""
         return self._selector.fileno()
 
+    def has_news(self) -> bool:
+        """Return whether `fileno` is readable."""
+        return bool(self._selector.select(0))
+
     def until_deadline(self, timeout_s: float) -> float:
         """Return how long a wait may last, no longer than `timeout_s`, for no task to overrun its time."""
         return self._until_deadline(timeout_s)

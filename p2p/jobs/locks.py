@@ -65,7 +65,8 @@ from p2p.jobs.groups import next_members, tell_leavers
 from p2p.jobs.leading import JobLeading
 from p2p.messages.keys import LOCK_KEY
 from p2p.messages.leader_worker import pack_record
-from p2p.tasks import runner as t
+from p2p.tasks import events as t
+from p2p.tasks.runner import TaskRunner
 
 __all__ = ["JobLocks"]
 
@@ -110,7 +111,7 @@ class JobLocks(JobPart):
         context: Context,
         table: JobTable,
         registers: JobRegisters,
-        runner: t.TaskRunner,
+        runner: TaskRunner,
         leading: JobLeading,
         config: JobsConfig,
     ) -> None:

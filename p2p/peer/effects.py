@@ -35,7 +35,7 @@ from p2p.jobs.result_keeper import ResultKeeper
 from p2p.jobs.vetting import JobVetting
 from p2p.storage.segments import SPEC_STAGE, Covers
 from p2p.storage.store import Store
-from p2p.tasks import runner as t
+from p2p.tasks.runner import TaskRunner
 from p2p.transfers import bulk as b
 from p2p.transfers.outgoing import Transfers
 
@@ -50,7 +50,7 @@ class EffectPerformer:
     table: JobTable
     queue: EffectQueue
     store: Store
-    runner: t.TaskRunner
+    runner: TaskRunner
     transfers: Transfers
     worker: Worker
     leading: JobLeading

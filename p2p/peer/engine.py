@@ -50,7 +50,7 @@ from p2p.messages.results import AskKept, KeepRecord, TimeIsOver
 from p2p.messages.ring import ClockIs
 from p2p.peer.handover import Handover
 from p2p.peer.parts import EngineParts
-from p2p.tasks import runner as t
+from p2p.tasks import events as t
 from p2p.traces.keeper import TraceKeeper
 from p2p.transfers.inbound import Answer, NotReadable, Received, Stored
 from p2p.transport.addresses import host_of

@@ -76,6 +76,8 @@ class _Line:
     current: Template | None = None
     successor: Template | None = None
     is_due: bool = False
+    was_behind: bool = False  # when the last job took a child
+    extends_at: float = -inf
     has_failed: bool = False
     can_extend: bool = True
     packages: str = ""
@@ -124,7 +126,8 @@ class Preloading:
         if not ready:
             return None
         libraries = max(ready, key=lambda one: (len(one), len(ready[one].modules)))
-        self._lines[libraries].used_at = now
+        line = self._lines[libraries]
+        line.used_at, line.was_behind = now, line.is_due
         child = ready[libraries].take()
         self.spares_at = now + SPARE_DELAY_S
         if child is not None:
@@ -153,9 +156,12 @@ class Preloading:
         while len(by_age) + bool(libraries) > MAX_LIBRARY_SETS:
             self._drop(by_age.pop(0))
 
-    def job_ended(self) -> None:
+    def job_ended(self, now: float) -> None:
         """Update the templates, once for all reports of a job."""
+        self.spares_at = min(self.spares_at, now + SPARE_DELAY_S)
         for line in self._lines.values():
+            # The job's client fetches its result first, unless jobs follow each other without a pause.
+            line.extends_at = now if line.was_behind else now + SPARE_DELAY_S
             line.is_due = True
 
     def tick(self, now: float) -> None:
@@ -209,7 +215,7 @@ class Preloading:
             if not (missing := [name for name in line.modules if name not in known]):
                 return True
             if line.can_extend and _is_small_extension(missing, known):
-                return self.busy_at < now and line.current.extend(missing)
+                return now > self.busy_at and now >= line.extends_at and line.current.extend(missing)
             if now - self.busy_at < IDLE_S:
                 return False
         with suppress(OSError):  # the next job tries again

@@ -39,12 +39,10 @@ from dataclasses import dataclass, replace
 from math import inf
 from typing import Any
 
-from msgspec import Struct
-
 from mapreduce.errors import EnvironmentFailed, describe_os_error
 from mapreduce.inputs.pieces import BlockDamaged, BlockNotHere
 from mapreduce.needs import CPU
-from mapreduce.protocol.effects import RunTask, TaskOutput
+from mapreduce.protocol.effects import RunTask
 from mapreduce.protocol.failures import INPUT_GONE
 from mapreduce.protocol.left_out import bounded
 from mapreduce.protocol.messages import HeldGroup
@@ -72,25 +70,16 @@ from membership.view import Member, NodeId
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.segments import Source
 from p2p.storage.store import Store
-from p2p.tasks.child_reports import Sampled, fault_in, sampled, with_known_kind
+from p2p.tasks.child_reports import fault_in, sampled, with_known_kind
 from p2p.tasks.damage_checks import CHECK_PAUSE_S, DamageChecks
+from p2p.tasks.events import Checked, InputLacks, LockAsked, RunnerEvent, Status, TaskFailed, TaskFinished
 from p2p.tasks.job_logs import JobLogs
 from p2p.tasks.orders import CannotBegin, TaskOrders, position
 from p2p.tasks.outputs import TaskOutputs
 from p2p.tasks.preloading import SPARE_DELAY_S, Preloading
 from p2p.tasks.side_inputs import POLL_S, SideInputs
 
-__all__ = [
-    "Checked",
-    "InputLacks",
-    "LockAsked",
-    "RunnerEvent",
-    "Sampled",
-    "Status",
-    "TaskFailed",
-    "TaskFinished",
-    "TaskRunner",
-]
+__all__ = ["TaskRunner"]
 
 CHECK_TIMEOUT_S = 60.0
 # Checks that wait for a child; who asked for the oldest has given up by the time that there are more.
@@ -100,57 +89,8 @@ KEEP_IDLE_S = 5.0
 MAX_CHECKS = 256
 # Letting a short attempt finish is cheaper than replacing its child. Checked at each `pump`.
 CANCELLED_GRACE_S = 0.2
-
-
-class TaskFinished(Struct, frozen=True):
-    """An attempt succeeded."""
-
-    job: str
-    attempt: int
-    output: TaskOutput
-
-
-class TaskFailed(Struct, frozen=True):
-    """An attempt failed; `missing` are map tasks whose outputs were not here."""
-
-    job: str
-    attempt: int
-    failure: Failure
-    missing: tuple[int, ...] = ()
-
-
-class Status(Struct, frozen=True):
-    """What user code says it does."""
-
-    job: str
-    text: str
-
-
-class InputLacks(Struct, frozen=True):
-    """A task reads a file of the ring, and the block of this byte is not here; -1: it read a damaged one."""
-
-    task: RunTask
-    offset: int
-
-
-class Checked(Struct, frozen=True):
-    """The end of a `check`; None: the job can run here."""
-
-    job: str
-    error: TaskError | None
-
-
-class LockAsked(Struct, frozen=True):
-    """A task wants a named lock, or (`is_wanted` is False) lets go of what it asked for by this ticket."""
-
-    job: str
-    attempt: int
-    ticket: int
-    name: str
-    is_wanted: bool
-
-
-RunnerEvent = TaskFinished | TaskFailed | InputLacks | Status | Sampled | Checked | LockAsked
+# Most turns of a peer's loop do not concern its children. Without news or orders, `pump` looks this seldom.
+QUIET_S = 0.1
 
 
 @dataclass(slots=True)
@@ -204,6 +144,7 @@ class TaskRunner:
         self.side_inputs = SideInputs(files, store)
         self._preloading = Preloading(memory_bytes)
         self._usable_cores = usable_cores()
+        self._quiet_until = -inf
 
     def fileno(self) -> int:
         """Return the descriptor to watch."""
@@ -236,6 +177,7 @@ class TaskRunner:
         Raises:
             OSError: the job's directory cannot be made.
         """
+        self._quiet_until = -inf
         order = self._orders.check_order(job, inputs)
         load = Load(opened.code, task_timeout_s=CHECK_TIMEOUT_S + more_s)
         self._unchecked.append(_Run(job, order, load, None))
@@ -247,6 +189,7 @@ class TaskRunner:
         Args:
             more_blocks: of a file of the ring, besides those in which the split lies and their neighbours.
         """
+        self._quiet_until = -inf
         try:
             if self.side_inputs.holds(effect, more_blocks):
                 return
@@ -272,6 +215,7 @@ class TaskRunner:
 
     def cancel(self, job: str, attempt: int) -> None:
         """End an attempt, whatever it does, and remove what it wrote; nothing is told of it."""
+        self._quiet_until = -inf
         for waiting in (self._waiting, self._needy):
             for run in [one for one in waiting if one.job == job and one.order.attempt == attempt]:
                 waiting.remove(run)
@@ -308,6 +252,9 @@ class TaskRunner:
 
     def pump(self) -> list[RunnerEvent]:
         """Take what is new, give out what waits."""
+        now = time.monotonic()
+        if now < self._quiet_until and not self._events and not self._executor.has_news():
+            return []
         for child, event in self._executor.wait(0.0):
             self._take(child, event)
         for (effect, more_blocks), problem in self.side_inputs.finished():
@@ -319,6 +266,7 @@ class TaskRunner:
         self._hand_out()
         self._check_on()
         events, self._events = self._events, []
+        self._quiet_until = now + self.until_deadline(QUIET_S)
         return events
 
     def until_deadline(self, most_s: float) -> float:
@@ -357,6 +305,7 @@ class TaskRunner:
 
     def drop_job(self, job: str) -> None:
         """End what runs of a job and drop all its files but the log."""
+        self._quiet_until = -inf
         for waiting in (self._waiting, self._needy, self._unchecked):
             for run in [one for one in waiting if one.job == job]:
                 waiting.remove(run)
@@ -367,7 +316,7 @@ class TaskRunner:
             self._executor.dismiss(child)
             with suppress(OSError):  # the next job will try again, and report it
                 self.warm()
-        self._preloading.job_ended()
+        self._preloading.job_ended(time.monotonic())
         for held in self._under_way.values():
             held.is_cancelled = held.is_cancelled or held.job == job
         self._checks.drop(job)

@@ -208,6 +208,7 @@ class Bulk:
         self.inbound = Inbound(store, refuse, short_circuits=is_beside is not None, count=self._count)
         self._number = 0
         self._preparing: deque[_Preparing] = deque()
+        self._awaits_disk = False  # all that is being prepared does, as last seen
         self._step_at = -inf
         self._step_left = 0
         self._transfers: dict[int, _Transfer] = {}
@@ -291,6 +292,7 @@ class Bulk:
                 damaged = _writer_of(one.sources) if isinstance(error, DamagedSegment) else 0
                 reason = f"it cannot be read here: {error}"
                 events.append(SendFailed(tag=one.tag, reason=reason, damaged_attempt=damaged))
+        self._awaits_disk = idle == len(self._preparing)
         return events
 
     def copy(self, now: float) -> list[tuple[NodeId, Answer]]:
@@ -299,6 +301,7 @@ class Bulk:
         Returns:
             The replies to the senders.
         """
+        self._awaits_disk = False  # a finished sync may be what has woken the loop
         # A separate budget, so that inbound and outbound transfers cannot starve each other.
         return [*self.inbound.copy(STEP_BYTES, now), *self.inbound.synced()]
 
@@ -507,9 +510,9 @@ class Bulk:
 
     def next_deadline(self, now: float) -> float:
         """When to be ticked again."""
-        if self._preparing or self.inbound.is_copying:
+        if (self._preparing and not self._awaits_disk) or self.inbound.is_copying:
             return now + STEP_PAUSE_S
-        if self._store.is_syncing:
+        if self._preparing or self._store.is_syncing:
             return now + SYNC_PAUSE_S
         if not self._transfers:
             return self.inbound.next_deadline(now)

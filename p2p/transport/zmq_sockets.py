@@ -1,9 +1,10 @@
-"""Options, limits and monitor events of ZeroMQ sockets; `p2p.transport.zmq_transport` gives the reasons."""
+"""Options, limits, messages and monitors of ZeroMQ sockets; `p2p.transport.zmq_transport` gives reasons."""
 
 from __future__ import annotations
 
 import struct
 from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import zmq
@@ -46,6 +47,7 @@ DOOR_EVENTS = {
     int(zmq.EVENT_DISCONNECTED): DoorEvent.ENDED,
 }
 LINK_EVENTS = ALL_FAILURES | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CLOSED
+_DONTWAIT, _MORE = int(zmq.DONTWAIT), int(zmq.DONTWAIT | zmq.SNDMORE)  # enums are slow
 _EVENT = struct.Struct("=HI")
 
 
@@ -84,6 +86,44 @@ def harden(socket: zmq.Socket[bytes], *, is_bulk: bool) -> None:
     ):
         socket.setsockopt(option, value)
     socket.setsockopt(zmq.ZAP_DOMAIN, ZAP_DOMAIN)
+
+
+def make_client(
+    socket: zmq.Socket[bytes], server_key: str, pair: KeyPair, address: str, *, bulk: bool = False
+) -> None:
+    """Set the options of a socket that is to connect to a peer."""
+    assert pair.secret is not None
+    harden(socket, is_bulk=bulk)
+    socket.setsockopt(zmq.CURVE_SERVERKEY, server_key.encode())
+    socket.setsockopt(zmq.CURVE_PUBLICKEY, pair.public.encode())
+    socket.setsockopt(zmq.CURVE_SECRETKEY, pair.secret.encode())
+    socket.setsockopt(zmq.IMMEDIATE, 1)
+    socket.setsockopt(zmq.CONNECT_TIMEOUT, int(HANDSHAKE_LIMIT_S * 1000))
+    socket.setsockopt(zmq.RECONNECT_IVL, 100)
+    socket.setsockopt(zmq.RECONNECT_IVL_MAX, 2_000)
+    socket.setsockopt(zmq.IPV6, 1 if address.startswith("[") else 0)
+
+
+def next_message(socket: zmq.Socket[bytes]) -> list[zmq.Frame]:
+    """Return the parts of a message that has come; [] if there is none.
+
+    Unlike `recv_multipart`, this asks for no socket option, which takes longer than receiving a small frame.
+    """
+    try:
+        parts = [socket.recv(_DONTWAIT, copy=False)]
+    except zmq.Again:
+        return []
+    while parts[-1].more:
+        parts.append(socket.recv(_DONTWAIT, copy=False))
+    return parts
+
+
+def send_at_once(socket: zmq.Socket[bytes], parts: Sequence[bytes | memoryview]) -> None:
+    """Send a message; raises `zmq.ZMQError` if the socket does not take it now. Large ones are not copied."""
+    copy = sum(map(len, parts)) < 65_536
+    for part in parts[:-1]:
+        socket.send(part, _MORE, copy)
+    socket.send(parts[-1], _DONTWAIT, copy)
 
 
 def monitor_events(monitor: zmq.Socket[bytes]) -> list[tuple[int, int]]:

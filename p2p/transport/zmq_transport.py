@@ -81,14 +81,16 @@ from p2p.transport.zmq_sockets import (
     BULK_STUCK_LIMIT_S,
     DOOR_EVENTS,
     DRAIN_LIMIT,
-    HANDSHAKE_LIMIT_S,
     LINK_EVENTS,
     TOO_BUSY,
     Link,
     bind_error,
     failure_reason,
     harden,
+    make_client,
     monitor_events,
+    next_message,
+    send_at_once,
 )
 
 __all__ = ["ZmqTransport", "new_key_pair"]
@@ -180,6 +182,7 @@ class ZmqTransport:
         self._hang_up = weakref.finalize(self, _close_all, self._context, self._poller)
         self._inbox: zmq.Socket[bytes] | None = None
         self._bulk_inbox: zmq.Socket[bytes] | None = None
+        self._may_have_bulk = True  # False right after a wait that has seen none: a vain try is slow
         self.address = self.bulk_address = ""
         try:
             if listen is not None:
@@ -217,7 +220,7 @@ class ZmqTransport:
         if len(frame) > MAX_CONTROL_BYTES:
             raise OversizedFrame(len(frame), MAX_CONTROL_BYTES)
         try:
-            self._inbox.send_multipart([connection.identity, frame], zmq.DONTWAIT)
+            send_at_once(self._inbox, [connection.identity, frame])
         except zmq.ZMQError as error:
             if error.errno not in (zmq.EAGAIN, zmq.EHOSTUNREACH):
                 raise
@@ -237,11 +240,8 @@ class ZmqTransport:
         while self._answers and len(arrivals) < most:
             arrivals.append(self._answers.popleft())
         now = self._clock()
-        while self._inbox is not None and len(arrivals) < most:
-            try:
-                identity, *parts = self._inbox.recv_multipart(zmq.DONTWAIT, copy=False)
-            except zmq.Again:
-                break
+        while self._inbox is not None and len(arrivals) < most and (message := next_message(self._inbox)):
+            identity, *parts = message
             role, remote = self._authenticated(identity)
             if role is None:
                 continue
@@ -252,11 +252,9 @@ class ZmqTransport:
     def receive_bulk(self, most: int) -> list[BulkArrival]:
         """See `Transport.receive_bulk`."""
         arrivals: list[BulkArrival] = []
-        while self._bulk_inbox is not None and len(arrivals) < most:
-            try:
-                identity, *parts = self._bulk_inbox.recv_multipart(zmq.DONTWAIT, copy=False)
-            except zmq.Again:
-                break
+        inbox, self._may_have_bulk = self._bulk_inbox if self._may_have_bulk else None, True
+        while inbox is not None and len(arrivals) < most and (message := next_message(inbox)):
+            identity, *parts = message
             self._bulk_ledger.heard(identity.get(zmq.SRCFD))
             role, remote = self._authenticated(identity)
             if role is None:
@@ -288,7 +286,9 @@ class ZmqTransport:
         """See `Transport.wait`."""
         if self._answers:
             timeout_s = 0.0
+        self._may_have_bulk = False
         for socket, events in self._poller.poll(max(0, math.ceil(timeout_s * 1000))):
+            self._may_have_bulk |= socket is self._bulk_inbox
             handler = self._handlers.get(socket)  # a handler before this one may have closed the socket
             if handler is not None:
                 handler(events)
@@ -404,9 +404,7 @@ class ZmqTransport:
 
     def _answer_the_door(self, doorman: zmq.Socket[bytes]) -> None:
         for _ in range(DRAIN_LIMIT):
-            try:
-                parts = doorman.recv_multipart(zmq.DONTWAIT)
-            except zmq.Again:
+            if not (parts := [part.bytes for part in next_message(doorman)]):
                 return
             verdict = judge(parts[2:], self._users)
             if verdict is None:
@@ -414,7 +412,7 @@ class ZmqTransport:
             if verdict.role is None:
                 self._notices.append(StrangerRefused("bad_key", verdict.remote))
             try:
-                doorman.send_multipart([*parts[:2], *verdict.reply], zmq.DONTWAIT)
+                send_at_once(doorman, [*parts[:2], *verdict.reply])
             except zmq.ZMQError as error:
                 if error.errno not in (zmq.EAGAIN, zmq.EHOSTUNREACH):  # it has hung up meanwhile
                     raise
@@ -443,7 +441,7 @@ class ZmqTransport:
         """Check that our own inbox rejects a random key."""
         verdict: list[int] = []
         stranger = self._context.socket(zmq.DEALER)
-        self._make_client(stranger, new_key_pair(), address)
+        make_client(stranger, self._keys.ring.public, new_key_pair(), address)
         monitor = self._monitor(stranger, ALL_FAILURES | zmq.EVENT_HANDSHAKE_SUCCEEDED)
         self._poll(monitor, lambda _events: verdict.extend(event for event, _ in monitor_events(monitor)))
         stranger.connect(f"tcp://{address}")
@@ -486,7 +484,7 @@ class ZmqTransport:
         socket, pair = self._context.socket(zmq.DEALER), self._pairs[0]
         monitor = None
         try:
-            self._make_client(socket, pair, endpoint, bulk=bulk)
+            make_client(socket, self._keys.ring.public, pair, endpoint, bulk=bulk)
             # Peers detect closed connections at their inboxes, but a client has none.
             lasting = 0 if self._inbox is not None else zmq.EVENT_DISCONNECTED
             monitor = self._monitor(socket, LINK_EVENTS | lasting)
@@ -503,23 +501,9 @@ class ZmqTransport:
         self._poll(socket, lambda events: self._link_ready(link, events))
         return link
 
-    def _make_client(
-        self, socket: zmq.Socket[bytes], pair: KeyPair, address: str, *, bulk: bool = False
-    ) -> None:
-        assert pair.secret is not None
-        harden(socket, is_bulk=bulk)
-        socket.setsockopt(zmq.CURVE_SERVERKEY, self._keys.ring.public.encode())
-        socket.setsockopt(zmq.CURVE_PUBLICKEY, pair.public.encode())
-        socket.setsockopt(zmq.CURVE_SECRETKEY, pair.secret.encode())
-        socket.setsockopt(zmq.IMMEDIATE, 1)
-        socket.setsockopt(zmq.CONNECT_TIMEOUT, int(HANDSHAKE_LIMIT_S * 1000))
-        socket.setsockopt(zmq.RECONNECT_IVL, 100)
-        socket.setsockopt(zmq.RECONNECT_IVL_MAX, 2_000)
-        socket.setsockopt(zmq.IPV6, 1 if address.startswith("[") else 0)
-
     def _try_send(self, link: Link, parts: Sequence[bytes | memoryview]) -> bool:
         try:
-            link.socket.send_multipart(parts, zmq.DONTWAIT, copy=sum(map(len, parts)) < 65_536)
+            send_at_once(link.socket, parts)
         except zmq.Again:
             if link.stuck_since is None:
                 link.stuck_since = link.used_at
@@ -530,12 +514,10 @@ class ZmqTransport:
     def _link_ready(self, link: Link, events: int) -> None:
         if events & zmq.POLLIN:
             for _ in range(DRAIN_LIMIT):
-                try:
-                    parts = link.socket.recv_multipart(zmq.DONTWAIT)
-                except zmq.Again:
+                if not (parts := next_message(link.socket)):
                     break
                 # The sender has the ring's secret key, or the handshake would have failed.
-                self._answers.append(Arrival(parts[0], Role.PEER, None, link.address))
+                self._answers.append(Arrival(parts[0].bytes, Role.PEER, None, link.address))
         if events & zmq.POLLOUT:
             link.stuck_since = None
             self._poller.modify(link.socket, zmq.POLLIN)

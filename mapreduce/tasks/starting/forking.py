@@ -119,7 +119,8 @@ class Template:
         self.poll()
         if self.is_dead or self.is_in_use or self._is_forking:
             return False
-        if self._spare is not None:  # it ends when its socket closes
+        if self._spare is not None:
+            self._spare.kill_group()  # to end by itself would take it as long as to start
             self._forks[self._spare.pid].returncode = 0
         self._drop_spare()
         self._importing, self._is_forking = (*self._importing, *modules), True

@@ -71,6 +71,23 @@ def test_what_is_only_imported_inside_a_function_travels(tmp_path: Path) -> None
     assert "ring_late.py" in bundled(tmp_path).files
 
 
+@pytest.mark.parametrize(
+    "block",
+    [
+        "if x: pass\nelse: import late",
+        "for x in y: pass\nelse: import late",
+        "try: pass\nexcept OSError: import late",
+        "try: pass\nexcept* OSError: import late",
+        "try: pass\nfinally: import late",
+        "with x: import late",
+        "match x:\n case 1: import late",
+        "class C:\n async def f(self, x=lambda: 1 if y else 2):\n  while x: import late",
+    ],
+)
+def test_an_import_is_found_in_every_kind_of_block(block: str) -> None:
+    assert bundling._imported(block.encode()) == ["late"]
+
+
 def test_what_was_imported_by_a_computed_name_travels(tmp_path: Path) -> None:
     write(
         tmp_path, job="import importlib\nimportlib.import_module('ring_' + 'plug')\n" + MAPPER, ring_plug=""

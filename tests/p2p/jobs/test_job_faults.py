@@ -25,7 +25,7 @@ from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY
 from p2p.messages.leader_worker import unpack_record
 from p2p.storage.votes import VoteStore
-from p2p.tasks import runner as t
+from p2p.tasks import events as t
 from tests.p2p.peer.test_peer_engine import JOB, Leading, Talking
 
 

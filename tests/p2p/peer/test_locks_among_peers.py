@@ -15,7 +15,7 @@ from membership.consensus.register import AcceptorId, Ballot, Fence, Group, Plac
 from membership.view import NodeId
 from p2p.jobs.locks import LOCK_KEY, JobLocks
 from p2p.messages.leader_worker import pack_record, unpack_record
-from p2p.tasks.runner import LockAsked
+from p2p.tasks.events import LockAsked
 
 JOB = "0" * 32
 MEMBERS = tuple(AcceptorId(NodeId(name), "00" * 8) for name in "abc")

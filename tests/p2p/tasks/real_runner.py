@@ -23,7 +23,9 @@ from p2p.client.in_place import InPlace
 from p2p.jobs.vetting import _local_inputs
 from p2p.storage.job_files import JobFiles
 from p2p.storage.store import Store
-from p2p.tasks.runner import Checked, RunnerEvent, Sampled, TaskFailed, TaskFinished, TaskRunner
+from p2p.tasks.events import Checked, RunnerEvent, Sampled, TaskFailed, TaskFinished
+from p2p.tasks.preloading import SPARE_DELAY_S
+from p2p.tasks.runner import TaskRunner
 
 # A pickle that stands for the global `job` of the job's file.
 _PICKLED = b"csome\njob\n."
@@ -95,6 +97,7 @@ class RealRunner:
         """Wait until no template is starting or importing."""
         self.runner.warm()
         self.runner.pump()
+        self.runner._preloading.tick(time.monotonic() + SPARE_DELAY_S)
         lines = self.runner._preloading._lines.values()
         self.until(
             lambda: not any(line.successor or (line.current and line.current.is_extending) for line in lines)

@@ -119,6 +119,19 @@ def test_a_few_more_standard_modules_need_no_new_template(
     assert run_to_end(peer, job_importing("colorsys")) == ["True", template]
 
 
+def test_a_template_lets_a_client_fetch_before_it_imports_but_not_after_each_job_of_a_series(
+    peer: RealRunner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    peer.settle()
+    monkeypatch.setattr(preloading, "SPARE_DELAY_S", math.inf)
+    seen = []
+    for _ in range(3):
+        seen.append(peer.run(job := peer.open(job_importing("colorsys"))).split()[0])
+        peer.runner.drop_job(job)
+        peer.settle()
+    assert seen == ["False", "False", "True"]
+
+
 def test_many_more_modules_get_a_new_template_once_the_peer_is_idle(
     peer: RealRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -25,7 +25,8 @@ from p2p.storage.job_files import JobFiles
 from p2p.storage.segments import Covers, DamagedSegment, pack_header
 from p2p.storage.store import Store
 from p2p.tasks.damage_checks import CHECK_PAUSE_S, CHECK_STEPS, damaged_inputs
-from p2p.tasks.runner import InputLacks, RunnerEvent, TaskFailed, TaskRunner, _Run
+from p2p.tasks.events import InputLacks, RunnerEvent, TaskFailed
+from p2p.tasks.runner import TaskRunner, _Run
 
 JOB = "ab" * 16
 REDUCE = RunTask(

@@ -23,7 +23,8 @@ from membership.view import NodeId
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.store import Store
 from p2p.tasks import runner as task_runner
-from p2p.tasks.runner import MAX_CHECKERS, MAX_CHECKS, Checked, TaskRunner, _Run
+from p2p.tasks.events import Checked
+from p2p.tasks.runner import MAX_CHECKERS, MAX_CHECKS, TaskRunner, _Run
 
 SLOTS = 2
 JOBS = [f"{number:032x}" for number in range(MAX_CHECKS + 10)]
@@ -36,6 +37,7 @@ class HeldAttempts(Executor):
     def start(self, _forked: Any = None) -> Any:
         child: Any = SimpleNamespace(
             orders=[],
+            loads=[],
             closed_at=None,
             job="",
             window=4,
@@ -59,6 +61,9 @@ class HeldAttempts(Executor):
         assert load is not None
         assert child.is_alive
         child.orders.append(order)
+
+    def has_news(self) -> bool:
+        return True
 
     def wait(self, timeout_s: float) -> Iterator[Any]:
         assert timeout_s == 0.0
@@ -220,3 +225,24 @@ def test_an_attempt_that_was_cancelled_behind_another_is_ended_when_it_runs(runn
     answer(runner, child)
     runner.pump()
     assert killed
+
+
+def test_children_without_news_are_looked_at_only_after_an_order_or_a_while(runner, monkeypatch):
+    looks, clock = [], SimpleNamespace(now=time.monotonic())
+    monkeypatch.setattr(task_runner, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    monkeypatch.setattr(HeldAttempts, "has_news", lambda _: False)
+    monkeypatch.setattr(HeldAttempts, "wait", lambda *_: looks.append(clock.now) or ())
+
+    def does_look():
+        looks.clear()
+        runner.pump()
+        return bool(looks)
+
+    assert [does_look(), does_look()] == [True, False]
+    for order in (lambda: runner.cancel(JOBS[0], 1), lambda: runner.drop_job(JOBS[0])):
+        order()
+        assert [does_look(), does_look()] == [True, False]
+    clock.now += task_runner.QUIET_S
+    assert [does_look(), does_look()] == [True, False]
+    monkeypatch.setattr(HeldAttempts, "has_news", lambda _: True)
+    assert does_look()

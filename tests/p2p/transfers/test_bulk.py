@@ -24,6 +24,7 @@ from p2p.transfers.bulk import (
     RESEND_AFTER_S,
     STEP_BYTES,
     STEP_PAUSE_S,
+    SYNC_PAUSE_S,
     WINDOW_BYTES,
     SendFailed,
     Sent,
@@ -382,6 +383,21 @@ def test_transfers_of_many_tiny_runs_are_copied_one_a_turn(tmp_path, linked):
     assert pair.events == []  # by their bytes alone, both would fit into this turn
     pair.run()
     assert [event.tag for event in pair.events if isinstance(event, Sent)] == [1, 2]
+
+
+def test_a_peer_sleeps_while_a_copy_waits_for_the_disk_and_looks_again_when_it_is_woken(
+    tmp_path: Path, linked: Callable[..., Pair]
+) -> None:
+    pair, waiting = linked(), []
+    pair.stores[A] = Store(str(tmp_path / A), syncs=Mock(begin=waiting.append))
+    pair.restart(A)
+    end = pair.ends[A]
+    assert end.send(JOB, 0, [source(tmp_path, "s", b"small", 1)], A, A, pair.now) == []
+    assert end.next_deadline(pair.now) == pair.now + SYNC_PAUSE_S
+    SyncAtOnce().begin(*waiting)
+    end.copy(pair.now)  # as in each turn
+    assert end.next_deadline(pair.now) == pair.now + STEP_PAUSE_S
+    assert end.tick(pair.now) == [Sent(tag=A, size_bytes=0)]
 
 
 def test_a_copy_that_waits_for_the_disk_holds_up_no_other(

@@ -21,7 +21,7 @@ from membership.view import Member, NodeId, View
 from p2p.jobs.locks import HEAL_PAUSE_S, JobLocks
 from p2p.messages.keys import DISK_META, LOCK_KEY
 from p2p.messages.leader_worker import pack_record
-from p2p.tasks.runner import LockAsked
+from p2p.tasks.events import LockAsked
 
 JOB = "0" * 32
 A, B, C, D = (AcceptorId(NodeId(name), "00" * 8) for name in "abcd")

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from mapreduce.protocol.locking import LockClaim
 from mapreduce.protocol.record import born
-from p2p.tasks.runner import LockAsked
+from p2p.tasks.events import LockAsked
 from tests.p2p.jobs.locks.test_job_locks_alone import CONFIG, JOB, A, C, House
 
 

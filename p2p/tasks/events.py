@@ -1,0 +1,72 @@
+"""What `p2p.tasks.runner` tells a peer of its attempts and checks."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from mapreduce.protocol.effects import RunTask, TaskOutput
+from mapreduce.protocol.record import Failure
+from mapreduce.tasks.orders import TaskError
+from p2p.tasks.child_reports import Sampled
+
+__all__ = [
+    "Checked",
+    "InputLacks",
+    "LockAsked",
+    "RunnerEvent",
+    "Sampled",
+    "Status",
+    "TaskFailed",
+    "TaskFinished",
+]
+
+
+class TaskFinished(Struct, frozen=True):
+    """An attempt succeeded."""
+
+    job: str
+    attempt: int
+    output: TaskOutput
+
+
+class TaskFailed(Struct, frozen=True):
+    """An attempt failed; `missing` are map tasks whose outputs were not here."""
+
+    job: str
+    attempt: int
+    failure: Failure
+    missing: tuple[int, ...] = ()
+
+
+class Status(Struct, frozen=True):
+    """What user code says it does."""
+
+    job: str
+    text: str
+
+
+class InputLacks(Struct, frozen=True):
+    """A task reads a file of the ring, and the block of this byte is not here; -1: it read a damaged one."""
+
+    task: RunTask
+    offset: int
+
+
+class Checked(Struct, frozen=True):
+    """The end of a `check`; None: the job can run here."""
+
+    job: str
+    error: TaskError | None
+
+
+class LockAsked(Struct, frozen=True):
+    """A task wants a named lock, or (`is_wanted` is False) lets go of what it asked for by this ticket."""
+
+    job: str
+    attempt: int
+    ticket: int
+    name: str
+    is_wanted: bool
+
+
+RunnerEvent = TaskFinished | TaskFailed | InputLacks | Status | Sampled | Checked | LockAsked
