@@ -62,5 +62,6 @@ def too_large(column: str) -> BadValue:
 def not_numbers(column: str, kind: object) -> BadValue:
     """Return the error for a column that cannot be added up."""
     return BadValue(
-        f"column {column!r} holds {kind}, not numbers; set the reader's types= or nulls=, or use a mapper"
+        f"column {column!r} holds {kind}, not numbers; "
+        "convert it in a mapper, or with types= or nulls= of Csv or JsonLines"
     )

@@ -169,7 +169,7 @@ class TraceClient(JobClient):
         for member, offer in self._ask_all(lambda _: question, t.TracePiece, patience_s):
             while copy.lacks(offer.sizes):
                 more = t.AskTrace(number=0, job=copy.job, sizes=copy.sizes_to_ask_with())
-                piece = self._ask_one(member.address, more, t.TracePiece)
+                piece = self._ask_more(member, more, t.TracePiece)
                 if piece is None or not copy.take(piece):
                     break
 

@@ -248,6 +248,7 @@ class Peer:
         clock: Callable[[], float],
         wanted: Callable[[], bool],
         synced_s: Callable[[], float] = float,
+        woken: Callable[[], object] = float,
     ) -> None:
         """Turn until `wanted` says no, then leave.
 
@@ -255,6 +256,8 @@ class Peer:
             clock: monotonic seconds.
             wanted: asked in each turn; something that changes its answer must also wake the transport.
             synced_s: how long this thread has waited for disks to sync, which counts as no turn's time.
+            woken: called between a wait and its turn, to clear what has ended the wait. Later, it would also
+                clear news that the turn has not seen.
 
         Raises:
             IdentityTaken: another live process has our node id.
@@ -270,6 +273,7 @@ class Peer:
             if not wanted():
                 self.leave(now)
             self._transport.wait(self.wait_s(clock()))
+            woken()
 
     def leave(self, now: float, *, patience_s: float = DRAIN_LIMIT_S) -> None:
         """Hand over the stored data, then announce the leave.

@@ -174,10 +174,9 @@ def run_peer(
 
         def wanted() -> bool:
             ready.print_if_due(time.monotonic())
-            wakeup.drain()
             return not received and (lifeline is None or not _has_ended(lifeline))
 
-        peer.run(time.monotonic, wanted, waited_s)
+        peer.run(time.monotonic, wanted, waited_s, wakeup.drain)
         if reason := peer.cut_off(time.monotonic()):
             logger.error(reason)
             return NoPeerReached.exit_code

@@ -17,10 +17,11 @@ and submodules that a job has imported and that its code names (`p2p.tasks.job_i
 * A job that computes the names of its imports adds nothing to a template of libraries.
 
 When a list has grown by a few modules of packages that are known to be harmless, the template imports them
-as soon as no task runs and none of its children is in use. Otherwise, or once that has ended a template, a
-successor starts between jobs, and replaces it once ready; that takes as long as all its imports. If the
-successor fails, that list stops growing until it expires. No task fails because of a template: without one, a
-child is a new interpreter.
+once no task runs, none of its children is in use, and the job's client has had `SPARE_DELAY_S` to fetch its
+result. Where the next job came too early for that, it does not wait again. Otherwise, or once such imports
+have ended a template, a successor starts between jobs, and replaces it once ready; that takes as long as all
+its imports. If the successor fails, that list stops growing until it expires. No task fails because of a
+template: without one, a child is a new interpreter.
 
 This module starts processes.
 """
@@ -48,6 +49,7 @@ KEEP_S = 3600.0
 MAX_LIBRARY_SETS = 3
 MAX_NAME_CHARS = 256
 # A small job is over by then, so it does not compete for the cores with the fork of the next spare child.
+# Likewise, a small result is fetched by then, before a template imports more.
 SPARE_DELAY_S = 0.1
 # A successor waits until no task has run for so long: its imports would slow a job down.
 IDLE_S = 0.5
@@ -76,8 +78,7 @@ class _Line:
     current: Template | None = None
     successor: Template | None = None
     is_due: bool = False
-    was_behind: bool = False  # when the last job took a child
-    extends_at: float = -inf
+    was_due_at_fork: bool = False
     has_failed: bool = False
     can_extend: bool = True
     packages: str = ""
@@ -91,7 +92,6 @@ class Preloading:
 
     Attributes:
         busy_at: when a task was last seen running.
-        spares_at: when `tick` replaces the spare children that were taken.
     """
 
     def __init__(self, memory_bytes: int) -> None:
@@ -99,7 +99,13 @@ class Preloading:
         self._lines: dict[frozenset[str], _Line] = {}
         self._retired: list[Template] = []
         self.busy_at = -inf
-        self.spares_at = inf
+        self._spares_at = inf
+        self._extends_at = -inf
+
+    @property
+    def has_put_off(self) -> bool:
+        """Whether `tick` will have something to do within `SPARE_DELAY_S`."""
+        return self._spares_at < inf or self._extends_at > -inf
 
     def warm(self, now: float) -> bool:
         """Start the base template if there is none; return False if children cannot be forked."""
@@ -127,9 +133,9 @@ class Preloading:
             return None
         libraries = max(ready, key=lambda one: (len(one), len(ready[one].modules)))
         line = self._lines[libraries]
-        line.used_at, line.was_behind = now, line.is_due
+        line.used_at, line.was_due_at_fork = now, line.is_due
         child = ready[libraries].take()
-        self.spares_at = now + SPARE_DELAY_S
+        self._spares_at = now + SPARE_DELAY_S
         if child is not None:
             child.modules = ready[libraries].modules
         return child
@@ -158,14 +164,14 @@ class Preloading:
 
     def job_ended(self, now: float) -> None:
         """Update the templates, once for all reports of a job."""
-        self.spares_at = min(self.spares_at, now + SPARE_DELAY_S)
+        self._extends_at = now + SPARE_DELAY_S
         for line in self._lines.values():
-            # The job's client fetches its result first, unless jobs follow each other without a pause.
-            line.extends_at = now if line.was_behind else now + SPARE_DELAY_S
             line.is_due = True
 
     def tick(self, now: float) -> None:
         """Start, replace and end templates."""
+        if now >= self._extends_at:
+            self._extends_at = -inf
         for libraries, line in list(self._lines.items()):
             is_spent = bool(libraries) or (line.has_failed and line.current is None)
             if is_spent and now - line.used_at >= KEEP_S:
@@ -174,8 +180,8 @@ class Preloading:
                 self._poll(line)
                 if line.is_due and line.successor is None and not line.has_failed:
                     line.is_due = not self._catch_up(line, now)
-        if now >= self.spares_at:
-            self.spares_at = inf
+        if now >= self._spares_at:
+            self._spares_at = inf
             for line in self._lines.values():
                 if line.current is not None:
                     line.current.ask_for_spare()
@@ -215,7 +221,8 @@ class Preloading:
             if not (missing := [name for name in line.modules if name not in known]):
                 return True
             if line.can_extend and _is_small_extension(missing, known):
-                return now > self.busy_at and now >= line.extends_at and line.current.extend(missing)
+                may_begin = self.busy_at < now and (now >= self._extends_at or line.was_due_at_fork)
+                return may_begin and line.current.extend(missing)
             if now - self.busy_at < IDLE_S:
                 return False
         with suppress(OSError):  # the next job tries again

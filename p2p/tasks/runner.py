@@ -266,7 +266,7 @@ class TaskRunner:
         self._hand_out()
         self._check_on()
         events, self._events = self._events, []
-        self._quiet_until = now + self.until_deadline(QUIET_S)
+        self._quiet_until = now + QUIET_S if self.until_deadline(2 * QUIET_S) > QUIET_S else -inf
         return events
 
     def until_deadline(self, most_s: float) -> float:
@@ -277,7 +277,7 @@ class TaskRunner:
             most_s = min(most_s, POLL_S)
         if self._unchecked:
             most_s = min(most_s, ANOTHER_CHECKER_S)
-        if self._preloading.spares_at < inf:
+        if self._preloading.has_put_off:
             most_s = min(most_s, SPARE_DELAY_S)
         return self._executor.until_deadline(min(most_s, CHECK_PAUSE_S) if self._checks else most_s)
 

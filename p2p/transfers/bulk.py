@@ -208,7 +208,7 @@ class Bulk:
         self.inbound = Inbound(store, refuse, short_circuits=is_beside is not None, count=self._count)
         self._number = 0
         self._preparing: deque[_Preparing] = deque()
-        self._awaits_disk = False  # all that is being prepared does, as last seen
+        self._awaits_disk = False  # every preparation waited for a sync when it was last advanced
         self._step_at = -inf
         self._step_left = 0
         self._transfers: dict[int, _Transfer] = {}

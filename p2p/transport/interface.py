@@ -180,7 +180,7 @@ class Transport(Protocol):
         """Take what has arrived, at most `most` frames."""
 
     def receive_bulk(self, most: int) -> list[BulkArrival]:
-        """Take the bulk messages that have arrived, at most `most`."""
+        """Take the bulk messages that have arrived, at most `most`; those after `wait` may come next time."""
 
     def take_notices(self) -> list[Notice]:
         """Return the connection events since the last call. On overflow the oldest are dropped."""

@@ -107,7 +107,7 @@ def make_client(
 def next_message(socket: zmq.Socket[bytes]) -> list[zmq.Frame]:
     """Return the parts of a message that has come; [] if there is none.
 
-    Unlike `recv_multipart`, this asks for no socket option, which takes longer than receiving a small frame.
+    This saves the second, slow query of `RCVMORE` that `recv_multipart` makes for each part.
     """
     try:
         parts = [socket.recv(_DONTWAIT, copy=False)]

@@ -182,7 +182,7 @@ class ZmqTransport:
         self._hang_up = weakref.finalize(self, _close_all, self._context, self._poller)
         self._inbox: zmq.Socket[bytes] | None = None
         self._bulk_inbox: zmq.Socket[bytes] | None = None
-        self._may_have_bulk = True  # False right after a wait that has seen none: a vain try is slow
+        self._may_have_bulk = True  # False after a wait that saw none; reading an empty inbox is slow
         self.address = self.bulk_address = ""
         try:
             if listen is not None:

@@ -120,7 +120,7 @@ class Template:
         if self.is_dead or self.is_in_use or self._is_forking:
             return False
         if self._spare is not None:
-            self._spare.kill_group()  # to end by itself would take it as long as to start
+            self._spare.kill_group()  # an orderly exit takes as long as a rehearsal
             self._forks[self._spare.pid].returncode = 0
         self._drop_spare()
         self._importing, self._is_forking = (*self._importing, *modules), True

@@ -390,3 +390,14 @@ def _ask() -> Envelope:
     return Envelope(
         cluster="home", ring_digest=b"", sender=NodeId("x"), incarnation=0, message=AskMembers(number=1)
     )
+
+
+def test_what_has_ended_a_wait_is_cleared_before_the_turn_so_that_later_news_ends_the_next_wait(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    peer, steps = world.add("a"), []
+    monkeypatch.setattr(peer, "turn", lambda _now: steps.append("turn"))
+    monkeypatch.setattr(world.ends[NodeId("a")], "wait", lambda _timeout_s: steps.append("wait"))
+    monkeypatch.setattr(Peer, "has_left", property(lambda _: steps.count("turn") == 2))
+    peer.run(lambda: world.now, lambda: True, woken=lambda: steps.append("clear"))
+    assert steps[:4] == ["turn", "wait", "clear", "turn"]

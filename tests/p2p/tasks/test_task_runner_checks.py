@@ -239,10 +239,13 @@ def test_children_without_news_are_looked_at_only_after_an_order_or_a_while(runn
         return bool(looks)
 
     assert [does_look(), does_look()] == [True, False]
-    for order in (lambda: runner.cancel(JOBS[0], 1), lambda: runner.drop_job(JOBS[0])):
-        order()
-        assert [does_look(), does_look()] == [True, False]
+    runner.cancel(JOBS[0], 1)
+    assert [does_look(), does_look()] == [True, False]
     clock.now += task_runner.QUIET_S
+    assert [does_look(), does_look()] == [True, False]
+    runner.drop_job(JOBS[0])
+    assert [does_look(), does_look()] == [True, True]  # the templates have something to do soon
+    clock.now += task_runner.SPARE_DELAY_S
     assert [does_look(), does_look()] == [True, False]
     monkeypatch.setattr(HeldAttempts, "has_news", lambda _: True)
     assert does_look()
