@@ -81,10 +81,13 @@ def test_the_committed_tasks_of_a_cancelled_job_are_reused(swarm: LocalSwarm, tm
 
     job = rr.Job(steps={"main": rr.Step(mapper=held, backups=False)})
     with swarm.submit(job, "logs", keep="cancelled", out_format="text") as handle:
-        next(event for event in handle.events() if event.view and event.view.stages[0].done == 5)
+        # Not all five: short tasks are handed to a child ahead, and may wait there behind the held one.
+        next(event for event in handle.events(60) if event.view and event.view.stages[0].done)
         handle.cancel()
+        done = handle.wait(60).stages[0].done
     Path(gate).touch()
-    assert run(swarm, job, "cancelled") == (5, 6)
+    assert run(swarm, job, "cancelled") == (done, 6)
+    assert 0 < done < 6
 
 
 def test_a_dataset_reads_whole_parts_and_writes_two_outputs(swarm: LocalSwarm, logs: Path) -> None:
