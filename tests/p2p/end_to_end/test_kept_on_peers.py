@@ -71,7 +71,7 @@ def test_the_steps_before_one_that_failed_are_not_run_again(swarm: LocalSwarm) -
     assert run(swarm, count().then(rr.Job(lambda word, n: [(word, n // 1)])), "failed") == (8, 10)
 
 
-def test_the_committed_tasks_of_a_cancelled_job_are_reused(swarm: LocalSwarm, tmp_path: Path) -> None:
+def test_the_committed_tasks_of_a_cancelled_job_are_reused(tmp_path: Path) -> None:
     gate = str(tmp_path / "gate")
 
     def held(line: str) -> list[tuple[str, int]]:
@@ -80,14 +80,12 @@ def test_the_committed_tasks_of_a_cancelled_job_are_reused(swarm: LocalSwarm, tm
         return [(line, 1)]
 
     job = rr.Job(steps={"main": rr.Step(mapper=held, backups=False)})
-    with swarm.submit(job, "logs", keep="cancelled", out_format="text") as handle:
-        # Not all five: short tasks are handed to a child ahead, and may wait there behind the held one.
-        next(event for event in handle.events(60) if event.view and event.view.stages[0].done)
-        handle.cancel()
-        done = handle.wait(60).stages[0].done
-    Path(gate).touch()
-    assert run(swarm, job, "cancelled") == (done, 6)
-    assert 0 < done < 6
+    with LocalSwarm(2, slots=6) as swarm:  # a slot for each task, so that none waits behind the held one
+        with swarm.submit(job, "logs", keep="cancelled", out_format="text") as handle:
+            next(event for event in handle.events(60) if event.view and event.view.stages[0].done == 5)
+            handle.cancel()
+        Path(gate).touch()
+        assert run(swarm, job, "cancelled") == (5, 6)
 
 
 def test_a_dataset_reads_whole_parts_and_writes_two_outputs(swarm: LocalSwarm, logs: Path) -> None:
