@@ -52,7 +52,7 @@ class TraceClient(JobClient):
     """A connection of its own to the swarm of another client.
 
     Attributes:
-        silent: the peers that did not answer the last call of `history` or `log_lines`.
+        silent: the peers that did not answer the last call of `history` or `log_lines`, or a trace's fetch.
     """
 
     topics = frozenset({"jobs", "traces"})

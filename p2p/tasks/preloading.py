@@ -18,10 +18,10 @@ and submodules that a job has imported and that its code names (`p2p.tasks.job_i
 
 When a list has grown by a few modules of packages that are known to be harmless, the template imports them
 once no task runs, none of its children is in use, and the job's client has had `SPARE_DELAY_S` to fetch its
-result. Where the next job came too early for that, it does not wait again. Otherwise, or once such imports
-have ended a template, a successor starts between jobs, and replaces it once ready; that takes as long as all
-its imports. If the successor fails, that list stops growing until it expires. No task fails because of a
-template: without one, a child is a new interpreter.
+result. If the next job comes sooner, the template imports right after that job. For more or other modules, or
+once such imports have ended a template, a successor starts between jobs, and replaces it once ready; that
+takes as long as all its imports. If the successor fails, that list stops growing until it expires. No task
+fails because of a template: without one, a child is a new interpreter.
 
 This module starts processes.
 """
