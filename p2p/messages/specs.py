@@ -63,9 +63,18 @@ def spec_digest(packed: bytes) -> str:
 
 def are_alike(one: JobSpec, other: JobSpec) -> bool:
     """Return whether two specs describe the same job, ignoring whether its inputs were put on the ring."""
-    if one.plan.reuse and other.plan.reuse:  # the later plan reuses what the earlier one has computed
-        other = replace(other, plan=one.plan)
-    return _without_places(one) == _without_places(other)
+    one, other = _without_places(one), _without_places(other)
+    first, second = one.plan.reuse, other.plan.reuse
+    if first and second and first.input_bytes == second.input_bytes and not _read_other_files(one, other):
+        other = replace(other, plan=one.plan)  # the later plan reuses what the earlier one has computed
+    return one == other
+
+
+def _read_other_files(one: JobSpec, other: JobSpec) -> bool:
+    """Compare the tasks that both jobs run. A reused one has a blank split, or none."""
+    splits = {step.name: step.splits for step in one.plan.steps}
+    pairs = (zip(splits.get(step.name, ()), step.splits, strict=False) for step in other.plan.steps)
+    return any(first.name and second.name and first != second for step in pairs for first, second in step)
 
 
 def _without_places(spec: JobSpec) -> JobSpec:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from mapreduce.loading import finding
 from mapreduce.protocol.effects import FetchPlan
 from mapreduce.specs.options import with_defaults
-from mapreduce.specs.spec import InputFile, InputSplit, JobCode, JobPlan, JobSpec, StepPlan
+from mapreduce.specs.spec import InputFile, InputSplit, JobCode, JobPlan, JobSpec, Reuse, StepPlan
 from p2p.client.local_swarm import LocalSwarm
 from p2p.client.sending.submission import submit_job
 from p2p.client.sending.submit_client import SubmissionRefused
@@ -62,6 +62,18 @@ def test_a_job_is_the_same_when_its_inputs_were_put_on_the_ring_meanwhile() -> N
     assert are_alike(in_place, on_ring)
     assert not are_alike(in_place, spec_of("/data/b.txt", "b.txt"))
     assert not are_alike(in_place, replace(on_ring, plan=replace(on_ring.plan, priority=1)))
+
+
+def test_jobs_that_keep_steps_differ_by_their_inputs_but_not_by_what_they_reuse() -> None:
+    def keeping(name: str, input_bytes: int = 7) -> JobSpec:
+        spec = spec_of(name, name)
+        return replace(spec, plan=replace(spec.plan, reuse=Reuse(input_bytes=input_bytes)))
+
+    reused = ""  # the split of a reused task is blank
+    assert are_alike(keeping("a"), keeping("a"))
+    assert are_alike(keeping("a"), keeping(reused))
+    assert not are_alike(keeping("a"), keeping("b"))
+    assert not are_alike(keeping("a"), keeping(reused, input_bytes=8))
 
 
 @pytest.fixture
