@@ -266,13 +266,13 @@ def why(node: str, format: str, **where_to: Any) -> int:
 
     NODE is a host, an address, a node id or an id prefix.
     """
+    from p2p.client.host_names import members_called
     from p2p.messages.ring import AskWhy, WhyIs
 
     if not node:
         raise UsageError("NODE is empty: give a node id or id prefix; 'ringreduce members' shows them")
     with Where(**where_to).ring_client() as client:
-        known = client.ask_members().members
-        nodes = [str(one.id) for one in known if node in (name_of(one.id), one.address)] or [node]
+        nodes = [str(one.id) for one in members_called(client.ask_members().members, node)] or [node]
         stories = [story for one in nodes for story in client.ask(AskWhy(number=0, node=one), WhyIs).stories]
     if format == "json":
         print_json([{**_row(story.member), "history": _history(story)} for story in stories])

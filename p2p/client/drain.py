@@ -17,6 +17,7 @@ from mapreduce.system.peer_names import name_of
 from mapreduce.system.plain_text import counted
 from membership.view import Member, Status
 from p2p.client.connection import Client
+from p2p.client.host_names import members_called
 from p2p.errors import NoPeerReached, PeerError
 from p2p.messages.ring import AskDrain, DrainIs
 from p2p.transport.addresses import parse_address
@@ -46,13 +47,10 @@ def member_of(members: Sequence[Member], wanted: str) -> Member:
     """
     if not wanted:
         raise UsageError("NODE is empty: give a node id or id prefix; 'ringreduce members' shows them")
-    found = [one for one in members if wanted in (one.id, one.address, name_of(one.id))]
-    found = found or [one for one in members if one.id.startswith(wanted)]
+    found = members_called(members, wanted) or [one for one in members if one.id.startswith(wanted)]
     found = [one for one in found if one.status.in_ring] or found
     if len(found) > 1:
-        raise UsageError(
-            f"{wanted} may be {', '.join(sorted(one.id for one in found))}: give more characters"
-        )
+        raise UsageError(f"{wanted} may be {', '.join(sorted(one.id for one in found))}: give one id")
     if not found:
         raise UsageError(f"there is no peer {wanted}: 'ringreduce members' shows all")
     return found[0]

@@ -22,7 +22,7 @@ from p2p.transport import saved_ring
 from p2p.transport.addresses import parse_address
 from p2p.transport.saved_ring import SavedHost
 
-__all__ = ["hear_of", "hosts_at", "missing_text", "names_of"]
+__all__ = ["hear_of", "hosts_at", "members_called", "missing_text", "names_of"]
 
 
 def hosts_at(addresses: Collection[str]) -> list[SavedHost]:
@@ -48,6 +48,12 @@ def names_of(members: Sequence[Member]) -> dict[str, str]:
             is_unique = sharing[host] == 1 and host not in saved.values()
             names[member.id] = plain(host) if is_unique else member.address
     return names
+
+
+def members_called(members: Sequence[Member], text: str) -> list[Member]:
+    """Return the members with this id, address or name; else those with this host name or IP address."""
+    found = [one for one in members if text in (one.id, one.address, peer_names.name_of(one.id))]
+    return found or [one for one in members if text in (host_of(one), parse_address(one.address).host)]
 
 
 def missing_text(members: Sequence[Member]) -> str:

@@ -57,6 +57,16 @@ def test_errors_and_messages_name_hosts_but_paths_and_job_ids_stay() -> None:
     assert member_of(members, "m2") is members[1]
 
 
+@pytest.mark.parametrize(("wanted", "place"), [("m1", 0), ("10.0.0.1", 0), ("gpu", 0), ("10.0.0.2", 1)])
+def test_a_peer_is_found_by_the_host_or_ip_that_members_shows(
+    tmp_path: Path, wanted: str, place: int
+) -> None:
+    save(tmp_path, gpu="10.0.0.1:1")
+    members = [member(1, "10.0.0.1:1", "m1"), member(2, "10.0.0.2:1", "gpu")]
+    hear_of(members)
+    assert member_of(members, wanted) is members[place]
+
+
 def test_only_hosts_of_this_ring_that_should_run_are_missing(tmp_path: Path) -> None:
     save(tmp_path, m1="10.0.0.1:1", dead="10.0.0.2:1", forgotten="10.0.0.3:1", stopped="10.0.0.4:1")
     members = [member(1, "10.0.0.1:1"), member(2, "10.0.0.2:1", status=Status.DEAD)]
