@@ -125,6 +125,7 @@ class Ring(contextlib.AbstractContextManager["Ring"]):
             except BlockingIOError:
                 raise BadConfig("another 'ringreduce up' or 'down' is working on this ring") from None
             self.saved = saved_ring.load(directory)
+            stack.callback(tunnel.choose, "", keys.ring.public)
             self._stack = stack.pop_all()
         self._before = {host.name: host for host in copy.deepcopy(self.saved.hosts)}
 
@@ -169,6 +170,8 @@ class Ring(contextlib.AbstractContextManager["Ring"]):
         self._each(self._arrange_boot, self._working)
         ready = [host.saved for host in self._working]
         for host in self._hosts:
+            if host.failure:
+                host.saved.at_boot = host.saved.name in self._before and self._before[host.saved.name].at_boot
             if host.failure and not host.has_started:
                 self._restore_settings(host.saved)
                 if host.is_placed and not host.facts.get("has_data"):
@@ -365,7 +368,6 @@ class Ring(contextlib.AbstractContextManager["Ring"]):
         candidates = [via] if via else ["", *direct[:1]]
         candidates += [host.saved.jump for host in self._working if host.saved.jump and not via][:1]
         answers: dict[str, int] = {}
-        self._stack.callback(tunnel.choose, "", self._keys.ring.public)
         for candidate in candidates:
             tunnel.choose(candidate, self._keys.ring.public)
             answers[candidate] = sum(isinstance(view, set) for view in self._views().values())
@@ -422,7 +424,6 @@ class Ring(contextlib.AbstractContextManager["Ring"]):
         holding = [host for host in self._working if host.facts["has_data"] and host.saved.address]
         if not holding:
             return
-        self._stack.callback(tunnel.choose, "", self._keys.ring.public)
         tunnel.choose(self.saved.via, self._keys.ring.public)
         leaving = {host.saved.address: host.saved.name for host in self._hosts if host.saved.address}
         retirement = Retirement(self._keys, leaving, [one.address for one in others if one.is_up], self._tell)

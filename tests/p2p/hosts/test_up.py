@@ -168,6 +168,15 @@ def test_what_starts_at_boot_follows_up_and_down(world: World) -> None:
     assert list(world.at_boot) == ["m2"]
 
 
+@pytest.mark.parametrize("is_new", [True, False])
+def test_at_boot_is_not_remembered_for_a_host_where_it_fails(world: World, is_new: bool) -> None:
+    world.run("up", "m1" if is_new else "m2")
+    world.failing.add(("m2", "at_boot"))
+    assert world.run("up", "m1", "m2", "--at-boot").exit_code == 1
+    assert world.run("up").exit_code == 0
+    assert list(world.at_boot) == ["m1"]
+
+
 def test_streaming_and_mrjob_use_the_ring_unless_told_to_stay_here(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
