@@ -29,7 +29,6 @@ _COMPARE: dict[str, Callable[[Any, Any], Any]] = {
     ">=": operator.ge,
     "in": lambda value, values: value in values,
 }
-_EPOCH = date(1970, 1, 1)
 
 
 def check_condition(condition: Condition, kind: pa.DataType) -> None:
@@ -49,8 +48,8 @@ def _fits(value: Any, kind: pa.DataType) -> bool:
         return type(value) in (int, Decimal) and value == value
     if types.is_timestamp(kind):
         return type(value) is datetime and (value.utcoffset() is None) == (kind.tz is None)
-    others = {str: types.is_string, bytes: types.is_binary, bool: types.is_boolean, date: types.is_date32}
-    return type(value) in others and bool(others[type(value)](kind))
+    others = {"string": str, "binary": bytes, "fixed_size_binary": bytes, "bool": bool, "date32": date}
+    return type(value) is others.get(str(kind).partition("[")[0])
 
 
 def _count(moment: datetime) -> int:
@@ -65,7 +64,7 @@ def _as_stored(value: Any, kind: pa.DataType) -> Any:
         narrow = np.dtype(f"f{kind.byte_width}")
         return float(narrow.type(value)) if abs(value) <= float(np.finfo(narrow).max) else value
     if types.is_date32(kind):
-        return (value - _EPOCH).days
+        return (value - date(1970, 1, 1)).days
     if types.is_timestamp(kind):
         digits = {"s": 9, "ms": 6, "us": 3, "ns": 0}[kind.unit]
         whole, rest = divmod(_count(value), 10**digits)
@@ -102,15 +101,18 @@ def _unit_of(statistics: Any) -> str:
     return next((unit for mark, unit in units.items() if mark in described), "")
 
 
-def meeting(table: pa.Table, conditions: Sequence[Condition]) -> Numbers:
-    """Return which rows meet all conditions. Values compare as in Python."""
-    found: Numbers = reduce(np.logical_and, (_meeting(contiguous(table[one[0]]), one) for one in conditions))
-    return found
+def meeting(table: pa.Table, conditions: Sequence[Condition], halves: Sequence[str] = ()) -> Numbers:
+    """Return which rows meet all conditions. Values compare as in Python.
+
+    `halves` names the columns that the file stores as float16, and the table holds as float32.
+    """
+    each = (_meeting(contiguous(table[one[0]]), one, is_half=one[0] in halves) for one in conditions)
+    return reduce(operator.and_, each)
 
 
-def _meeting(array: pa.Array, condition: Condition) -> Numbers:
+def _meeting(array: pa.Array, condition: Condition, *, is_half: bool = False) -> Numbers:
     _, how, given = condition
-    kind = array.type
+    kind = pa.float16() if is_half else array.type
     if array.null_count == len(array):
         return np.zeros(len(array), np.bool_)
     if types.is_dictionary(kind):
@@ -122,10 +124,8 @@ def _meeting(array: pa.Array, condition: Condition) -> Numbers:
         array = array.view(pa.int32() if kind.bit_width == 32 else pa.int64())
     found: Numbers
     if (values := _exact_numbers(array, wanted)) is not None:
-        is_set = how == "in"
-        found = (
-            np.isin(values, np.array(wanted, values.dtype)) if is_set else _COMPARE[how](values, wanted[0])
-        )
+        alike = np.array(wanted, values.dtype)
+        found = np.isin(values, alike) if how == "in" else _COMPARE[how](values, alike[0])
         return found & is_valid(array) if array.null_count else found
     ids, rows = grouped(table_of({"value": array}))
     other = frozenset(wanted) if how == "in" else wanted[0]

@@ -82,9 +82,10 @@ def read_parquet(
                 wanted += [column] * (column in optional and column not in wanted)
             # Without any column, Arrow gives no number of rows.
             read = [column for column in dict.fromkeys([*wanted, *tested]) if column in stored] or stored[:1]
+            halves = [field.name for field in source.schema if field.type == pa.float16()]
             for row, size_bytes, table in source.tables(split, read, batch_bytes, reader.where, constants):
                 table = with_constants(table, constants)
-                if reader.where and not (meets := meeting(table, reader.where)).all():
+                if reader.where and not (meets := meeting(table, reader.where, halves)).all():
                     row_of, table = partial(_row_among, row, meets), filtered(table.select(wanted), meets)
                 else:
                     row_of, table = partial(add, row), table.select(wanted)
@@ -110,9 +111,8 @@ class _Source:
         self._footer: Any = None
         self._footer = self._reader(()).metadata
         self.schema = self._reader(()).schema_arrow
-        paths = self._reader(()).column_paths
-        self._leaves = {path[0]: at for at, path in enumerate(paths) if len(path) == 1}
-        self._paths = paths
+        self._paths = self._reader(()).column_paths
+        self._leaves = {path[0]: at for at, path in enumerate(self._paths) if len(path) == 1}
         self._strings: list[str] = []
 
     def _reader(self, encoded: tuple[str, ...]) -> Any:

@@ -11,6 +11,7 @@ from typing import Any, ClassVar
 
 from mapreduce import readers
 from mapreduce.columns.rows import Names, check_columns
+from mapreduce.context import task
 from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.plan import Split
 from mapreduce.readers.batches import Batch
@@ -68,7 +69,7 @@ def reader_of_task(reader: Any, operation: Operation) -> Any:
 
 
 class TextInFolders:
-    """Reads CSV or JSON lines without the columns that are in folder names; the attempt adds those."""
+    """Reads CSV or JSON lines without the columns that are only in folder names; the attempt adds those."""
 
     sides = ()  # tells `TableReader` to ask `of`
 
@@ -87,9 +88,11 @@ class TextInFolders:
     def of(self, split: Split) -> tuple[Any, Split] | None:
         """Return a split's reader and what it reads."""
         found = self._reader.of(split) if isinstance(self._reader, SideReaders) else (self._reader, split)
-        if found is None or not (known := self.folder_values(split.name)):
+        if found is None or not (named := self.folder_values(split.name)):
             return found
         reader, split = found
+        if known := named.keys() & {*(reader.columns or ()), *(reader.types or ())}:
+            known -= _own_columns(reader, split)
         columns = [name for name in reader.columns or () if name not in known]
         types = {name: kind for name, kind in (reader.types or {}).items() if name not in known}
         return replace(reader, columns=columns or None, types=types or None), split
@@ -97,6 +100,19 @@ class TextInFolders:
     def batches(self, split: Split, batch_bytes: int) -> Iterator[Batch]:
         if found := self.of(split):
             yield from found[0].batches(found[1], batch_bytes)
+
+
+def _own_columns(reader: Any, split: Split) -> set[str]:
+    """Return the names in the header of a split's file, or the fields of its first JSON lines."""
+    whole = replace(reader, columns=None, types=None)
+    counters, task.counters = task.counters, task.counters.copy()  # these rows are read and counted later
+    try:
+        for batch in whole.batches(Split(split.path, split.name), batch_bytes=16 << 10):
+            fields = (name for row in batch.each() if isinstance(row, dict) for name in row)
+            return set(getattr(batch, "columns", None) or fields)
+        return set()
+    finally:
+        task.counters = counters
 
 
 class EvolvingParquet:
@@ -126,10 +142,8 @@ class EvolvingParquet:
 
 def with_join_hint(error: InputError, operation: Operation | None, reader: Any) -> InputError:
     """Name `right_reader=` if one reader has columns or types that only one table of a join has."""
-    is_shared = isinstance(operation, Join) and (
-        getattr(reader, "types", None) or getattr(reader, "columns", None)
-    )
-    if is_shared and ": no column " in str(error):
+    selects = getattr(reader, "types", None) or getattr(reader, "columns", None)
+    if isinstance(operation, Join) and selects and ": no column " in str(error):
         return InputError(f"{error}; reader= reads both tables of a join, unless right_reader= is given")
     return error
 

@@ -69,6 +69,37 @@ def test_folders_of_text_files_are_columns_too(tmp_path: Path, plain: bool, text
     assert found == [{"year": "2023", "count": 1}, {"year": "2024", "count": 1}]
 
 
+@both_forms
+@pytest.mark.parametrize("text", ["v,w\n9,1\n10,2\n", '{"v": 9, "w": 1}\n{"v": 10, "w": 2}\n'])
+def test_a_column_of_a_text_file_wins_over_its_folder(tmp_path: Path, text: str, plain: bool) -> None:
+    (tmp_path / "v=0").mkdir()
+    (tmp_path / "v=0/a").write_text(text)
+    reader = (Csv if text.startswith("v") else JsonLines)(types={"v": int, "w": int})
+    found = rows(steps.sum("w", "v", reader=reader, plain=plain), tmp_path)
+    assert found == [{"v": 9, "sum": 1}, {"v": 10, "sum": 2}]
+    assert rows(steps.max("v", reader=reader, plain=plain), tmp_path) == [{"max": 10}]
+
+
+@both_forms
+def test_the_search_for_a_folders_column_counts_no_row_and_needs_none(tmp_path: Path, plain: bool) -> None:
+    (tmp_path / "v=0").mkdir()
+    (tmp_path / "v=0/a").write_text("v,w\n,\nx,1\n")
+    (tmp_path / "v=0/b").write_text("v,w\n")
+    with steps.sum("w", "v", reader=Csv(), plain=plain).run(tmp_path, inline=True) as result:
+        assert (list(result), list(result.counters.values())) == ([("x", 1.0)], [1])
+
+
+@pytest.mark.parametrize(("how", "value", "count"), [("==", 0.1, 1), ("in", [0.1], 1), (">=", 0.1, 2)])
+def test_a_condition_is_rounded_to_float16(tmp_path: Path, how: str, value: Any, count: int) -> None:
+    write(tmp_path / "a", v=pa.array([0.1, 0.2, None]).cast(pa.float16()))
+    assert rows(steps.count(reader=Parquet(where=[("v", how, value)])), tmp_path) == [{"count": count}]
+
+
+def test_a_condition_takes_bytes_of_a_fixed_size(tmp_path: Path) -> None:
+    write(tmp_path / "a", v=pa.array([b"ab", b"cd", None], pa.binary(2)))
+    assert rows(steps.count(reader=Parquet(where=[("v", "==", b"ab")])), tmp_path) == [{"count": 1}]
+
+
 def test_a_mapper_of_text_files_is_warned_of_columns_in_folder_names(tmp_path: Path) -> None:
     (tmp_path / "year=2024").mkdir()
     (tmp_path / "year=2024/a.csv").write_text("v\n1\n")
