@@ -132,7 +132,11 @@ def fetch_below(
     paths = [place_in(directory, row.name.removeprefix(prefix), overwrites=overwrites) for row in rows]
     # An output's blocks outlast its entry for a while; a plain file is looked up when its turn has come.
     parts = {entry.name: entry for entry in client.listed([row for row in rows if row.output])}
-    for row, path in zip(rows, paths, strict=True):
+    # `_SUCCESS` vouches for the files beside it, so an old one goes first and the new one comes last.
+    markers = {path for path in paths if os.path.basename(path) == "_SUCCESS"}
+    for path in filter(os.path.isfile, markers):
+        os.unlink(path)
+    for row, path in sorted(zip(rows, paths, strict=True), key=lambda pair: pair[1] in markers):
         directory_for(path)
         with whole_file(path) as file:
             client.get(parts.get(row.name) or client.file(row.name), file.write, on_progress)
