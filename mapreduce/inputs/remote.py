@@ -121,11 +121,9 @@ def file_system(url: str, *, fresh: bool = False) -> tuple[Any, str]:
 
         # aiohttp ends each request after five minutes, however much is still being sent.
         limits = aiohttp.ClientTimeout(total=None, sock_connect=30, sock_read=60)
-        web = {"client_kwargs": {"timeout": limits}}
-        if not archive:
-            options.update(web)
-        else:
-            options.update({name: web for name in ("http", "https") if f"{name}://" in url})
+        configured = fsspec.config.apply_config(fsspec.get_filesystem_class("http"), {})
+        web = {"client_kwargs": {**(configured.get("client_kwargs") or {}), "timeout": limits}}
+        options |= {name: web for name in ("http", "https") if f"{name}://" in url} if archive else web
     if "::" in outer:  # fsspec would take it for a chain
         kind = fsspec.get_filesystem_class(protocol)
         return kind(**kind._get_kwargs_from_urls(url), **options), kind._strip_protocol(url)

@@ -34,7 +34,7 @@ from functools import cache
 from typing import Any, BinaryIO, NamedTuple
 from urllib.parse import quote, unquote, urlsplit, urlunsplit
 
-from mapreduce.errors import InputError
+from mapreduce.errors import EnvironmentFailed, InputError
 from mapreduce.inputs.failures import file_changed
 from mapreduce.inputs.names import shown
 from mapreduce.inputs.positions import PositionedFile
@@ -250,7 +250,10 @@ class WebFile(PositionedFile):
         self._left = length
         size = _file_bytes(response.status, headers)
         if response.status == 206:  # a chunked range has no other length
-            last = _number(headers.get("Content-Range", "").partition("-")[2].partition("/")[0])
+            first, _, rest = headers.get("Content-Range", "").removeprefix("bytes").partition("-")
+            if _number(first) not in (None, self._at):
+                raise EnvironmentFailed(f"{shown(self._name)}: its server sent another range; read a copy")
+            last = _number(rest.partition("/")[0])
             self._left = length if last is None else last + 1 - self._at
         version = _version(headers, size)
         if self._version and not _is_same(self._version, version):

@@ -17,13 +17,14 @@ from typing import ClassVar
 import pytest
 
 from mapreduce import Text
-from mapreduce.errors import InputError
+from mapreduce.errors import EnvironmentFailed, InputError
 from mapreduce.inputs import retries
 from mapreduce.inputs.names import shown
 from mapreduce.inputs.planning import Source, expand, plan_splits
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.inputs.remote import can_be_reached, file_system
 from mapreduce.inputs.streams import open_source
+from mapreduce.inputs.web import _request
 from tests.mapreduce.web_server import Web, web_server
 
 LINES = [f"line {number} {'x' * (number % 50)}" for number in range(30_000)]
@@ -274,3 +275,19 @@ def test_requests_of_fsspec_to_web_servers_have_no_limit_in_all(web: Web) -> Non
     pytest.importorskip("aiohttp")
     system, _ = file_system(f"{web.url}/*.txt")
     assert system.client_kwargs["timeout"].total is None
+
+
+def test_a_listing_sends_the_configured_headers(web: Web, monkeypatch: pytest.MonkeyPatch) -> None:
+    pytest.importorskip("aiohttp")
+    configured = pytest.importorskip("fsspec.config").conf
+    monkeypatch.setitem(configured, "http", {"client_kwargs": {"headers": {"X-Key": "k"}}})
+    system, _ = file_system(f"{web.url}/*.txt")
+    assert system.client_kwargs["headers"] == {"X-Key": "k"}
+
+
+def test_a_range_that_begins_elsewhere_is_an_error(web: Web, monkeypatch: pytest.MonkeyPatch) -> None:
+    web.ranges = True
+    sources = expand([f"{web.url}/a.txt"])
+    monkeypatch.setattr("mapreduce.inputs.web._request", lambda url, _: _request(url, {"Range": "bytes=0-"}))
+    with pytest.raises(EnvironmentFailed, match="another range"):
+        lines_of(sources, 300_000)
