@@ -56,7 +56,7 @@ def cached_archive(protocol: str, archive: str, open_url: Callable[[str, str], B
     status = os.stat(path)
     # Members share a read position, so each thread needs a file system of its own.
     version = status.st_ino, status.st_size, status.st_mtime_ns, threading.get_ident()
-    return _file_system(protocol, os.path.abspath(path), version)
+    return _file_system(protocol, os.path.realpath(path), version)
 
 
 @lru_cache(CACHED_ARCHIVES)

@@ -42,6 +42,7 @@ from typing import NamedTuple
 
 import xxhash
 
+from mapreduce.inputs.local_files import absolute
 from mapreduce.inputs.names import is_url
 from mapreduce.plan import IDENTIFIED
 
@@ -130,7 +131,7 @@ def local_file(path: str) -> tuple[str, str]:
     last = last.removeprefix("file://").removeprefix("local://")
     if is_url(last):
         return path, ""
-    return outer + separator, os.path.abspath(os.path.expanduser(last))
+    return outer + separator, absolute(os.path.expanduser(last))
 
 
 # -- on the submitter's machine ------------------------------------------------------------------------

@@ -24,7 +24,7 @@ from mapreduce.inputs.names import shown
 from mapreduce.inputs.remarks import Remark, Remarks, is_bookkeeping, is_hidden
 from mapreduce.system.optional_files import names_in
 
-__all__ = ["LocalFile", "NoFiles", "has_magic", "local_files"]
+__all__ = ["LocalFile", "NoFiles", "absolute", "has_magic", "local_files"]
 
 
 class NoFiles(InputError):
@@ -79,11 +79,22 @@ def local_files(path: str, prefix: str, hidden: bool, remarks: Remarks) -> list[
             return _globbed(path, prefix, hidden, remarks)
         raise _not_there(path, prefix, error) from None
     if stat.S_ISDIR(found.st_mode):
-        return _directory(path, prefix, hidden, remarks)
+        if files := _walked(path, prefix, hidden, remarks):
+            return [_readable(file, prefix, remarks) for file in files]
+        raise NoFiles(
+            f'{shown(prefix + path)}: the directory has no files to read (names that begin with "." or '
+            '"_" need --hidden or hidden=True)'
+        )
     if not stat.S_ISREG(found.st_mode):
         remedy = "redirect it to standard input and use - as the input"
         raise InputError(f"{shown(prefix + path)}: not a regular file; {remedy}")
     return [_readable(_found(path, found), prefix, remarks)]
+
+
+def absolute(path: str) -> str:
+    """Return an absolute path of the same file. `os.path.abspath` drops `link/..`, and so names another."""
+    head, up, tail = f"{path}/".rpartition("/../")
+    return os.path.abspath(os.path.join(os.path.realpath(head + up), f"./{tail}") if up else path)
 
 
 def has_magic(path: str) -> bool:
@@ -100,16 +111,6 @@ def _readable(found: LocalFile, prefix: str, remarks: Remarks) -> LocalFile:
     if before != path and os.path.abspath(before) != os.path.abspath(path):
         remarks.add(Remark.TWICE, shown(prefix + path))
     return found
-
-
-def _directory(path: str, prefix: str, hidden: bool, remarks: Remarks) -> list[LocalFile]:
-    files = _walked(path, prefix, hidden, remarks)
-    if not files:
-        raise NoFiles(
-            f'{shown(prefix + path)}: the directory has no files to read (names that begin with "." or '
-            '"_" need --hidden or hidden=True)'
-        )
-    return [_readable(found, prefix, remarks) for found in files]
 
 
 def _walked(root: str, prefix: str, hidden: bool, remarks: Remarks) -> list[LocalFile]:
@@ -181,7 +182,7 @@ def _globbed(pattern: str, prefix: str, hidden: bool, remarks: Remarks) -> list[
         elif not stat.S_ISDIR(found.mode):
             remarks.add(Remark.SPECIAL, shown(prefix + path))
         elif not recursive:
-            files += _directory(path, prefix, hidden, remarks)
+            files += [_readable(file, prefix, remarks) for file in _walked(path, prefix, hidden, remarks)]
         elif not f"/{pattern}".endswith(("/**", "/**/*")):  # those match its files themselves
             directories.append(path)
     if directories:

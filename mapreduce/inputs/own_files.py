@@ -35,7 +35,7 @@ import xxhash
 from mapreduce.errors import InputError
 from mapreduce.inputs.compression import HEAD_BYTES
 from mapreduce.inputs.identities import Identity, network_source, sample_of
-from mapreduce.inputs.local_files import NoFiles, has_magic, local_files
+from mapreduce.inputs.local_files import NoFiles, absolute, has_magic, local_files
 from mapreduce.inputs.names import shown
 from mapreduce.inputs.remarks import Remarks
 
@@ -115,7 +115,7 @@ def _described(path: str, listed_as: tuple[int, int], machine: str, least_bytes:
     identity = Identity(status.st_size, status.st_ino, status.st_mtime_ns, changed_ns, sample)
     disk = network_source(status.st_dev) or (machine, status.st_dev)
     place = xxhash.xxh3_128_digest(ascii((disk, status.st_ino)).encode())
-    return OwnFile(os.path.abspath(path), identity, place, head)
+    return OwnFile(absolute(path), identity, place, head)
 
 
 def _machine() -> str:

@@ -36,7 +36,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.errors import InputError, UsageError
-from mapreduce.inputs.local_files import local_files
+from mapreduce.inputs.local_files import absolute, local_files
 from mapreduce.inputs.names import codec_of, is_on_peers, is_url, shown, without_secrets
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
@@ -186,7 +186,7 @@ def _local(path: str, prefix: str, hidden: bool, remarks: Remarks) -> list[Sourc
         cut = found.rfind("/") + 1
         if found[:cut] != below:
             below = found[:cut]
-            root = os.path.join(os.path.abspath(below), "")
+            root = os.path.join(absolute(below), "")
         whole, splittable = root + found[cut:], codec_of(found) is None
         sources.append(Source(path=whole, name=prefix + found, size_bytes=size_bytes, splittable=splittable))
     return sources

@@ -210,9 +210,10 @@ def _of_zip(head: bytes) -> Refused:
     """Tell an Office file from other archives by the names that stand between its members."""
     if b"mimetypeapplication/vnd.oasis" in head:
         return _OPEN_DOCUMENT
-    if b"xl/" in head or (b"docProps/" in head and b"word/" not in head and b"ppt/" not in head):
+    # The header before a name ends in a zero byte, so "keyword/" is not taken for "word/".
+    if b"\0xl/" in head or (b"docProps/" in head and b"word/" not in head and b"ppt/" not in head):
         return _WORKBOOK
-    if b"word/" in head or b"ppt/" in head:
+    if b"\0word/" in head or b"\0ppt/" in head:
         return _WORD
     if b"[Content_Types].xml" in head or b"_rels/.rels" in head:
         return _WORKBOOK

@@ -9,6 +9,7 @@ import os
 from collections.abc import Mapping
 
 from mapreduce.errors import InputError
+from mapreduce.inputs.local_files import absolute
 from mapreduce.loading.user_frames import users_frames
 
 __all__ = ["beside", "beside_caller", "side_file_paths"]
@@ -51,4 +52,4 @@ def side_file_paths(side_files: Mapping[str, str]) -> dict[str, str]:
                 "" if os.path.isabs(path) else ", neither beside the job file nor in the current directory"
             )
             raise InputError(f"side file {name}: no such file: {path}{where}")
-    return {name: os.path.abspath(path) for name, path in side_files.items()}
+    return {name: absolute(path) for name, path in side_files.items()}

@@ -21,6 +21,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.errors import RanTooLong, TooManyBadRecords
+from mapreduce.inputs.local_files import absolute
 from mapreduce.inputs.planning import Source
 from mapreduce.job import UNNAMED, Job, Step, TotalOrder
 from mapreduce.loading.code import name_of
@@ -325,7 +326,7 @@ class Engine:
     def _out_path(self, step: str, part: int, attempt: int) -> str:
         """Where an attempt writes its part."""
         if step == self._job.last_step and self._target is not None:
-            return os.path.abspath(self._target.attempt_path(part, attempt))
+            return absolute(self._target.attempt_path(part, attempt))
         return os.path.join(self._work, f"{step}.part-{part:05d}.{attempt}")
 
     def finish_step(self, setup: StepSetup, done: list[TaskDone]) -> list[str]:

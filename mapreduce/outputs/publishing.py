@@ -29,6 +29,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from mapreduce.errors import OutputError
+from mapreduce.inputs.local_files import absolute
 from mapreduce.inputs.names import is_url, shown
 from mapreduce.outputs.part_writing import writing
 from mapreduce.outputs.staging import PROBE, StagedPart, Staging
@@ -185,14 +186,13 @@ class OutputDirectory:
         self.check()
         self._make()
 
+    def _missing(self, directory: str) -> list[str]:
+        """Return those of a directory and its parents that do not exist, outermost first."""
+        return sorted(one for one in folders_of([f"{absolute(directory)}/"]) if not os.path.isdir(f"{one}/"))
+
     def _make(self) -> None:
-        missing = []
-        directory = os.path.abspath(self._directory)
-        while not os.path.isdir(directory):
-            missing.append(directory)
-            directory = os.path.dirname(directory)
         try:
-            for directory in reversed(missing):
+            for directory in self._missing(self._directory):
                 self._made.append(directory)  # before: an interruption behind the mkdir must find it
                 try:
                     os.mkdir(directory)
@@ -224,7 +224,7 @@ class OutputDirectory:
         token, probe = os.urandom(8).hex(), os.path.join(self._directory, TEMPORARY, PROBE)
         with writing(probe), open(probe, "w") as file:
             file.write(token)
-        return Staging(os.path.abspath(self._directory), TEMPORARY, token)
+        return Staging(absolute(self._directory), TEMPORARY, token)
 
     def adopt(self, part: int, attempt: int, staged: StagedPart) -> None:
         """Make a staged file an attempt's part.
@@ -315,7 +315,7 @@ class OutputDirectory:
 
     def _check_parent(self) -> None:
         """The directory is to be made: find out whether it can be."""
-        name, parent = shown(self.path), os.path.abspath(self.path)
+        name, parent = shown(self.path), absolute(self.path)
         if os.path.islink(parent):
             raise OutputError(f"{name}: broken symbolic link; remove it or choose another directory")
         while not os.path.lexists(parent):

@@ -77,12 +77,14 @@ class ReplacedDirectory(OutputDirectory):
         _put_back(self._place)
         self.check()
         parent, name = os.path.split(self._place)
+        self._made = self._missing(parent)
         try:
             os.makedirs(parent, exist_ok=True)
             _sweep(parent, name)
             self._directory, self._lock = _locked(parent, name)
         except OSError as error:
             raise OutputError(f"{shown(self.path)}: cannot be created: {error.strerror}") from None
+        self._made.append(self._directory)
         self._make()
 
     def finish(self, listing: bytes = b"") -> None:

@@ -64,3 +64,11 @@ def test_only_files_that_may_be_split_bring_their_beginning(
     for number in range(count):
         (tmp_path / f"{number:02d}").write_text("x" if number else "large")
     assert [file.head for file in list_own_files(str(tmp_path), False, split_bytes=4)[0][:2]] == heads
+
+
+def test_an_empty_directory_among_the_matches_hides_no_file(tmp_path: Path) -> None:
+    (tmp_path / "empty").mkdir()
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app/log").write_text("one\n")
+    files, _ = list_own_files(f"{tmp_path}/*", False)
+    assert [file.path for file in files] == [f"{tmp_path}/app/log"]

@@ -45,6 +45,7 @@ def zipped(*names: str) -> bytes:
         (zipped("docProps/app.xml", "docProps/core.xml"), "an Excel workbook"),
         (zipped("[Content_Types].xml", "word/document.xml"), "an Office document"),
         (zipped("words.txt"), "a zip archive"),
+        (zipped("keyword/a.txt", "xxl/b.txt"), "a zip archive"),
         (b"first\n" + "second\r\n".encode("utf-16-le"), "a mix of UTF-8 and UTF-16"),
         (b"a\r\n" + "second\r\n".encode("utf-16"), "a mix of UTF-8 and UTF-16"),
         (b"hello\r\n" + "Grüße\r\n".encode("utf-16-le"), "a mix of UTF-8 and UTF-16"),
