@@ -42,6 +42,7 @@ __all__ = [
     "flowing_rows",
     "is_maps_of_files",
     "needing_jobs",
+    "reads_right_itself",
     "rows",
     "table",
     "take",
@@ -93,9 +94,9 @@ class Groundwork:
                 if isinstance(node, Deferred):
                     self.resolved[node] = node.resolve(self._session, self._lease)
                     continue
-                if _is_small_parquet(right := node.parents[1]) and not may_rename(node):
+                if reads_right_itself(node):
                     continue
-                if right not in computed:
+                if (right := node.parents[1]) not in computed:
                     computed[right] = self._right_table(right)
                 label = f"{OWN_COUNTERS}join {len(self.rights) + 1}" if may_rename(node) else ""
                 self.rights[node] = replace(computed[right], label=label)
@@ -222,15 +223,17 @@ class Groundwork:
                 weakref.finalize(lease, self._session.kept.release, node.keep.id).atexit = False
 
 
-def _is_small_parquet(node: Node) -> bool:
+def reads_right_itself(join: Joined) -> bool:
     """Whether each worker can read a right table itself, and find the rows that a job would.
 
     Text may have bad records, which only a job can skip and count.
     """
+    node = join.parents[1]
     if not (isinstance(node, Read) and type(node.reader) is readers.Parquet and is_plain_file(node)):
         return False
     (path,) = node.inputs.paths
-    return path.isprintable() and 0 < os.path.getsize(path) <= SIDE_FILE_BYTES  # its name travels as text
+    # Its name travels as text.
+    return path.isprintable() and 0 < os.path.getsize(path) <= SIDE_FILE_BYTES and not may_rename(join)
 
 
 def _rows_in(blocks: Iterator[tuple[int, bytes]], flow: Flow, opens_pickles: bool) -> Iterator[Any]:

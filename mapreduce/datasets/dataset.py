@@ -69,7 +69,7 @@ class _Model(Protocol[T_contra, T_co]):
 
 
 class StepOptions(TypedDict, total=False):
-    """What `map` and `map_batches` pass to `Step`. With any of them, the function is a step of its own."""
+    """What `map` and `map_batches` pass to `Step`. With any, the function shares no step with a map."""
 
     needs: Mapping[str, int | str] | None
     max_attempts: int | None
@@ -82,7 +82,7 @@ class Dataset(Generic[T_co]):
     """Rows that are computed when an action asks for them. Make one with `read` or `items`.
 
     Methods that return a dataset run nothing and leave this one as it is. All others are actions.
-    A function of two or more arguments gets each row, a tuple, unpacked.
+    A function of two or more required arguments gets each row, a tuple, unpacked.
     """
 
     __slots__ = ("_leases", "_node")
@@ -182,9 +182,8 @@ class Dataset(Generic[T_co]):
         if settings:
             check_step(call.method, Step(mapper=RecordChain(Chain()), **settings))
         definitions = (Definition(call.function, call.place),)
-        return self._of(
-            Mapped(parents=(self._node,), definitions=definitions, stage=stage, settings=settings)
-        )
+        node = Mapped(parents=(self._node,), definitions=definitions, stage=stage, settings=settings)
+        return self._of(node)
 
     def group(
         self: Dataset[tuple[K, V]],

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from dataclasses import replace
 
-from mapreduce.datasets.actions import Groundwork, needing_jobs
+from mapreduce.datasets.actions import Groundwork, needing_jobs, reads_right_itself
 from mapreduce.datasets.compiling import RightTable
 from mapreduce.datasets.nodes import Deferred, Form, Node
 from mapreduce.datasets.reading import items_node
@@ -30,6 +30,7 @@ _EARLIER = items_node([], None)
 def explain(session: Session, node: Node, title: str = "job") -> list[str]:
     """Return a line for each job and each of its steps."""
     joins = needing_jobs(session, [node])
+    joins = [one for one in joins if isinstance(one, Deferred) or not reads_right_itself(one)]
     work, lines = Groundwork(session, [node]), []
     for one in joins:
         if isinstance(one, Deferred):
@@ -65,7 +66,7 @@ def _input_of(session: Session, job: Job, step: Step) -> str:
         return "reads the rows of an earlier job"
     if own.items is not None:
         count = len(own.items.values)
-        return f"reads {_counted(count, 'item')} in {_counted(-(-count // own.items.per_task) or 1, 'task')}"
+        return f"reads {_counted(count, 'item')} in {_counted(len(own.items.starts(job)), 'task')}"
     shown = ", ".join(map(without_secrets, own.paths[:SHOWN_PATHS])) + (
         ", …" if own.paths[SHOWN_PATHS:] else ""
     )

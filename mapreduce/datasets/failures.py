@@ -24,13 +24,16 @@ _WORDS = (
     (r"\bthe mapper\b", "a function"),
 )
 _RAISED = re.compile(r"^(?:([\w.]+)\.)?(\w+)(?:: (.*))?$")
+_ENCODED_KEY = (r"^(step 'reduce_by_key[^:]*) at key b(['\"]).*?\2: ", r"\1: ")
+_SHOW_ARGUMENTS = (Exception, KeyError, OSError, ImportError, NameError, AttributeError)
+_PRINTING = {"__str__": Exception.__str__, "__repr__": Exception.__repr__}
 
 
 def reword(error: JobError) -> None:
     """Put our own message into the words of a dataset, which has no mappers and hides its keys."""
-    if isinstance(error, TaskFailed) or not (error.args and isinstance(text := error.args[0], str)):
+    if not (error.args and isinstance(text := error.args[0], str)):
         return
-    for pattern, words in _WORDS:
+    for pattern, words in (_ENCODED_KEY,) if isinstance(error, TaskFailed) else _WORDS:
         text = re.sub(pattern, words, text)
     error.args = (text, *error.args[1:])
 
@@ -38,7 +41,8 @@ def reword(error: JobError) -> None:
 def cause_of(error: JobError) -> BaseException | None:
     """Return the user's exception. One from another process is made again from its class and its message.
 
-    Only a class that is imported here is used, and none of its code runs: the name comes from a worker.
+    Only a class that is imported here is used, without its constructor: the name comes from a worker.
+    So the attributes are missing. A class that may need them to be printed is replaced by a subclass.
     """
     if error.__cause__ is not None or not isinstance(error, TaskFailed):
         return error.__cause__
@@ -51,6 +55,9 @@ def cause_of(error: JobError) -> BaseException | None:
         return None
     base: Any = next(one for one in kind.__mro__ if one.__module__ == "builtins")
     try:
+        if all(kind.__str__ is not one.__str__ for one in _SHOW_ARGUMENTS) or hasattr(kind, "__getattr__"):
+            members = {**_PRINTING, "__getattr__": object.__getattribute__, "__module__": kind.__module__}
+            kind = type(kind.__name__, (kind,), members)
         cause: Exception = base.__new__(kind)
         cause.args = ((_Shown if base is KeyError else str)(raised[3]),) if raised[3] else ()
     except TypeError:  # it has a memory layout of its own

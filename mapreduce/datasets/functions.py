@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from types import FunctionType, ModuleType
@@ -135,14 +134,10 @@ def _required_arguments(function: Callable[..., Any]) -> int | None:
         is_method = isinstance(inspect.getattr_static(function, "__call__"), FunctionType)
         function = partial(function.__call__, None) if is_method else function.__call__  # type: ignore[operator]
     try:
-        signature = inspect.signature(function)
+        most = len(inspect.signature(function).parameters)
     except (TypeError, ValueError):  # a builtin without a signature
         return 1
-    for count in range(1, len(signature.parameters) + 1):
-        with suppress(TypeError):
-            signature.bind(*[None] * count)
-            return count
-    return None
+    return next((count for count in range(1, most + 1) if _accepts(function, count)), None)
 
 
 class Definition:

@@ -18,6 +18,7 @@ from mapreduce.job import Step
 from mapreduce.job_checks import check_step
 from mapreduce.readers import Text
 from mapreduce.specs.step_inputs import Items, OwnInputs
+from mapreduce.system.warning_lines import warn
 from mapreduce.values.columns import short_repr
 
 __all__ = ["files_node", "items_node"]
@@ -73,4 +74,9 @@ def _rows_of_pandas(frame: Any) -> list[Any]:
         frame = frame.reset_index([at for at, does in enumerate(holds_data) if does])
     if not frame.columns.is_unique:
         raise TypeError("items: the table has two columns of one name; rename one")
+    for name, column in frame.items():
+        if name in frame.index.names and not column.array.equals(frame.index.get_level_values(name).array):
+            warn(f"items: the index {name!r} is dropped, as a column has its name; rename one to keep both")
+        if getattr(column.dtype, "ordered", False):
+            warn(f"items: column {name!r} loses the order of its categories; to keep it, store their codes")
     return list(frame.astype(object).where(frame.notna(), None).to_dict("records"))

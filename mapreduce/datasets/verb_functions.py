@@ -174,7 +174,11 @@ class Reducing:
         if type(key) is not bytes:
             return [(key, reduce(self.function, values))]
         original, first = next(values)
-        return [(key, (original, reduce(self.function, (value for _, value in values), first)))]
+        try:
+            return [(key, (original, reduce(self.function, (value for _, value in values), first)))]
+        except Exception as error:
+            error.add_note(f"for the key {short_repr(original)}")  # the engine knows only its encoding
+            raise
 
     def reducer(self, key: Any, values: Iterator[Any]) -> list[Pair]:
         (pair,) = self.combiner(key, values)

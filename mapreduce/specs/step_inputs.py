@@ -48,6 +48,16 @@ class Items:
     per_task: int
     may_vary: bool = False
 
+    def starts(self, job: Job) -> Sequence[int]:
+        """Return the position of each task's first value in a job that reads them."""
+        from mapreduce.readers.given import stable_starts
+
+        readers = [_own(step) for step in job.steps.values() if step.inputs and _own(step).owner is self]
+        batch_rows = max(one.batch_rows for one in readers) if self.may_vary else 1
+        if self.may_vary and any(one.is_stable for one in readers):
+            return stable_starts(self.values, batch_rows)
+        return range(0, len(self.values) or 1, -(-self.per_task // batch_rows) * batch_rows)
+
 
 @dataclass(slots=True, eq=False)
 class Window:
@@ -139,9 +149,8 @@ def all_sources(
     sources: list[Source] = []
     for number, owner in enumerate(owners):
         if isinstance(owner, Items):
-            readers = [_own(step) for step in job.steps.values() if step.inputs and _own(step).owner is owner]
             prefix = os.path.join(directory(), f"items-{number}")
-            found = _written(owner, prefix, readers, items_file(), here=here)
+            found = _written(owner, prefix, job, items_file(), here=here)
         else:
             found = expand(owner)
             for name, step in job.steps.items():
@@ -168,21 +177,13 @@ def _checked(
     return checked_sources(job, sources, named, remarks, warn)
 
 
-def _written(
-    items: Items, prefix: str, readers: Sequence[OwnInputs], into: BinaryIO | None, *, here: bool
-) -> list[Source]:
-    from mapreduce.readers.given import stable_starts, written_items
+def _written(items: Items, prefix: str, job: Job, into: BinaryIO | None, *, here: bool) -> list[Source]:
+    from mapreduce.readers.given import written_items
 
     count, write = len(items.values), partial(written_items, items.values, here=here)
-    starts: Sequence[int] = range(0, count or 1, items.per_task)
-    batch_rows = max(one.batch_rows for one in readers)
-    if items.may_vary and any(one.is_stable for one in readers):
-        starts = stable_starts(items.values, batch_rows)
-    elif items.may_vary:
-        starts = range(0, count or 1, -(-items.per_task // batch_rows) * batch_rows)
     return [
         replace(write(start, stop, f"{prefix}-{task:05d}", into), name=f"items/{task:05d}")
-        for task, (start, stop) in enumerate(pairwise([*starts, count]))
+        for task, (start, stop) in enumerate(pairwise([*items.starts(job), count]))
     ]
 
 

@@ -116,13 +116,10 @@ def _classified(value_type: type) -> Kind:
     from mapreduce.values import arrays, named
 
     bases = {f"{base.__module__}.{base.__qualname__}": base for base in value_type.__mro__}
-    if "enum.Enum" in bases:
-        kind = named.enum_kind(value_type)
-        if kind is not None:
-            return kind
-    for name in ("numpy.generic", "numpy.ndarray"):
-        if name in bases:
-            return arrays.kind_of_numpy(value_type)
+    if "enum.Enum" in bases and (kind := named.enum_kind(value_type)):
+        return kind
+    if "numpy.generic" in bases or "numpy.ndarray" in bases:
+        return arrays.kind_of_numpy(value_type)
     if issubclass(value_type, tuple):
         return named.namedtuple_kind(value_type) or Kind(
             "tuple", 0, lambda value: tuple(tuple.__iter__(value))
@@ -181,7 +178,7 @@ def in_one_order(elements: Iterable[Any]) -> list[Any]:
     """Return a set's elements in an order that depends on them alone."""
     some = list(elements)
     kinds = set(map(type, some))
-    if len(kinds) == 1 and kinds <= {str, int, bytes}:
+    if len(some) == 1 or (len(kinds) == 1 and kinds <= {str, int, bytes}):
         some.sort()
         return some
     from mapreduce.values.columns import pack_marked

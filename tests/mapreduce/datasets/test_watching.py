@@ -6,7 +6,10 @@ import io
 import json
 import re
 import sys
+import traceback
 from pathlib import Path
+from subprocess import CalledProcessError
+from urllib.error import HTTPError
 
 import pytest
 import ringreduce as rr
@@ -126,3 +129,52 @@ def test_rows_that_csv_leaves_out_are_mentioned() -> None:
             "warning: Csv: repeated headers skipped: 1",
         ]
         assert rr.read("rows", rr.Csv(header=False, empty_rows=True)).count() == 4
+
+
+@pytest.mark.parametrize("kind", [HTTPError, CalledProcessError, UnicodeDecodeError, SyntaxError])
+def test_a_cause_whose_class_needs_attributes_can_be_printed(kind: type[Exception]) -> None:
+    cause = cause_of(rr.TaskFailed("step 'map'", f"{kind.__module__}.{kind.__name__}: it broke\n"))
+    assert isinstance(cause, kind)
+    assert str(cause) == "it broke"
+    assert kind.__name__ in repr(cause)
+    assert kind.__name__ in "".join(traceback.format_exception(cause))
+
+
+@pytest.mark.usefixtures("inline")
+@pytest.mark.parametrize("per_task", [1, 2])
+@pytest.mark.parametrize("key", [77, ("it's", 1)])
+def test_an_error_in_reduce_by_key_names_the_key_and_not_its_encoding(key: object, per_task: int) -> None:
+    with pytest.raises(rr.TaskFailed) as caught:
+        rr.items([(key, 1), (key, 0)], per_task=per_task).reduce_by_key(lambda a, b: a // b).collect()
+    assert f"for the key {key!r}" in caught.value.details
+    assert "key b" not in str(caught.value)
+
+
+def test_items_names_what_a_pandas_table_loses(capsys: pytest.CaptureFixture[str]) -> None:
+    pd = pytest.importorskip("pandas")
+    frame = pd.DataFrame({"city": ["a", "a", None]})
+    rr.items(frame.set_index("city", drop=False))
+    assert capsys.readouterr().err == ""
+    rr.items(frame.groupby("city").agg({"city": "count"}))
+    assert "the index 'city' is dropped" in capsys.readouterr().err
+    rr.items(pd.DataFrame({"size": pd.Categorical(["low"], ["low", "high"], ordered=True)}))
+    assert "'size' loses the order" in capsys.readouterr().err
+
+
+def test_explain_gives_the_number_of_tasks_that_read_items() -> None:
+    with rr.session(inline=True) as session:
+        batches = rr.items(range(40)).map_batches(list, size=10)
+        for dataset in (batches, batches.keep("batches")):
+            told = dataset.explain()
+            dataset.collect()
+            assert f"40 items in {session.reports[-1]['map_tasks']} task" in told
+
+
+def test_explain_shows_no_job_for_a_right_table_that_needs_none() -> None:
+    with rr.session(inline=True) as session:
+        rr.items([{"k": 1}]).write("table", out_format="parquet")
+        table = rr.read(next(Path("table").glob("part-*")), rr.Parquet())
+        joined = table.join(table, "k", broadcast=True)
+        session.reports.clear()
+        joined.collect()
+        assert joined.explain().count("job") == len(session.reports) == 1

@@ -375,3 +375,10 @@ def test_a_set_of_dataclasses_is_a_list_where_their_class_is_missing(
     monkeypatch.setattr("mapreduce.values.kinds.warn", said.append)
     assert unpack_column(*packed) == [[{"name": "a"}, {"name": "b"}]]
     assert "import their class" in said[0]
+
+
+def test_a_chain_of_nested_sets_does_not_take_exponential_time() -> None:
+    value: Any = 1
+    for _ in range(100):
+        value = frozenset([value])
+    assert unpack_column(*pack_column([value])) == [value]
