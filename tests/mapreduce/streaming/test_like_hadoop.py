@@ -304,3 +304,18 @@ def test_long_lines_are_held_by_their_bytes_not_their_number(sort_key: SortKey |
     blocks = (b"%d\t%b\n" % (number, b"x" * (1 << 20)) for number in range(40))
     assert max(len(list(pairs)) for pairs in Shuffle(sort_key=sort_key).rounds(blocks)) <= 20
     assert max(map(len, joined([b"x" * (1 << 20)] * 40))) < 8 << 20
+
+
+@pytest.mark.parametrize("programs", [(), ("-reducer", "cat"), ("-combiner", "cat", "-reducer", "cat")])
+def test_empty_fields_of_a_hive_table_survive_the_shuffle(programs: tuple[str, ...]) -> None:
+    table = b"a\1\1c\nb\1\2\0\nc\1x\1y\n"
+    write({"in": table})
+    names = [f"stream.{one}.field.separator" for one in ("map.output", "reduce.input", "reduce.output")]
+    names.append("mapreduce.output.textoutputformat.separator")
+    assert run(*(f"-D{name}=\1" for name in names), *CAT, *programs) == [table]
+
+
+def test_without_a_reducer_the_environment_counts_no_reduce_tasks() -> None:
+    write({"in": b"a\n"})
+    mapper = ("-mapper", "printenv mapreduce_job_reduces")
+    assert run(*mapper, "-reducer", "NONE", "-numReduceTasks", "3") == [b"0\n"]
