@@ -43,6 +43,8 @@ ENGINE_VALUES = (
     *("--via", "--env"),
 )
 ENGINE_FLAGS = ("--hidden", "--local", "--overwrite", "--strict-replicas")
+# Options of mrjob of which argparse would take one of ours for an abbreviation.
+_LOOKALIKES = {"--cluster-id", "--cluster-property", "--local-tmp-dir"}
 
 
 class _Refused(argparse.Action):
@@ -126,7 +128,7 @@ def add_engine_options(parser: argparse.ArgumentParser, arguments: Sequence[str]
     parser.set_defaults(engine_args=[])
     # Only those in use are added, so that none makes an abbreviation of the job's options ambiguous.
     for name in dict.fromkeys(str(word).partition("=")[0] for word in arguments):
-        if any(known.startswith(name) for known in parser._option_string_actions):
+        if any(known.startswith(name) for known in parser._option_string_actions.keys() - _LOOKALIKES):
             continue
         common: dict[str, Any] = {"dest": "engine_args", "help": argparse.SUPPRESS}
         if name in ENGINE_VALUES:

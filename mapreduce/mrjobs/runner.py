@@ -41,6 +41,8 @@ log = logging.getLogger("mrjob.runner")
 # With these Hadoop sorts or partitions differently.  mrjob's local runners ignore them, and so does this one.
 _IGNORED_PROPERTIES = (
     "mapreduce.job.output.key.comparator.class",
+    "mapreduce.job.partitioner.class",
+    "mapreduce.partition.keycomparator.options",
     "mapreduce.partition.keypartitioner.options",
 )
 _PRINTED_WARNING = (
@@ -123,6 +125,8 @@ class MRJobRunner:
         """Yield the output, in chunks of bytes; an empty one ends a part."""
         import fsspec
 
+        if self._output.startswith("ring:"):
+            raise UsageError(f"{self._output}: an output on the ring cannot be printed; use 'ringreduce get'")
         system, directory = fsspec.core.url_to_fs(self._output)
         system.invalidate_cache()
         for path in sorted(system.ls(directory, detail=False)):

@@ -16,6 +16,7 @@ from mapreduce.errors import JobDefinitionError, UsageError
 from mapreduce.mrjobs.compat import jobconf_from_env
 from mapreduce.mrjobs.job import MRJob
 from mapreduce.mrjobs.job_class import plain_data
+from mapreduce.mrjobs.options import ENGINE_FLAGS, ENGINE_VALUES
 from mapreduce.mrjobs.parse import parse_mr_job_stderr
 from mapreduce.mrjobs.protocol import JSONValueProtocol, PickleProtocol, RawProtocol, RawValueProtocol
 from mapreduce.mrjobs.step import JarStep, MRStep, StepFailedException
@@ -362,3 +363,26 @@ def test_a_peer_is_never_ignored() -> None:
 
 def test_raw_output_is_parsed_with_its_newline_as_in_mrjob() -> None:
     assert list(Raw([]).parse_output([b"a\nb"])) == [(None, "a\n"), (None, "b")]
+
+
+@pytest.mark.parametrize(
+    "option", [*((name,) for name in ENGINE_FLAGS), *((name, "1") for name in ENGINE_VALUES)]
+)
+def test_our_options_are_no_abbreviations_of_those_of_mrjob(option: tuple[str, ...]) -> None:
+    options = MRJob([*option, "books"]).options
+    assert (options.engine_args, options.args) == ([option], ["books"])
+
+
+def test_reading_an_output_on_the_ring_names_the_command_that_can() -> None:
+    with MRJob(["-o", "ring:out"]).make_runner() as runner, pytest.raises(UsageError, match="ringreduce get"):
+        list(runner.cat_output())
+
+
+@pytest.mark.parametrize("name", ["mapred.partitioner.class", "mapreduce.partition.keycomparator.options"])
+def test_an_ignored_sort_or_partition_property_warns(name: str, caplog: pytest.LogCaptureFixture) -> None:
+    class Copy(MRJob):
+        def mapper(self, key: None, value: str) -> Pairs:
+            yield key, value
+
+    output_of(Copy(["-D", f"{name}=x"]))
+    assert "is ignored" in caplog.text
