@@ -36,6 +36,7 @@ from mapreduce.system.optional_files import read_in
 __all__ = ["Fingerprint", "fingerprint", "own_definitions", "package_digests"]
 
 MAX_PATHS = 10_000
+MAX_QUERY_CHARS = 64 << 10
 _FIND_ANY_CODE = frozenset({"__import__", "import_module", "spec_from_file_location", "__subclasses__"})
 
 
@@ -96,7 +97,7 @@ def fingerprint(values: Mapping[str, Any], asked: Collection[str], *, inline: bo
         names=frozenset(names.intersection(asked)),
         absent=absent,
         ingredients=ingredients,
-        paths=tuple(dict.fromkeys([*filter(_may_be_path, sorted(found.texts)), *walk.paths]))[:MAX_PATHS],
+        paths=tuple(dict.fromkeys([*filter(_may_be_query, sorted(found.texts)), *walk.paths]))[:MAX_PATHS],
     )
 
 
@@ -121,8 +122,12 @@ def _asks_for_plugins(module: str) -> bool:
     return any("entry_points" in read_in("", file) for file in files if file)
 
 
-def _may_be_path(text: Any) -> bool:
-    return type(text) is str and 0 < len(text) <= MAX_PATH_CHARS and "\n" not in text and "\0" not in text
+def _may_be_query(text: Any) -> bool:
+    return type(text) is str and 0 < len(text) <= MAX_QUERY_CHARS and "\0" not in text
+
+
+def _may_be_path(text: str) -> bool:
+    return len(text) <= MAX_PATH_CHARS and "\n" not in text and ("." in text or "/" in text)
 
 
 class _Walk(Digests):
@@ -138,10 +143,8 @@ class _Walk(Digests):
         self.texts.update(self._wanted.intersection(values))
         if len(self.paths) < MAX_PATHS and str in set(map(type, values)):
             # Most strings of a large table are words, which would leave no room.
-            texts = filter(_may_be_path, values)
-            self.paths |= dict.fromkeys(
-                one for one in texts if len(values) <= 100 or "." in one or "/" in one
-            )
+            texts = filter(_may_be_query, values)
+            self.paths |= dict.fromkeys(texts if len(values) <= 100 else filter(_may_be_path, texts))
 
     def data(self, value: Any) -> None:
         if isinstance(value, os.PathLike):

@@ -5,10 +5,11 @@ Shell: lists folders.
 
 from __future__ import annotations
 
+import gc
 import os
 import re
 from collections.abc import Collection, Iterable, Iterator
-from glob import iglob
+from glob import has_magic, iglob
 from itertools import islice
 from typing import Any
 
@@ -20,11 +21,14 @@ MAX_PATH_CHARS = 1_024
 MAX_FIELDS = 64
 MAX_DEPTH = 3
 MAX_FOLDERS = 256
-_QUOTED = re.compile(r"""['"]([^'"\n]+)['"]""")  # as in SQL
+_CONTAINERS = (dict, frozenset, list, set, tuple)
+_QUOTED = re.compile(r"""['"]([^'"\n]+)(?=['"])""")  # as in SQL
+_UNQUOTED = re.compile(r"(?i)\b(?:from|join)\s+(\w+\.[\w.]+)")
 _PATTERN = re.compile(r"/[^/]*[*?{%].*")
 
-# `*.csv`, and in SQL also `'d/*.csv'` and the `'d/` with which an f-string begins.
-_GLOB = re.compile(r"""(?:^(?!.*/)|['"])([\w./~-]*\*[\w./*-]*\.\w+)|['"]([\w./~-]*\w/[\w.-]*)$""")
+# `*.csv`, and in SQL also `'d/*.csv'`, `'d/a*'` and the `'d/` with which an f-string begins.
+_WILDCARDS = r"[\w./~=-]*[*?[][\w./*?[\]=-]*\.\w+|[\w./~=-]*\w\*(?=')"
+_GLOB = re.compile(rf"""(?:^(?!.*/)|['"])({_WILDCARDS})|['"]([\w./~-]*\w/[\w.-]*)$""")
 
 
 def strings_in(values: Iterable[Any], depth: int = MAX_DEPTH) -> Iterator[str]:
@@ -34,26 +38,34 @@ def strings_in(values: Iterable[Any], depth: int = MAX_DEPTH) -> Iterator[str]:
             if len(text := os.fsdecode(value)) <= MAX_PATH_CHARS:
                 yield text
         elif depth and type(value) not in (int, float):
-            fields = value if isinstance(value, tuple | list | dict) else getattr(value, "__dict__", None)
-            if isinstance(fields, tuple | list | dict):
+            fields = value if isinstance(value, _CONTAINERS) else getattr(value, "__dict__", None)
+            if fields is None and hasattr(value, "__slots__"):
+                fields = gc.get_referents(value)
+            if isinstance(fields, _CONTAINERS):
                 inner = fields.values() if isinstance(fields, dict) else fields
                 yield from strings_in(islice(inner, MAX_FIELDS), depth - 1)
 
 
-def matched_files(strings: Iterable[str], limit: int) -> set[str]:
-    """Return the files that patterns in some strings match, up to `limit` for each."""
-    patterns = {whole or f"{start}*" for text in strings for whole, start in _GLOB.findall(text)}
-    return {path for one in patterns for path in islice(iglob(_at_home(one), recursive=True), limit)}
+def matched_files(strings: Iterable[str], limit: int) -> Iterator[str]:
+    """Yield what patterns in some strings match, up to `limit` for each.
+
+    Also yield the folders in which a new name could add a match; only these end with a slash.
+    """
+    for pattern in {_at_home(it or f"{start}*") for text in strings for it, start in _GLOB.findall(text)}:
+        yield from (found := list(islice(iglob(pattern, recursive=True), limit)))
+        while found and has_magic(pattern):
+            pattern = os.path.dirname(pattern)
+            yield from islice(iglob(f"{pattern or '.'}/", recursive=True), limit)
 
 
 def named_files(strings: Collection[str], bases: list[str], *, in_code: bool = False) -> set[str]:
     """Return the paths that exist, from one of the `bases`; "" is the working directory.
 
-    Code also composes paths, so `in_code` looks in the folders that it finds, and inside strings.
+    Code also composes paths, so `in_code` looks in the folders that it finds.
     """
-    texts = set(strings)
+    inside = (name for one in (_QUOTED, _UNQUOTED) for name in one.findall("\n".join(strings)))
+    texts = {*strings, *(name for name in inside if in_code or "." in name)}  # data quotes many words
     if in_code:
-        texts.update(*map(_QUOTED.findall, strings))
         texts = {_at_home(_PATTERN.sub("", text)) for text in texts}
     texts = {text for text in texts if text.strip("./") and len(text) <= MAX_PATH_CHARS and "\0" not in text}
     found = {text for text in texts if text.startswith("/") and os.path.exists(text)}

@@ -86,8 +86,8 @@ _FILE_NAME = re.compile(r"(?<![\w./~*-])[\w./~*-]+\.[A-Za-z]\w*")
 _READING_SOURCE = frozenset({"inspect", "linecache", "tokenize"})
 _FOR_THE_USER = hooks.USER, hooks.LIBRARY, hooks.UNSURE
 _PASSING_ON = "", "os", "posixpath", "collections.abc"
-_OF_A_STATUS = frozenset({"X_OK", "getctime", "getmtime", "st_ctime", "st_mode", "st_mtime", "st_mtime_ns"})
-_NO_FILES = ("/dev/", "/proc/", "/sys/", "/run/user/")
+_OF_A_STATUS = re.compile(r"X_OK|get[cm]time|st_[cm]time(_ns)?|st_mode")
+_NO_FILE = re.compile(r"/dev/(?!shm/)|/proc/|/sys/|/run/user/")
 _OF_A_MACHINE = frozenset(
     f"/{name}/"
     for name in ("bin", "dev", "etc", "home", "lib", "opt", "proc", "run", "sys", "tmp", "usr", "var")
@@ -148,7 +148,7 @@ class Recorder:
             "open": self._on_open,
             "wrapped os.readlink": partial(self._on_path, u.LINK),
             "compile": self._on_compile,
-            "import": self._on_import,
+            "import": lambda _module, path, *_: self._on_library(path),  # only a compiled one has a path
             "wrapped _frozen_importlib._gcd_import": self._on_import_module,
             "pickle.find_class": lambda _module, name: self._on_unpickled(name),
             "variable": self._on_variable,
@@ -307,9 +307,6 @@ class Recorder:
         if path is not None and os.path.isfile(path) and _is_own(os.fsdecode(path)):
             self._note(u.FILE, os.fsdecode(path), is_read=True)
 
-    def _on_import(self, _module: str, path: str | None, *_: Any) -> None:
-        self._on_library(path)  # only a compiled module has a path here
-
     def _on_import_module(self, name: str, package: str = "", level: int = 0) -> None:
         if hooks.asker()[0] in _FOR_THE_USER:
             self._asked_for.add(f"{package.rsplit('.', level - 1)[0]}.{name}".strip(".") if level else name)
@@ -356,8 +353,7 @@ class Recorder:
     def _on_items(self, values: list[Any], *, is_lasting: bool = False) -> None:
         """Watch the files that values name; `is_lasting`: for all later tasks too, as an initializer's."""
         with hooks.unheard():
-            strings = set(strings_in(values))
-            for name in named_files(strings, [""]):
+            for name in named_files(set(strings_in(values)), [""]):
                 if not is_lasting:
                     self._items.add(path := os.path.abspath(name))
                     self._item_files |= self._in_item_folders.get(path, {})  # which may be in memory now
@@ -383,14 +379,15 @@ class Recorder:
             self._missed.add(path)
         self._listed.update([path] if kind == u.LISTING else ())
         is_output &= not is_read or self._missed.isdisjoint(above)
-        if is_output or path.startswith(_NO_FILES) or not _is_own(path):
+        if is_output or _NO_FILE.match(path) or not _is_own(path):
             return
         if any((one + os.sep).startswith(self._covered) for one in (path, os.path.realpath(path))):
             return
         named = self._items.intersection(above)
         is_of_item = bool(named) and (kind, path) not in self._files
         files = self._item_files if is_of_item else self._files
-        if is_read and path.endswith(_NAMING) and not is_of_item and signature_of(path)[0] < MAX_NAMING_BYTES:
+        naming = ".sql" if is_of_item else _NAMING  # an item's JSON is data
+        if is_read and path.endswith(naming) and signature_of(path)[0] < MAX_NAMING_BYTES:
             self._heard.update(f"'{one}'" for one in _FILE_NAME.findall(read_in("", path)))
         if (known := files.get((kind, path))) is not None:
             known.is_read |= is_read
@@ -432,12 +429,9 @@ class Recorder:
             shown = file.use.name or file.use.detail
             if kind == u.TREE and any(one.startswith(path + os.sep) for one in self._written):
                 continue  # a folder for outputs
-            is_own = self._missed and any(map(self._written.get, _upwards(path)))
-            if (
-                is_own
-                and not self._missed.isdisjoint(_upwards(path))
-                and u.stamp_of(kind, path) != file.stamp
-            ):
+            above = list(_upwards(path)) if self._missed else []
+            is_own = any(map(self._written.get, above)) and not self._missed.isdisjoint(above)
+            if is_own and u.stamp_of(kind, path) != file.stamp:
                 continue  # a scratch file
             if file.use.state == u.TOO_LARGE:
                 found.append(Use(u.DOUBT, f"it names the folder {shown}, which has too many files to watch"))
@@ -456,7 +450,7 @@ class Recorder:
         """Yield the files that the process has left. If another has removed one, its stamp matches none."""
         for path, replaces in list(self._written.items()):
             kind, is_there = u.FILE if replaces else u.APPENDED, os.path.lexists(path)
-            is_output = _is_own(path) and "__pycache__" not in path and not path.startswith(_NO_FILES)
+            is_output = _is_own(path) and "__pycache__" not in path and not _NO_FILE.match(path)
             if is_output and (is_there or os.path.basename(path) not in self._removed):
                 yield Use(kind, path, "written", stamp=u.stamp_of(kind, path) if is_there else "gone")
 
@@ -505,7 +499,7 @@ class Recorder:
                 found += [Use(u.MODULE, name.replace(".", "/") + end) for end in (".py", "/__init__.py")]
             elif spec.origin and spec.has_location:
                 self._note(u.FILE, spec.origin)
-        self._reads_status = not words.isdisjoint(_OF_A_STATUS) or {"scandir", "st_size"} <= words
+        self._reads_status = any(map(_OF_A_STATUS.fullmatch, words)) or {"scandir", "st_size"} <= words
         self._strings |= strings_near(sources.values(), names)
         return list(set(found))
 
@@ -516,9 +510,10 @@ class Recorder:
         self._strings.update(fingerprint(values, ()).paths if values else ())
         self._strings |= {*self._heard, *map(os.environ.__getitem__, self._strings.intersection(os.environ))}
         bases = ["", *sorted({os.path.dirname(path) for path in self._sources})]
-        matched = matched_files(self._strings, MAX_PROCESS_FILES + 1)
-        for folder in set(map(os.path.dirname, matched)):
+        matched = set(matched_files(self._strings, MAX_PROCESS_FILES + 1))
+        for folder in {os.path.dirname(one) for one in matched if "__pycache__" not in one}:
             self._note(u.LISTING, folder or ".")
+        matched = {one for one in matched if not one.endswith("/")}
         for name in sorted(matched | named_files(self._strings, bases, in_code=True), key=os.path.isdir):
             if os.path.isdir(name):
                 self._note_folder(name)

@@ -31,7 +31,7 @@ TREE: Final = "tree"
 """A folder with all its files."""
 LINK: Final = "link"
 STATUS: Final = "status"
-"""Size, mode and time of a file, or of the files in a folder."""
+"""Size, mode and times of a file, or of the files in a folder."""
 APPENDED: Final = "appended"
 """A file that a task has added to. It must not have shrunk, and its stamps sort by size."""
 MODULE: Final = "module"
@@ -131,7 +131,7 @@ def state_of(kind: str, name: str, variables: Mapping[str, str] = os.environ) ->
         if kind == STATUS:
             paths = sorted(one.path for one in os.scandir(name)) if stat.S_ISDIR(mode) else [name]
             statuses = map(os.stat, filter(os.path.isfile, paths))
-            return short_digest([(one.st_size, one.st_mode, one.st_mtime_ns) for one in statuses])
+            return short_digest([(it.st_size, it.st_mode, it.st_mtime_ns, it.st_ctime_ns) for it in statuses])
         if kind == LISTING:
             entries = (one for one in os.scandir(name) if one.name not in _NOT_CONTENT)
             return short_digest(sorted(one.name + os.sep * one.is_dir() for one in entries))
@@ -183,6 +183,6 @@ def _is_empty_log(path: str) -> bool:
 
 
 def _files_in(folder: str) -> Iterator[str]:
-    for below, folders, names in os.walk(folder):
+    for below, folders, names in os.walk(folder, followlinks=True):
         folders[:] = sorted(set(folders) - _NOT_CONTENT)
         yield from (os.path.join(below, name) for name in sorted(names))

@@ -14,6 +14,7 @@ import ringreduce as rr
     ("read", "change"),
     [
         (lambda _: os.path.getmtime("k"), lambda: os.utime("k", (1, 1))),
+        (lambda _: os.path.getctime("k"), lambda: os.link("k", "../link")),
         (lambda _: os.access("k", os.X_OK), lambda: os.chmod("k", 0o755)),
         (lambda _: sum(one.stat().st_size for one in os.scandir()), lambda: Path("k").write_text("22")),
     ],

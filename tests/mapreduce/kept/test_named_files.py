@@ -1,0 +1,77 @@
+"""Files that only compiled code reads count if a string names them."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+from typing import Any
+
+import pytest
+import ringreduce as rr
+
+
+@dataclass(slots=True)
+class Slotted:
+    path: str
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    os.makedirs("d/x")
+    for name in ("a.csv", "d/x/a.csv"):
+        Path(name).write_text("1")
+
+
+def check_runs_again(rows: rr.Dataset[Any], changed: str) -> None:
+    def reused() -> int:
+        with rr.session(inline=True, on_message=print) as session:
+            rows.keep("n").collect()
+            return int(session.reports[-1]["reuse"]["reused_tasks"])
+
+    assert [reused(), reused()] == [0, 1]
+    Path(changed).parent.mkdir(exist_ok=True)
+    Path(changed).write_text("22")
+    assert reused() == 0
+
+
+@pytest.mark.parametrize(
+    ("text", "changed"),
+    [
+        ("SELECT *\nFROM 'a.csv'", "a.csv"),
+        pytest.param(f"SELECT {'1, ' * 500} FROM 'a.csv'", "a.csv", id="long"),
+        ("SELECT '' FROM 'a.csv'", "a.csv"),
+        ("SELECT * FROM a.csv", "a.csv"),
+        ("FROM '?.csv'", "b.csv"),
+        ("FROM '[ab].csv'", "a.csv"),
+        ("FROM read_csv('a*')", "a.csv"),
+        ("FROM 'd/*/*.csv'", "d/y/a.csv"),
+        ("FROM 'd/**/*.csv'", "d/y/a.csv"),
+    ],
+)
+def test_sql_names_files(text: str, changed: str) -> None:
+    check_runs_again(rr.items([1]).map(lambda _: text), changed)
+
+
+@pytest.mark.parametrize("item", ["FROM 'a.csv'", Slotted("a.csv"), {"a.csv"}])
+def test_an_item_names_files(item: object) -> None:
+    check_runs_again(rr.items([item]).map(bool), "a.csv")
+
+
+def test_the_sql_file_of_an_item_names_files() -> None:
+    Path("q.sql").write_text("FROM 'a.csv'")
+    check_runs_again(rr.items([Path("q.sql")]).map(Path.read_text), "a.csv")
+
+
+def test_a_folder_counts_with_its_linked_folders() -> None:
+    os.mkdir("e")
+    os.symlink("../d", "e/link")
+    check_runs_again(rr.items(["e"]).map(bool), "d/x/a.csv")
+
+
+@pytest.mark.skipif(not os.access("/dev/shm", os.W_OK), reason="needs /dev/shm")
+def test_a_file_in_shared_memory_is_no_device() -> None:
+    with NamedTemporaryFile(dir="/dev/shm") as file:
+        check_runs_again(rr.items([Path(file.name)]).map(Path.read_text), file.name)
