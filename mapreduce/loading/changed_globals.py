@@ -62,6 +62,7 @@ from mapreduce.loading.state.reach import (
     Reach,
     Walk,
     closed_values,
+    held_at,
     is_imported,
     is_own,
     module_of,
@@ -431,14 +432,14 @@ def _warn_of_script(found: Reach) -> None:
     for name in sorted(KEPT_NAMES & {one.partition(".")[0] for one in (*found.libraries, *found.modules)}):
         if name not in OUR_PACKAGES and os.path.exists(f"{sys.path[0]}/{name}.py") and is_users_module(name):
             warn(f"workers import the installed {name}, and not your {name}.py: rename it")
-    paths = (path[:2] for one in found.functions for path in uses_of(one.__code__).paths)
+    held = (held_at(path, one.__globals__) for one in found.functions for path in uses_of(one.__code__).paths)
     for one in found.functions:
         if one.__globals__.get("__name__") == MAIN and ("globals",) in uses_of(one.__code__).paths:
             warn(
                 f"{one.__qualname__} calls globals(), but workers get only those of the script that a "
                 "function names: use a dict of your own, or move the code into a module"
             )
-    if sys.argv[1:] and "argv" in found.names and ("sys", "argv") in paths:
+    if sys.argv[1:] and "argv" in found.names and any(it is sys.argv and at != MAIN for at, _, it in held):
         warn("workers have another sys.argv than this program: read it outside the job's functions")
 
 
@@ -454,7 +455,7 @@ def _warn_of_generators(found: Reach) -> None:
     owners = (one.value.__self__ for one in found.named if type(one.value) in (MethodType, BuiltinMethodType))
     draws = not found.names & _SEEDING and (found.names & _DRAWING or any(map(is_shared, owners)))
     for file in (vars(sys.modules[name]).get("__file__") or "" for name in found.modules if draws):
-        if call := re.search(r"(?m)^[\w.]*(?:random\.|manual_)seed\((?!None)[^)].*", "".join(getlines(file))):
+        if call := re.search(r"(?m)^[\w.]*seed(_everything)?\((?!None)[^)].*", "".join(getlines(file))):
             warn(
                 f"each worker runs `{call[0]}` of {os.path.basename(file)}, and may repeat the numbers of "
                 "the others: remove that line, or make a generator in the function, with a seed from the row"

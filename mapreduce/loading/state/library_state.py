@@ -61,7 +61,7 @@ __all__ = ["assigned_in_libraries", "changed_settings", "replaced_by_program", "
 
 _NUMPY_PRINTS = (
     "dict(edgeitems=3, threshold=1000, floatmode='maxprec', precision=8, suppress=False, linewidth=75, "
-    "sign='-', legacy=False, formatter=None)"
+    "sign='-', legacy=False, formatter=None, nanstr='nan', infstr='inf')"
 )
 _ADD_TYPES = "[m.add_type(kind, ending) for ending, kind in value.items()]"
 _DIALECT = (
@@ -89,9 +89,9 @@ _SETTINGS = {
         "m.getLogger(name).setLevel(value) if name else m.disable(value)",
     ),
     "decimal": (
-        "{n: getattr(m.getcontext(), n) for n in ('prec', 'rounding', 'Emin', 'Emax')}"
+        "{n: getattr(m.getcontext(), n) for n in ('prec', 'rounding', 'Emin', 'Emax', 'capitals', 'clamp')}"
         " | {'traps': dict(m.getcontext().traps)}",
-        "dict(prec=28, rounding=m.ROUND_HALF_EVEN, Emin=-999999, Emax=999999,"
+        "dict(prec=28, rounding=m.ROUND_HALF_EVEN, Emin=-999999, Emax=999999, capitals=1, clamp=0,"
         " traps=dict(m.ExtendedContext.traps) | dict.fromkeys([m.InvalidOperation, m.DivisionByZero,"
         " m.Overflow], True))",
         "setattr(m.getcontext(), name, value)",

@@ -158,6 +158,7 @@ def test_a_generator_of_the_users_is_named(
     [
         ("random.seed(1)\ndef f(x): return random.random()", True),
         ("random.seed(1)\nfrom random import choice\ndef f(x): return choice(x)", True),
+        ("from random import seed\nseed(1)\ndef f(x): return random.random()", True),
         ("numpy.random.seed(0)\ndef f(x): return numpy.random.normal()", True),
         ("random.seed(1)\nSALT = random.random()\ndef f(x): return SALT", False),
         ("random.seed(1)\ndef f(x): return random.Random(x).random()", False),

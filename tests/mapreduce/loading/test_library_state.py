@@ -44,6 +44,7 @@ with rr.session(workers=1):
     ("library", "change", "shown"),
     [
         ("numpy", "set_printoptions(precision=2)", "array([x / 7])"),
+        ("numpy", "set_printoptions(nanstr='NA')", "array([float('nan')])"),
         ("pandas", "set_option('display.precision', 2)", "Series([x / 7])"),
         ("sklearn", "set_config(transform_output='pandas')", "get_config()"),
     ],
@@ -69,6 +70,16 @@ check(lambda x: [kind.__name__ for kind in base.Base.__subclasses__()])
 """
     plugin = "import base\nclass {}(base.Base): pass".format
     assert not told(source, base="class Base: pass", first=plugin("First"), second=plugin("Second"))
+
+
+def test_an_imported_argv_is_named_and_the_whole_decimal_context_travels(told):
+    source = """
+import decimal, state
+decimal.getcontext().capitals = 0
+check(lambda x: (str(decimal.Decimal("1e30")), state.argv is None))
+"""
+    (line,) = told(source, "--fast", state="from sys import argv")
+    assert "sys.argv" in line
 
 
 def test_what_cannot_travel_is_named(told):
