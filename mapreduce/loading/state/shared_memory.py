@@ -10,6 +10,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Container
 from contextvars import ContextVar
+from io import TextIOWrapper
 from mmap import mmap
 from typing import Any
 from weakref import WeakValueDictionary
@@ -44,9 +45,9 @@ def read_only_reduction(value: Any) -> tuple[Any, ...] | None:
     is_view = type(value) is memoryview and (value.format, value.ndim) != ("B", 1)
     if is_view or (hasattr(type(value), "_b_base_") and not value._b_needsfree_ and value._b_base_ is None):
         raise TypeError(f"cannot pickle a {type(value).__name__} that views other memory")
-    if not is_shared_array(value):
-        return None
-    return _frozen, (value.copy("A"),)
+    if type(value) is TextIOWrapper and value not in (sys.stdout, sys.stderr) and value.writable():
+        raise TypeError("cannot pickle a file that is open for writing")  # cloudpickle would copy "w+"
+    return (_frozen, (value.copy("A"),)) if is_shared_array(value) else None
 
 
 def _frozen(array: Any) -> Any:

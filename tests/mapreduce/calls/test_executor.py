@@ -140,6 +140,11 @@ def test_what_cannot_be_pickled_fails_only_its_call(executor: rr.Executor) -> No
     assert [type(one.exception()) for one in found] == [TypeError, rr.BadValue, type(None)]
 
 
+def test_a_file_for_reading_and_writing_does_not_travel(executor: rr.Executor, tmp_path: Path) -> None:
+    with open(tmp_path / "log", "w+") as file:
+        assert isinstance(executor.submit(print, "lost", file=file).exception(), TypeError)
+
+
 def test_a_function_that_workers_cannot_load_fails_no_later_call(tmp_path: Path) -> None:
     script = """
         class Fragile:
