@@ -227,7 +227,8 @@ class JobKnowledge:
             if obstacle := self._pairs.why_not_alone(job):
                 return obstacle
         elif heard <= majority(group.members):
-            return f"only {heard} of its {len(group.members)} record keepers answer" if heard > 1 else ALONE
+            keepers, verb = len(group.members), "answers" if heard == 1 else "answer"
+            return f"only {heard} of its {keepers} record keepers {verb}" if keepers > 1 else ALONE
         if self._has_single_copies(job):
             return "a part of its input has only one copy"
         return "copies of its outputs are still being made" if leader.lacks_copies else ""

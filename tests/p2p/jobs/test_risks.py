@@ -45,3 +45,13 @@ def test_a_pair_is_safe_unless_its_job_uses_locks(
 ) -> None:
     said = view(swarm, begin(swarm, peers, with_locks=with_locks)[0]).risk
     assert (risk in said, bool(said)) == (True, bool(risk))
+
+
+def test_a_leader_without_its_followers_does_not_claim_to_be_the_only_keeper(
+    swarm: MemorySwarm,  # noqa: F811
+) -> None:
+    leader, *followers = begin(swarm, "abc")
+    for follower in followers:
+        swarm.crash(follower.id)
+    swarm.run(4.0)
+    assert view(swarm, leader).risk == "only 1 of its 3 record keepers answers"
