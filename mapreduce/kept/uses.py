@@ -183,6 +183,8 @@ def _is_empty_log(path: str) -> bool:
 
 
 def _files_in(folder: str) -> Iterator[str]:
+    first_names: dict[str, str] = {}  # links may form a circle, so a folder is entered by one name only
     for below, folders, names in os.walk(folder, followlinks=True):
-        folders[:] = sorted(set(folders) - _NOT_CONTENT)
+        is_first = first_names.setdefault(os.path.realpath(below), below) == below
+        folders[:] = sorted(set(folders) - _NOT_CONTENT) if is_first else []
         yield from (os.path.join(below, name) for name in sorted(names))

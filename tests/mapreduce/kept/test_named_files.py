@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 import ringreduce as rr
 
+from mapreduce.kept.uses import TOO_LARGE, TREE, state_of
+
 
 @dataclass(slots=True)
 class Slotted:
@@ -75,3 +77,9 @@ def test_a_folder_counts_with_its_linked_folders() -> None:
 def test_a_file_in_shared_memory_is_no_device() -> None:
     with NamedTemporaryFile(dir="/dev/shm") as file:
         check_runs_again(rr.items([Path(file.name)]).map(Path.read_text), file.name)
+
+
+def test_links_in_a_circle_do_not_make_a_folder_too_large_to_watch() -> None:
+    for name in ("up", "back"):
+        os.symlink("..", f"d/x/{name}")
+    assert state_of(TREE, "d") != TOO_LARGE
