@@ -19,6 +19,7 @@ from typing import Any, BinaryIO
 
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.inputs.names import is_url, one_line, shown
+from mapreduce.system.whole_files import discard, read_bytes
 
 CHUNK_BYTES = 8 << 20
 PARALLEL_REMOVALS = 4
@@ -62,8 +63,7 @@ class Store:
     def read(self, name: str) -> bytes | None:
         """Return a small file's content, or None if it does not exist."""
         try:
-            with open(self.path(name), "rb") as file:
-                return file.read()
+            return read_bytes(self.path(name))
         except FileNotFoundError:
             return None
 
@@ -74,8 +74,7 @@ class Store:
 
     def remove(self, path: str) -> None:
         """Remove a file if possible; `destroy` removes what remains."""
-        with suppress(OSError):
-            os.unlink(path)
+        discard(path)
 
     def discard(self, path: str) -> None:
         """Like `remove`, but it may return earlier."""

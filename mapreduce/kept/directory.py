@@ -30,9 +30,10 @@ from typing import Any, NamedTuple
 from xxhash import xxh3_128_hexdigest
 
 from mapreduce.errors import EnvironmentFailed, UsageError
-from mapreduce.kept.files import digest_of, renamed, signature_of
+from mapreduce.kept.files import digest_of, signature_of
 from mapreduce.kept.parts import FORMAT, Note, Part, PlannedStep, Record, digest
 from mapreduce.system.optional_files import bytes_in, names_in
+from mapreduce.system.whole_files import discard, renamed
 from mapreduce.system.work_directory import WorkDirectory
 
 __all__ = ["KeptDirectory", "KeptName", "by_name", "linked"]
@@ -160,8 +161,7 @@ class KeptDirectory:
         for part in parts:
             self._checked.pop(part.place, None)
             if not part.place.startswith(self._root + os.sep):
-                with suppress(OSError):
-                    os.unlink(part.place)
+                discard(part.place)
 
     def close(self) -> None:
         """See `mapreduce.kept.parts.Store`."""

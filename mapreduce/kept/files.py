@@ -16,8 +16,8 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable
+from contextlib import suppress
 from functools import cache
 from hashlib import file_digest
 
@@ -28,8 +28,9 @@ from mapreduce.inputs.planning import Source
 from mapreduce.loading.package_store import cache_directory
 from mapreduce.system.differences import Signature, signature_of
 from mapreduce.system.optional_files import read_in
+from mapreduce.system.whole_files import renamed
 
-__all__ = ["Signature", "Watched", "content_of", "digest_of", "digest_of_ranges", "renamed", "signature_of"]
+__all__ = ["Signature", "Watched", "content_of", "digest_of", "digest_of_ranges", "signature_of"]
 
 SMALL_BYTES = 256 << 10
 TICK_S = 0.011  # of the clock behind file times, at 100 Hz
@@ -62,18 +63,6 @@ def content_of(path: str) -> str:
                 file.write(valid_for + digest)
             _remove_old_notes(folder)
     return digest
-
-
-@contextmanager
-def renamed(path: str) -> Iterator[str]:
-    """Yield the path of a temporary file, which takes the place of `path` if the block succeeds."""
-    temporary = f"{path}.{os.urandom(8).hex()}.tmp"
-    try:
-        yield temporary
-        os.replace(temporary, path)
-    finally:
-        with suppress(OSError):
-            os.unlink(temporary)
 
 
 @cache

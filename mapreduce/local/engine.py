@@ -15,7 +15,6 @@ import os
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from math import inf
 from typing import TYPE_CHECKING, Any, Protocol
@@ -38,6 +37,7 @@ from mapreduce.shuffle.run_ranges import RunRange
 from mapreduce.specs.options import RunOptions, output_style
 from mapreduce.specs.step_inputs import splits_of
 from mapreduce.system import differences
+from mapreduce.system.whole_files import discard
 from mapreduce.tasks.child_output import Printed
 from mapreduce.tasks.orders import (
     CheckOrder,
@@ -161,7 +161,7 @@ class Engine:
         self._on_progress = on_progress
         self._on_message = on_message
         self._executor: Workers
-        self._discard = executor.discard if executor is not None else _remove
+        self._discard = executor.discard if executor is not None else discard
         if executor is not None:
             self._executor = executor
         elif options["inline"]:
@@ -508,8 +508,3 @@ def _for_maps(setup: StepSetup, step: Step) -> StepSetup:
         return setup
     needs = amounts_of(step.needs)
     return replace(setup, needs=needs, memory_bytes=max(setup.memory_bytes, needs.get(MEMORY, 0)))
-
-
-def _remove(path: str) -> None:
-    with suppress(FileNotFoundError):  # no file, or a failed job has removed the directory
-        os.unlink(path)

@@ -34,6 +34,7 @@ from mapreduce.inputs.names import is_url, shown
 from mapreduce.outputs.part_writing import writing
 from mapreduce.outputs.staging import PROBE, StagedPart, Staging
 from mapreduce.system.failpoints import failpoint
+from mapreduce.system.whole_files import discard, write_bytes
 
 __all__ = [
     "BeforePlace",
@@ -287,8 +288,7 @@ class OutputDirectory:
             with suppress(FileNotFoundError):
                 shutil.rmtree(os.path.join(self._directory, TEMPORARY))
             failpoint("publish.mark")
-            with open(marker, "wb") as file:
-                file.write(listing)
+            write_bytes(marker, listing)
 
     def abort(self) -> None:
         """Remove everything that was made here; does nothing before `prepare`, never raises OSError."""
@@ -296,8 +296,7 @@ class OutputDirectory:
             return
         # The marker goes first: without it nobody takes what is left for a whole output.
         for name in (SUCCESS, *sorted(self._renamed)):
-            with suppress(OSError):
-                os.unlink(os.path.join(self._directory, name))
+            discard(os.path.join(self._directory, name))
         for folder in sorted(folders_of(self._renamed), reverse=True):
             with suppress(OSError):
                 os.rmdir(os.path.join(self._directory, folder))

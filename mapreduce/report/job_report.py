@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.system.peer_names import named
 from mapreduce.system.plain_text import counted, plain, plain_lines, size_text
+from mapreduce.system.whole_files import renamed
 
 if TYPE_CHECKING:
     from mapreduce.traces.trace import JobTrace
@@ -147,18 +148,11 @@ def _own_descriptor(path: str) -> int:
 
 def _write(path: str, text: str, *, whole: bool, only_warns: bool) -> None:
     own = _own_descriptor(path)
-    target = f"{path}.{os.getpid()}.tmp" if whole else path
+    place = renamed(path) if whole else contextlib.nullcontext(path)
     try:
-        with open(own or target, "w", encoding="utf-8", closefd=not own) as file:
+        with place as target, open(own or target, "w", encoding="utf-8", closefd=not own) as file:
             file.write(text)
-        if whole:
-            os.replace(target, path)
-    except BaseException as error:
-        if whole:
-            with contextlib.suppress(OSError):
-                os.unlink(target)
-        if not isinstance(error, OSError):
-            raise
+    except OSError as error:
         reason = f"cannot write the report {path}: {error.strerror}"
         if not only_warns:
             raise EnvironmentFailed(reason) from None

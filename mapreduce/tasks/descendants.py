@@ -16,6 +16,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 
 from mapreduce.loading.code import JOB_MODULE, MAIN, Code, carried_module, job_module_name, unpack
+from mapreduce.system.whole_files import read_bytes, write_bytes
 
 __all__ = ["Descendants", "load_job"]
 
@@ -52,8 +53,7 @@ class Descendants:
             return  # the job lies in modules that can be imported
         self._directory = os.path.join(work_dir, f"modules.{os.getpid()}")
         os.makedirs(self._directory, exist_ok=True)
-        with open(os.path.join(self._directory, _JOB), "wb") as file:
-            file.write(code.job)
+        write_bytes(os.path.join(self._directory, _JOB), code.job)
         source = _SOURCE.format(directory=self._directory, file=code.file, sys_path=code.sys_path)
         for name in names:
             # A package's module cannot be replaced alone; it is found in its package.
@@ -77,8 +77,7 @@ def load_job(directory: str, file: str | None, sys_path: tuple[str, ...], names:
         file, sys_path: as in its `Code`.
         names: of the module that is being imported; the main module gets those of the job.
     """
-    with open(os.path.join(directory, _JOB), "rb") as packed:
-        unpack(Code(job=packed.read(), file=file, sys_path=sys_path))
+    unpack(Code(job=read_bytes(os.path.join(directory, _JOB)), file=file, sys_path=sys_path))
     sys.path.insert(0, directory)
     carried: ModuleType | None = carried_module()
     if carried is not None and names["__name__"] in ("__mp_main__", MAIN):

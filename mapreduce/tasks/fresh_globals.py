@@ -22,6 +22,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NoReturn
 
+from mapreduce.system.whole_files import read_bytes
 from mapreduce.tasks import task_files
 from mapreduce.traces.sampler import own_threads
 
@@ -56,8 +57,8 @@ def _are_of_openblas(threads: list[str]) -> bool:
     if any(name in sys.modules for name in _WITH_UNNAMED_THREADS):
         return False
     try:
-        names = {_read(f"/proc/self/task/{thread}/comm") for thread in threads}
-        libraries = _read("/proc/self/maps")
+        names = {read_bytes(f"/proc/self/task/{thread}/comm") for thread in threads}
+        libraries = read_bytes("/proc/self/maps")
     except OSError:  # a thread has just ended
         return False
     return (
@@ -70,11 +71,6 @@ def flush_streams() -> None:
     for stream in (sys.stdout, sys.stderr):
         with suppress(OSError, ValueError, AttributeError):  # user code closed or replaced it
             stream.flush()
-
-
-def _read(path: str) -> bytes:
-    with open(path, "rb") as file:
-        return file.read()
 
 
 def run_in_copy(run: Callable[[], bytes]) -> bytes:

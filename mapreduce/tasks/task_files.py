@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, BinaryIO, cast
 
 from xxhash import xxh3_128
 
+from mapreduce.system.whole_files import discard, read_bytes
+
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
@@ -65,9 +67,7 @@ class TaskFiles:
             self._created.append(self._output.name)
             with suppress(OSError):  # the attempt has failed already
                 self._output.close()
-        for path in self._created:
-            with suppress(FileNotFoundError):
-                os.unlink(path)
+        discard(*self._created)
 
 
 class OutputFile(io.BufferedWriter):
@@ -169,8 +169,7 @@ def stay_one() -> None:
 def resident_bytes() -> int:
     """Return how much memory this process holds, 0 where the system does not tell."""
     try:
-        with open("/proc/self/statm", "rb") as file:
-            return int(file.read().split()[1]) * os.sysconf("SC_PAGESIZE")
+        return int(read_bytes("/proc/self/statm").split()[1]) * os.sysconf("SC_PAGESIZE")
     except (OSError, ValueError, IndexError):
         return 0
 

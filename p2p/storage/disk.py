@@ -17,7 +17,6 @@ This module writes files.
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import os
 import shutil
@@ -25,6 +24,7 @@ from dataclasses import dataclass
 from typing import Any, BinaryIO, Final
 
 from mapreduce.system.failpoints import failpoint
+from mapreduce.system.whole_files import discard
 
 __all__ = [
     "HIGH_FREE_BYTES",
@@ -126,8 +126,7 @@ class Disk:
 
     def remove_probe(self) -> None:
         """Remove the probe file, including one left by an interrupted probe."""
-        with contextlib.suppress(OSError):
-            os.unlink(os.path.join(self.directory, _PROBE))
+        discard(os.path.join(self.directory, _PROBE))
 
 
 def is_want_of_ours(error: BaseException) -> bool:

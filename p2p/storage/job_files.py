@@ -38,6 +38,7 @@ from mapreduce.loading.user_frames import near_path
 from mapreduce.specs.bundling import unbundle
 from mapreduce.specs.package_choice import Choice, choose
 from mapreduce.specs.spec import JobEnvironment, JobPlan, JobSpec
+from mapreduce.system.whole_files import write_bytes
 from mapreduce.tasks.loads import packed_code
 from mapreduce.values.columns import unpack_column
 
@@ -138,15 +139,13 @@ class JobFiles:
             unbundled = replace(unbundled, job=code.job, records_uses=records_uses)
             if plan.packs_items:
                 os.makedirs(root, exist_ok=True)
-                with open(self.items_path(job), "wb") as file:
-                    file.write(spec.items)
+                write_bytes(self.items_path(job), spec.items)
             if spec.side_files or spec.plan.side_inputs:
                 os.makedirs(os.path.join(root, "side"), exist_ok=True)
             for number, (name, content) in enumerate(spec.side_files.items()):
                 # The user's name may be any text, so it is not used in the path.
                 path = os.path.join(root, "side", f"{number}")
-                with open(path, "wb") as file:
-                    file.write(content)
+                write_bytes(path, content)
                 side_files[name] = path
             for one in spec.plan.side_inputs:  # `p2p.tasks.side_inputs` makes these
                 side_files.setdefault(one.name, os.path.join(root, "side", f"{len(side_files)}"))

@@ -9,14 +9,13 @@ This module writes files.
 
 from __future__ import annotations
 
-import contextlib
-import os
 from collections.abc import Callable
 from typing import BinaryIO
 
 import xxhash
 
 from mapreduce.system.failpoints import failpoint
+from mapreduce.system.whole_files import discard
 from p2p.storage import disk
 from p2p.storage.segments import Covers, DamagedSegment, Header, with_head
 from p2p.storage.syncing import Syncing, Syncs, give_name
@@ -113,8 +112,7 @@ class SegmentWriter:
             give_name(f"{self.path}.tmp", self.path)
         except OSError as error:
             self._disk.note_refused(self.size, error)
-            with contextlib.suppress(OSError):
-                os.unlink(f"{self.path}.tmp")
+            discard(f"{self.path}.tmp")
             raise
         self._stored()
         return True
@@ -156,5 +154,4 @@ class SegmentWriter:
         if self._file is not None:
             self._file.close()
             self._file = None
-            with contextlib.suppress(FileNotFoundError):
-                os.unlink(f"{self.path}.tmp")
+            discard(f"{self.path}.tmp")

@@ -28,6 +28,7 @@ from typing import BinaryIO, TypeVar
 
 from mapreduce.system.durable import sync, sync_directory
 from mapreduce.system.failpoints import failpoint
+from mapreduce.system.whole_files import discard
 
 __all__ = ["SyncAtOnce", "SyncThread", "Syncing", "Syncs", "give_name", "side_by_side"]
 
@@ -63,9 +64,7 @@ class Syncing:
         """Mark the sync as ended, and remove the file if it failed or was cancelled."""
         self.is_over = True
         if self.is_unwanted or self.error is not None:
-            for path in filter(None, (self.temporary, self.path)):
-                with contextlib.suppress(OSError):
-                    os.unlink(path)
+            discard(*filter(None, (self.temporary, self.path)))
             with contextlib.suppress(OSError):  # the directory may hold other segments
                 os.rmdir(os.path.dirname(self.path))
 

@@ -12,6 +12,7 @@ import os
 import re
 from contextlib import suppress
 
+from mapreduce.system.whole_files import read_bytes
 from p2p.storage.job_files import OpenedJob
 
 __all__ = ["JobImports"]
@@ -53,7 +54,7 @@ class JobImports:
             paths = [os.path.join(folder, name) for folder, _, names in os.walk(root) for name in names]
             paths = [path for path in paths if path.endswith(".py")]
             if len(opened.code) + sum(map(os.path.getsize, paths)) <= MAX_CODE_BYTES:
-                self._search(b"\n".join(map(_read, paths)), opened.code, opened.plan.out_format.encode())
+                self._search(b"\n".join(map(read_bytes, paths)), opened.code, opened.plan.out_format.encode())
 
     def names(self, module: str) -> bool:
         """Whether the code's imports contain each part of a module's dotted name."""
@@ -72,8 +73,3 @@ class JobImports:
         if any(map(_NEEDS_ARROW.search, (sources, pickled, out_format))):
             self._words |= {b"numpy", b"pyarrow"}
         self.is_complete = not any(map(_IMPORTS_COMPUTED.search, (sources, pickled)))
-
-
-def _read(path: str) -> bytes:
-    with open(path, "rb") as file:
-        return file.read()

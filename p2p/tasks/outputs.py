@@ -15,8 +15,6 @@ This module removes files.
 
 from __future__ import annotations
 
-import contextlib
-import os
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
@@ -30,6 +28,7 @@ from mapreduce.shuffle.run_table import RunTable
 from mapreduce.specs.bounds import MAX_MEASURES_BYTES
 from mapreduce.specs.spec import PackedColumn
 from mapreduce.system import notices
+from mapreduce.system.whole_files import discard
 from mapreduce.tasks.orders import TaskDone
 from p2p.storage.entries import WHOLE, Entries, Entry
 from p2p.storage.segments import HEAD_BYTES, OwnFile, Source
@@ -145,8 +144,7 @@ class TaskOutputs:
         for attempt in attempts:
             output = outputs.pop(attempt, None)
             if output is not None and output.own is not None:
-                with contextlib.suppress(FileNotFoundError):  # its stage was dropped
-                    os.unlink(output.path)
+                discard(output.path)
 
     def drop(self, job: str, stages: Sequence[int]) -> None:
         """Forget what attempts of some stages have written; their files go with the job's directory."""

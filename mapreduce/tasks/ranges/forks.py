@@ -27,6 +27,7 @@ from typing import Any, NoReturn
 from mapreduce.context import task
 from mapreduce.job import Pair
 from mapreduce.loading.pickles import opened
+from mapreduce.system.whole_files import discard
 from mapreduce.tasks.child_output import MAX_TASK_OUTPUT_BYTES
 from mapreduce.tasks.fresh_globals import end_as, flush_streams
 from mapreduce.tasks.orders import STACK_SIGNAL
@@ -115,9 +116,7 @@ class RangeFork:
             with suppress(ProcessLookupError):
                 os.kill(self.pid, signal.SIGKILL)
             self._reap()
-        for path in (self._pairs_path, self._printed_path):
-            with suppress(FileNotFoundError):
-                os.unlink(path)
+        discard(self._pairs_path, self._printed_path)
         return self._cpu_s
 
     def _reap(self) -> None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import secrets
 import stat
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from mapreduce.errors import InputError, UsageError
 from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remark, Remarks, is_table_log, refuse_half_published
+from mapreduce.system.whole_files import renamed
 from p2p.files.catalogue import why_no_name
 
 if TYPE_CHECKING:
@@ -186,25 +186,18 @@ def whole_file(path: str) -> Iterator[BinaryIO]:
     Raises:
         UsageError: it cannot be made or written.
     """
-    target = os.path.realpath(path)
-    # A short name, since the target's own name may already have the maximum length.
-    partial = os.path.join(os.path.dirname(target), f".{secrets.token_hex(8)}.tmp")
     try:
         mode = _mode(path)
         if mode is not None and not stat.S_ISREG(mode) and not stat.S_ISDIR(mode):
             with open(path, "wb") as file:
                 yield file
             return
-        with open(partial, "wb") as file:
+        with renamed(os.path.realpath(path)) as partial, open(partial, "wb") as file:
             if mode is not None:
                 os.fchmod(file.fileno(), stat.S_IMODE(mode))
             yield file
-        os.replace(partial, target)
     except OSError as error:
         raise UsageError(f"{path}: it cannot be written: {error.strerror or error}") from None
-    finally:
-        with contextlib.suppress(OSError):
-            os.unlink(partial)
 
 
 def _mode(path: str) -> int | None:

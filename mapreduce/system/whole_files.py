@@ -1,0 +1,45 @@
+"""Reads, writes, replaces and removes whole files, without the cost of importing pathlib.
+
+Nothing is synced: see `durable` for that.
+
+Shell: uses files.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+__all__ = ["discard", "read_bytes", "renamed", "write_bytes"]
+
+
+def read_bytes(path: str) -> bytes:
+    """Return the content of a file; raises `OSError`."""
+    with open(path, "rb") as file:
+        return file.read()
+
+
+def write_bytes(path: str, content: bytes) -> None:
+    """Create or overwrite a file; raises `OSError`."""
+    with open(path, "wb") as file:
+        file.write(content)
+
+
+def discard(*paths: str) -> None:
+    """Remove the files that exist and can be removed. It raises nothing, so it cannot hide another error."""
+    for path in paths:
+        with suppress(OSError):
+            os.unlink(path)
+
+
+@contextmanager
+def renamed(path: str) -> Iterator[str]:
+    """Yield the path of a temporary file, which takes the place of `path` if the block succeeds."""
+    # A short name, since the target's own may already have the maximum length.
+    temporary = os.path.join(os.path.dirname(path), f".{os.urandom(8).hex()}.tmp")
+    try:
+        yield temporary
+        os.replace(temporary, path)
+    finally:
+        discard(temporary)
