@@ -54,6 +54,7 @@ def test_ten_peers_with_64_points_stay_within_1_35_of_the_mean_load() -> None:
     assert max(ring.share(peer.id) for peer in ring.peers) * 10 <= 1.35
 
 
+@pytest.mark.slow
 def test_nineteen_of_twenty_rings_of_ten_peers_stay_within_1_35_of_the_mean_share() -> None:
     """64 points leave a spread of 1/8 of the mean, so no bound holds for every set of names: 300 rings,
     exactly."""
@@ -186,6 +187,7 @@ def test_owners_are_distinct_and_as_many_as_the_ring_can_give(peers: list[RingPe
 
 
 @given(peer_lists, st.integers(1, 9))
+@pytest.mark.slow
 def test_zones_are_used_as_evenly_as_their_sizes_allow_and_repeats_are_named(
     peers: list[RingPeer], n: int
 ) -> None:

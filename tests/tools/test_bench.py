@@ -181,6 +181,7 @@ def test_a_command_that_fails_says_what_it_printed(tmp_path: Path) -> None:
         measure([sys.executable, "-c", "print('no luck'); exit(3)"], environment={}, directory=tmp_path)
 
 
+@pytest.mark.slow
 def test_a_command_that_takes_too_long_ends_with_all_that_it_started(tmp_path: Path) -> None:
     said = tmp_path / "child"
     child = f"import os, time; open({str(said)!r}, 'w').write(str(os.getpid())); time.sleep(60)"

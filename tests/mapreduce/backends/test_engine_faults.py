@@ -182,6 +182,7 @@ def test_a_changed_blob_is_not_opened(tmp_path: Path) -> None:
         store.blob(digest)
 
 
+@pytest.mark.slow
 def test_tasks_end_when_the_driver_falls_silent(
     place: Place, threads: Threads, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -121,6 +121,7 @@ def test_an_error_shows_the_users_traceback(on: Any, place: Place) -> None:
     assert f"line {line_of(mapper)}" in error.details
 
 
+@pytest.mark.slow
 def test_status_and_printed_text_arrive_once_while_the_task_runs(on: Any, place: Place) -> None:
     seen = place.root / "seen"
 
@@ -154,6 +155,7 @@ def test_the_time_limit_of_a_step_stops_its_task(on: Any, place: Place) -> None:
     assert "longer than 0.2 s" in str(place.failure(job, place.lines("a"), on=on))
 
 
+@pytest.mark.slow
 def test_time_limits_stop_an_endless_task(on: Any, place: Place) -> None:
     def mapper(line: str) -> Any:
         signal.pause()
@@ -163,6 +165,7 @@ def test_time_limits_stop_an_endless_task(on: Any, place: Place) -> None:
     assert isinstance(place.failure(once(mapper, max_runtime_s=0.3), path, on=on), RanTooLong)
 
 
+@pytest.mark.slow
 def test_an_interrupt_kills_running_tasks(on: Any, place: Place) -> None:
     def mapper(line: str) -> Any:
         print(os.getpid(), flush=True)

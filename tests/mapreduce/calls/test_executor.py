@@ -57,6 +57,7 @@ def run_script(directory: Path, text: str) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_many_calls_give_their_results_in_order(executor: rr.Executor) -> None:
     assert list(executor.map(pow, range(1000), [2] * 1000)) == [one**2 for one in range(1000)]
     assert list(executor.map(pow, [])) == []
@@ -98,6 +99,7 @@ def test_an_exception_keeps_its_class_and_traceback_and_is_not_retried(
     assert (tmp_path / "log").read_text() == "ran "
 
 
+@pytest.mark.slow
 def test_an_exception_keeps_the_fields_outside_its_dict(executor: rr.Executor) -> None:
     class Fatal(SystemExit):
         def __init__(self, why: str) -> None:
@@ -145,6 +147,7 @@ def test_a_file_for_reading_and_writing_does_not_travel(executor: rr.Executor, t
         assert isinstance(executor.submit(print, "lost", file=file).exception(), TypeError)
 
 
+@pytest.mark.slow
 def test_a_function_that_workers_cannot_load_fails_no_later_call(tmp_path: Path) -> None:
     script = """
         class Fragile:
@@ -162,6 +165,7 @@ def test_a_view_that_would_arrive_as_something_else_is_refused(executor: rr.Exec
         assert "views other memory" in str(executor.submit(str, view).exception())
 
 
+@pytest.mark.slow
 def test_a_call_that_kills_its_process_fails_alone(executor: rr.Executor) -> None:
     def end_at(value: int) -> int:
         return os._exit(3) if value == 20 else value
@@ -172,6 +176,7 @@ def test_a_call_that_kills_its_process_fails_alone(executor: rr.Executor) -> Non
     assert [one.result() for one in found] == [*range(20), *range(21, 30)]
 
 
+@pytest.mark.slow
 def test_a_slow_call_among_quick_ones_holds_back_no_other(executor: rr.Executor, tmp_path: Path) -> None:
     wait = waiting_at(tmp_path / "gate")
     list(executor.map(wait, range(50)))  # so that they are batched
@@ -262,6 +267,7 @@ def test_calls_see_the_globals_of_their_submission_and_of_the_initializer(tmp_pa
     assert run_script(tmp_path, script) == "13 loaded,14 loaded,23 loaded,24 loaded\nbefore the end\n"
 
 
+@pytest.mark.slow
 def test_a_restarted_script_gets_its_finished_calls_back(tmp_path: Path) -> None:
     script = """
         import os, sys
@@ -278,6 +284,7 @@ def test_a_restarted_script_gets_its_finished_calls_back(tmp_path: Path) -> None
     assert (tmp_path / "log").read_text() == "011" + "02" + "01"
 
 
+@pytest.mark.slow
 def test_a_kept_call_runs_again_when_a_file_that_it_names_has_changed(tmp_path: Path) -> None:
     def access(path: str) -> int:
         return int(ctypes.CDLL(None).access(path.encode(), os.R_OK))  # unseen by Python's hooks
@@ -330,6 +337,7 @@ def test_one_worker_with_an_initializer_warns_on_peers(capsys: pytest.CaptureFix
     assert "warning: max_workers=1" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_change_between_two_calls_of_a_burst_is_seen(tmp_path: Path) -> None:
     script = """
         import decimal, types
@@ -361,6 +369,7 @@ def test_a_change_between_two_calls_of_a_burst_is_seen(tmp_path: Path) -> None:
     run_script(tmp_path, script)
 
 
+@pytest.mark.slow
 def test_equal_calls_have_equal_keys_although_their_pickles_differ(tmp_path: Path) -> None:
     def key(value: Any) -> object:
         return Packer(large, Keep(name="kept"), ()).prepare((len, value), {})[1].pieces
@@ -372,6 +381,7 @@ def test_equal_calls_have_equal_keys_although_their_pickles_differ(tmp_path: Pat
     large.close()
 
 
+@pytest.mark.slow
 def test_secrets_are_hidden_in_output_and_errors(capsys: pytest.CaptureFixture[str]) -> None:
     def tell() -> None:
         print(os.environ["KEY"])
@@ -384,6 +394,7 @@ def test_secrets_are_hidden_in_output_and_errors(capsys: pytest.CaptureFixture[s
     assert "dummy" not in f"{error} {error.__cause__} {capsys.readouterr()}"
 
 
+@pytest.mark.slow
 def test_a_write_to_a_memory_map_is_not_lost_silently(executor: rr.Executor, tmp_path: Path) -> None:
     mapped = pytest.importorskip("numpy").memmap(tmp_path / "out", mode="w+", shape=4)
     assert executor.submit(len, mapped[::2]).result() == 2

@@ -24,6 +24,7 @@ def _backend() -> Iterator[None]:
     joblib_backend._idle.clear()
 
 
+@pytest.mark.slow
 def test_calls_and_nested_calls_run_in_workers_with_thread_limits() -> None:
     def outer(count: int, *, sign: int) -> tuple[list[int], bool, str]:
         inner = joblib.Parallel(2)(joblib.delayed(int)(sign * one) for one in range(count))
@@ -34,6 +35,7 @@ def test_calls_and_nested_calls_run_in_workers_with_thread_limits() -> None:
     assert list(found) == [([], False, "3"), ([0], False, "3"), ([0, -1], False, "3")]
 
 
+@pytest.mark.slow
 def test_a_parallel_can_be_used_again_after_an_exception() -> None:
     with joblib.Parallel() as parallel:
         with pytest.raises(ZeroDivisionError):
@@ -41,6 +43,7 @@ def test_a_parallel_can_be_used_again_after_an_exception() -> None:
         assert parallel(joblib.delayed(abs)(-one) for one in range(3)) == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_workers_outlive_a_change_of_n_jobs(tmp_path: Path) -> None:
     def meet(folder: Path, count: int) -> int:
         (folder / str(os.getpid())).touch()
@@ -56,6 +59,7 @@ def test_workers_outlive_a_change_of_n_jobs(tmp_path: Path) -> None:
     assert pids(3) > pids(2)
 
 
+@pytest.mark.slow
 def test_batches_that_callbacks_submit_have_the_programs_settings() -> None:
     with decimal.localcontext(prec=3):
         thirds = joblib.Parallel(batch_size=1)(

@@ -20,6 +20,7 @@ def run(tmp_path):
     return run
 
 
+@pytest.mark.slow
 def test_a_file_that_the_initializer_is_given_counts_for_every_kept_call_and_is_named(run, tmp_path):
     source = """
 def load(path):
@@ -35,6 +36,7 @@ with rr.Executor(1, keep="model", initializer=load, initargs=["model.txt"]) as p
     assert "model: reused 3 of 3 calls\n" in run(source, "newer")
 
 
+@pytest.mark.slow
 def test_a_kept_executor_says_once_why_it_reuses_nothing(run):
     source = """
 RATE = int(sys.argv[1])
@@ -45,6 +47,7 @@ with rr.Executor(1, keep="rates") as pool:
     assert run(source, "2") == "rates: reused 0 of 3 calls; not reused: `RATE` has changed\n"
 
 
+@pytest.mark.slow
 def test_a_subclass_is_registered_once(run):
     run("""
 BY_KIND, TOTAL = {}, 0
@@ -64,6 +67,7 @@ assert rr.items([0]).map(look).collect() == [look(0)]
 """)
 
 
+@pytest.mark.slow
 def test_a_write_to_a_plain_view_of_a_memory_map_is_not_lost_silently(tmp_path):
     numpy = pytest.importorskip("numpy")
     mapped = numpy.memmap(tmp_path / "out", mode="w+", shape=4)
@@ -158,6 +162,7 @@ with rr.Executor(1) as pool:
 
 
 @pytest.mark.parametrize("large", ["bytearray(1 << 20)", "[0] * 300_000", "dict.fromkeys(range(100_000), 0)"])
+@pytest.mark.slow
 def test_a_change_inside_a_large_global_reaches_the_next_call(run, large):
     assert not run(f"""
 BIG, found = {large}, []

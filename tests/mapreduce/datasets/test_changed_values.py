@@ -127,6 +127,7 @@ def test_any_error_from_a_misnamed_right_column_is_overcome() -> None:
     assert joined.map(lambda row: row.get("a_right") + 1).collect() == [8, 8]
 
 
+@pytest.mark.slow
 def test_items_keep_the_classes_of_their_script_in_workers_that_read_none() -> None:
     Path("program.py").write_text(
         "import collections, dataclasses, enum, ringreduce as rr\n"

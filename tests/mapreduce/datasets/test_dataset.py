@@ -142,6 +142,7 @@ def test_a_dataset_with_two_readers_is_computed_once() -> None:
     assert seen == [1, 2, 3]
 
 
+@pytest.mark.slow
 def test_a_long_chain_runs_without_deep_recursion() -> None:
     numbers = few(-1)
     for _ in range(1100):

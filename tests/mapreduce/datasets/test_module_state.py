@@ -81,6 +81,7 @@ def sent(function: Any, tell: Callable[[str], object] = pytest.fail) -> set[str]
         warning_lines.outlets.pop()
 
 
+@pytest.mark.slow
 def test_literals_and_definitions_need_no_second_import(module: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     settings = module(SETTINGS)
     monkeypatch.setattr(imported_values, "_after_import", pytest.fail)

@@ -94,6 +94,7 @@ def test_three_peers_read_the_current_files_of_a_bucket_and_a_web_server(bucket:
                 assert dict(result) == {"s3": lines, "web": lines}
 
 
+@pytest.mark.slow
 def test_files_on_a_web_hdfs_are_read_where_the_name_node_sends_us() -> None:
     pytest.importorskip("requests", reason="WebHDFS is tested where requests is installed")
     with hdfs_server({f"/{name}": data for name, data in FILES.items()}) as url:

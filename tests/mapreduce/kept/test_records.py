@@ -94,6 +94,7 @@ def test_a_change_of_what_a_task_has_used_is_seen_and_named(
     assert run(rows) == ([[read()]] * 2, 2, f"n: not reused: {named} has changed")
 
 
+@pytest.mark.slow
 def test_reads_through_a_descriptor_python_files_as_data_and_the_kinds_of_entries_count() -> None:
     fsspec = pytest.importorskip("fsspec")
     Path("t1.py").write_text("1")
@@ -136,6 +137,7 @@ def test_the_file_of_an_item_counts_for_the_tasks_that_get_it_from_a_cache() -> 
     assert run(rows)[0] == ["55", "25"]
 
 
+@pytest.mark.slow
 def test_the_file_of_an_item_counts_for_the_tasks_that_get_it_from_a_dict() -> None:
     Path("job.py").write_text(
         "import ringreduce as rr\nHELD = {}\n"

@@ -251,6 +251,7 @@ def test_two_commands_use_one_name_at_once_and_a_third_reuses_all() -> None:
     assert b"reused 9 of 9 tasks" in third.stderr
 
 
+@pytest.mark.slow
 def test_an_edit_of_a_plugin_that_an_entry_point_loads_is_noticed(tmp_path: Path) -> None:
     (tmp_path / "p-1.dist-info").mkdir()
     (tmp_path / "p-1.dist-info/entry_points.txt").write_text("[filters]\nfirst = plugin:answer\n")

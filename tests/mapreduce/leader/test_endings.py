@@ -125,6 +125,7 @@ def test_an_endless_loop_is_ended_when_its_time_is_over(place: Place) -> None:
     assert str(error).endswith("it ran longer than 0.2 s")
 
 
+@pytest.mark.slow
 def test_a_job_that_runs_longer_than_it_may_names_the_task_that_did_not_end(place: Place) -> None:
     def mapper(line: str) -> Any:
         if line == "slow":

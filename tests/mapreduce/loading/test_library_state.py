@@ -26,6 +26,7 @@ def told(tmp_path):
     return run
 
 
+@pytest.mark.slow
 def test_settings_travel_also_back_to_their_defaults_and_kept_rows_depend_on_them(told):
     assert not told("""
 import calendar, decimal, sys
@@ -49,6 +50,7 @@ with rr.session(workers=1):
         ("sklearn", "set_config(transform_output='pandas')", "get_config()"),
     ],
 )
+@pytest.mark.slow
 def test_the_options_of_a_library_travel_with_jobs_that_use_it(told, library, change, shown):
     pytest.importorskip(library)
     assert not told(f"""
@@ -61,6 +63,7 @@ check(lambda x: str(library.{shown}))
 """)
 
 
+@pytest.mark.slow
 def test_subclasses_are_found_in_their_order_although_no_function_names_them(told):
     source = """
 import base, second
@@ -72,6 +75,7 @@ check(lambda x: [kind.__name__ for kind in base.Base.__subclasses__()])
     assert not told(source, base="class Base: pass", first=plugin("First"), second=plugin("Second"))
 
 
+@pytest.mark.slow
 def test_an_imported_argv_is_named_and_the_whole_decimal_context_travels(told):
     source = """
 import decimal, state
@@ -82,6 +86,7 @@ check(lambda x: (str(decimal.Decimal("1e30")), state.argv is None))
     assert "sys.argv" in line
 
 
+@pytest.mark.slow
 def test_what_cannot_travel_is_named(told):
     source = """
 import colorsys, state, sys
@@ -106,6 +111,7 @@ LIBRARY = {"site-packages/lib": "RATE, NAMES, n = 1, {}, 0\ndef configure(to):\n
 LIBRARY["site-packages/lib"] += "\nclass O: depth = 0\noptions = O()\ndef current(): return options"
 
 
+@pytest.mark.slow
 def test_what_the_script_assigns_in_a_library_travels_and_kept_rows_depend_on_it(told):
     source = """
 import logging, mimetypes, random, sys, warnings
@@ -124,6 +130,7 @@ for rate in (2, 3):
     assert not told(source, helper=helper, imported_there="import lib\nlib.configure(4)", **LIBRARY)
 
 
+@pytest.mark.slow
 def test_other_changes_of_libraries_and_caches_are_named(told):
     source = """
 import decimal, functools, numbers, sys, warnings
@@ -147,6 +154,7 @@ main()
         assert name in said
 
 
+@pytest.mark.slow
 def test_workers_that_run_assertions_unlike_the_program_say_so(told):
     source = "import helper\nrr.items([1]).map(helper.f).collect()"
     (line,) = told(source, flags=["-O"], helper="def f(x): return __debug__")
@@ -167,6 +175,7 @@ if __name__ == "__main__":
     assert (tmp_path / "out" / "part-00000").read_text() == "a\t5\n"
 
 
+@pytest.mark.slow
 def test_a_module_counts_that_a_kept_task_has_not_found(told):
     source = """
 import importlib.util, pathlib
@@ -182,6 +191,7 @@ for new, row in ("", (1, False)), ("local.py", (5, False)), ("plugins/a.py", (5,
     assert not told(source, settings=settings, **{"plugins/__init__": ""})
 
 
+@pytest.mark.slow
 def test_a_package_counts_that_takes_the_place_of_a_module_and_so_does_a_new_plugin(told):
     source = """
 import os, pathlib, plugins
@@ -202,6 +212,7 @@ assert row() == (2, ["a"])
     told(source, util="K = 1", plugins=f"{plugins}\ndef names(): return ALL")
 
 
+@pytest.mark.slow
 def test_a_global_is_sent_once_a_new_import_would_give_another(told):
     source = """
 import os, pathlib
@@ -216,6 +227,7 @@ check(lambda x: (conf.MODE, conf.RATE))
     assert not told(source, conf="import os\nMODE, RATE = os.getenv('MODE'), open('rate').read()")
 
 
+@pytest.mark.slow
 def test_a_deletion_a_computed_global_and_another_definition_are_named(told):
     source = """
 import os, conf
@@ -271,6 +283,7 @@ def test_what_is_registered_in_objects_and_closures_of_a_library_is_named(told, 
     assert [word for word in named.split() if word not in said] == []
 
 
+@pytest.mark.slow
 def test_a_lazily_loaded_global_that_the_script_replaces_and_a_level_that_is_asked_for_travel(told):
     source = """
 import logging, models
@@ -294,6 +307,7 @@ def sizes():
     assert not told(source, models=models)
 
 
+@pytest.mark.slow
 def test_kept_rows_depend_on_a_file_that_their_task_created_and_on_what_any_library_may_read(told):
     source = """
 import os, pathlib, sys
@@ -344,6 +358,7 @@ check(lambda x: [list(csv.reader(["a;b|c"], name)) for name in ("excel", "pipes"
     assert not told(source, **{"site-packages/dialects": dialects})
 
 
+@pytest.mark.slow
 def test_what_a_package_of_the_script_sets_in_a_library_travels_or_is_named(told):
     source = """
 import sys
@@ -358,6 +373,7 @@ rr.items([1]).map(lambda x: (lib.n, plugin.__name__)).collect()
     assert "import of plugin.more changes lib.NAMES" in line
 
 
+@pytest.mark.slow
 def test_a_model_travels_that_the_script_has_chosen_through_the_jobs_own_loader(told):
     source = """
 import models

@@ -159,6 +159,7 @@ def test_few_large_values_are_held_at_a_time() -> None:
 
 @SEEDED
 @given(st.lists(st.tuples(st.binary(max_size=8), st.binary(max_size=8) | st.integers() | st.text("aé"))))
+@pytest.mark.slow
 def test_text_writes_bytes_as_they_are_beside_anything_else(pairs: list[Pair]) -> None:
     expected = b"".join(
         k + b"\t" + (v if isinstance(v, bytes) else str(v).encode()) + b"\n" for k, v in pairs

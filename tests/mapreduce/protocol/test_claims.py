@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -23,6 +24,7 @@ def room_of(ring: Ring, keys: list[str]) -> dict[NodeId, int]:
 
 
 @given(rings, st.lists(st.text(max_size=6), max_size=60))
+@pytest.mark.slow
 def test_a_task_is_the_first_peers_clockwise_that_has_room_for_it(ring: Ring, keys: list[str]) -> None:
     room = room_of(ring, keys)
     for key, home in zip(keys, homes(keys, ring), strict=True):

@@ -197,6 +197,7 @@ def test_a_recursion_without_end_is_an_exception(place: Place) -> None:
     assert len(error.details.splitlines()) < 40
 
 
+@pytest.mark.slow
 def test_a_module_that_is_missing_is_the_users_exception(place: Place) -> None:
     def mapper(line: str) -> Any:
         import module_that_nobody_has  # type: ignore[import-not-found]  # noqa: F401

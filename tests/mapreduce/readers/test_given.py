@@ -67,6 +67,7 @@ def test_lines_go_through_the_jobs_own_reader(
 
 
 @pytest.mark.parametrize("inline", [False, True])
+@pytest.mark.slow
 def test_records_reach_the_mapper_as_they_are(place: Place, inline: bool) -> None:
     job = Job(lambda record: [(record.x, isinstance(record, Point))])
     assert place.run(job, records=[Point(1), Point(2)], inline=inline).pairs == [(1, True), (2, True)]
@@ -134,6 +135,7 @@ def test_a_mistake_behind_the_first_records_is_not_met(place: Place) -> None:
     assert "not valid utf-8" in str(place.failure(Job(same), damaged, limit=3, inline=True))
 
 
+@pytest.mark.slow
 def test_borders_of_a_sorted_output_come_from_the_first_records(place: Place) -> None:
     job = Job(steps={"sort": Step(mapper=same, reducer=identity, partitioner=TotalOrder(), partitions=2)})
     done = place.run(job, place.lines(*"dcbaz"), limit=4, split_bytes=2, workers=2)

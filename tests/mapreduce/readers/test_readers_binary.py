@@ -202,6 +202,7 @@ def test_a_function_that_yields_nothing_to_iterate_is_named(tmp_path: Path) -> N
         reader("utf-8")  # type: ignore[call-overload]
 
 
+@pytest.mark.slow
 def test_a_cut_off_file_is_an_error_of_the_input_inside_the_function_too(tmp_path: Path) -> None:
     (tmp_path / "a.gz").write_bytes(gzip.compress(b"a\n\n" * 50_000)[:-9])
     assert "truncated gzip stream" in refusal(tmp_path / "a.gz", paragraphs)

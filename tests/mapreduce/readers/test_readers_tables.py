@@ -65,6 +65,7 @@ def test_csv_rows_are_what_csv_dictreader_gives(
     sizes,
     sizes,
 )
+@pytest.mark.slow
 def test_csv_of_one_line_rows_can_be_split(
     tmp_path: Path, rows: list[list[str]], delimiter: str, encoding: str, split_bytes: int, batch_bytes: int
 ) -> None:

@@ -114,6 +114,7 @@ def test_one_pair_of_each_chunk_is_checked() -> None:
 
 
 @given(pairs_of_numbers, memories, st.integers(1, 3))
+@pytest.mark.slow
 def test_a_pile_is_sorted_like_groups_without_being_grouped(
     pairs: list[Pair], memory: Memory, partitions: int
 ) -> None:

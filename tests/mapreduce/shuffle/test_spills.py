@@ -36,6 +36,7 @@ def test_spilled_pairs_are_written_once_and_keep_their_order(
     assert not [name for name in temporary_files if "map-" in name]
 
 
+@pytest.mark.slow
 def test_spilled_tables_are_written_once_and_a_misspelt_column_is_still_found(
     temporary_files: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -82,6 +83,7 @@ def test_spills_beyond_the_limit_are_copied_into_the_last_run(tmp_path: Path) ->
     assert found == [[0], [1], [2, 3, 4]]
 
 
+@pytest.mark.slow
 def test_a_kept_step_joins_its_spills_since_its_runs_are_compared(
     temporary_files: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

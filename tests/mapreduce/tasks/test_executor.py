@@ -225,6 +225,7 @@ def test_what_a_task_prints_comes_before_its_report_by_whole_lines(place: Place)
         assert isinstance(pool.events[-1][1], TaskDone)
 
 
+@pytest.mark.slow
 def test_of_a_task_that_prints_much_the_beginning_and_the_end_are_shown(place: Place) -> None:
     def mapper(line: str) -> Any:
         for number in range(100_000):
@@ -410,6 +411,7 @@ def test_a_child_that_hangs_up_may_come_to_its_own_end(place: Place) -> None:
         assert died.output == "the reason"
 
 
+@pytest.mark.slow
 def test_a_child_that_hangs_up_gets_no_orders_and_ends_soon(place: Place) -> None:
     def mapper(line: str) -> Any:
         hang_up()

@@ -91,6 +91,7 @@ def test_stages_form_the_graph_of_the_steps() -> None:
     assert trace.is_complete
 
 
+@pytest.mark.slow
 def test_a_crash_and_the_memory_of_the_retry_are_recorded() -> None:
     def crashes_once(line: str) -> Any:
         if task.attempt == 1:

@@ -46,6 +46,7 @@ def taken(groups: Groups) -> dict[Any, list[Any]]:
 
 
 @given(st.lists(keys), st.integers(1, 5))
+@pytest.mark.slow
 def test_pairs_are_grouped_exactly_by_type_and_value(some: list[Any], chunk: int) -> None:
     pairs = [(key, number) for number, key in enumerate(some)]
     groups = Groups()
@@ -352,6 +353,7 @@ def test_lists_tuples_large_numbers_and_lone_surrogates_survive_together(column:
 
 
 @given(values, st.integers(2, 300))
+@pytest.mark.slow
 def test_one_value_many_times_comes_back_as_often(value: Any, count: int) -> None:
     form, data = pack_column([value] * count)
     assert exactly(unpack_column(form, data)) == exactly([value] * count)

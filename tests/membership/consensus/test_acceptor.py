@@ -290,6 +290,7 @@ def saves_first(effects: Sequence[RegisterEffect]) -> bool:
 
 
 @given(st.lists(requests, max_size=30))
+@pytest.mark.slow
 def test_whatever_is_asked_promises_only_grow_and_are_saved_before_they_are_said(
     asked: list[Request],
 ) -> None:

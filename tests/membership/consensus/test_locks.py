@@ -83,6 +83,7 @@ changes = st.builds(
 
 
 @given(st.lists(changes, max_size=30))
+@pytest.mark.slow
 def test_whatever_happens_a_new_holder_means_a_higher_token_and_only_that(changes: list[Change]) -> None:
     record = record_of()
     highest: dict[str, int] = {}

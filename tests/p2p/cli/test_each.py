@@ -116,6 +116,7 @@ def test_what_a_command_names_is_found_through_quotes_patterns_and_functions(
     assert str(Path("in/c").absolute()) in [path for path, *_ in found.stamps]
 
 
+@pytest.mark.slow
 def test_no_command_sees_what_another_has_done_to_a_side_file(ringreduce: Run) -> None:
     Path("notes").write_text("0\n")
     done = ringreduce("each", "cat {} >>notes; cat notes gone | cat; : {//}/b", "in", "--local", "-j", "1")
@@ -125,6 +126,7 @@ def test_no_command_sees_what_another_has_done_to_a_side_file(ringreduce: Run) -
     assert "has missed a file" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_command_that_lists_the_folder_of_its_file_is_warned(ringreduce: Run) -> None:
     assert "has listed its file's folder" in ringreduce("each", "ls $(dirname {})", "in", "--local").stderr
 
@@ -149,6 +151,7 @@ def test_variables_travel_however_and_wherever_a_script_names_them(monkeypatch: 
     assert {"lib", "near.py"} <= {Path(path).name for path, *_ in found.stamps}
 
 
+@pytest.mark.slow
 def test_a_program_that_is_missing_in_a_script_or_behind_another_fails_its_file(ringreduce: Run) -> None:
     Path("bin").mkdir()
     Path("bin/only-here").touch(0o755)
@@ -165,6 +168,7 @@ def test_a_program_that_is_missing_in_a_script_or_behind_another_fails_its_file(
     assert "1 done and 3 failed" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_private_file_stays_private_and_a_skipped_one_is_named(ringreduce: Run) -> None:
     for name in ("_started_at.log", "_temporary.txt", "_committed_rows", "_started_12", "_committed_12"):
         Path("in", name).touch()
@@ -172,6 +176,7 @@ def test_a_private_file_stays_private_and_a_skipped_one_is_named(ringreduce: Run
     assert (Path("out/a").stat().st_mode & 0o777, "skipped 3 names" in done.stderr) == (0o600, True)
 
 
+@pytest.mark.slow
 def test_folders_and_the_files_of_scripts_that_stay_behind_are_named(ringreduce: Run) -> None:
     Path("tool.sh").write_text("# in/b\ntest -f in/c")
     assert "warning: in/c is named" in ringreduce("each", "sh tool.sh || :", "in/a", "--local").stderr
@@ -210,6 +215,7 @@ def test_an_input_has_a_relative_path_that_is_no_option() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_files_arrive_as_written_and_output_in_order(ringreduce: Run, where: tuple[str, ...]) -> None:
     for name, content in {ODD: os.urandom((2 << 20) + 1), "empty": b"", os.fsdecode(b"\xff"): b"\0"}.items():
         Path("in", name).write_bytes(content)
@@ -221,6 +227,7 @@ def test_files_arrive_as_written_and_output_in_order(ringreduce: Run, where: tup
     assert done.stdout.split() == [str(len(before[name])) for name in sorted(before, key=os.fsencode)]
 
 
+@pytest.mark.slow
 def test_with_keep_only_new_changed_and_failed_files_run_again(
     ringreduce: Run, where: tuple[str, ...], tmp_path: Path
 ) -> None:
@@ -244,6 +251,7 @@ def test_with_keep_only_new_changed_and_failed_files_run_again(
     assert "a" in files_in("out")
 
 
+@pytest.mark.slow
 def test_each_kind_of_failure_is_listed_and_stops_no_other_file(ringreduce: Run) -> None:
     for name in "def":
         Path("in", name).touch()

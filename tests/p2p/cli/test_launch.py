@@ -39,6 +39,7 @@ def command(ringreduce: Run, peer: str, tmp_path: Path, monkeypatch: pytest.Monk
     return lambda *words: ringreduce(*words, RINGREDUCE_PEER=peer, NOTES=str(tmp_path / "notes"))
 
 
+@pytest.mark.slow
 def test_modules_and_inputs_travel_and_output_files_and_exit_code_return(command: Run) -> None:
     for name, text in {
         "bin/helper.py": "def double(line): return 2 * line",
@@ -69,6 +70,7 @@ if __name__ == "__main__":
     assert (Path("out/changed").read_text(), Path("changed").read_text()) == ("12", "1")
 
 
+@pytest.mark.slow
 def test_a_second_life_reuses_its_own_actions_and_no_others(command: Run) -> None:
     Path("script.py").write_text(
         HEAD
@@ -142,6 +144,7 @@ def test_the_jobs_of_a_failed_launch_are_ended(command: Run, detaches: bool) -> 
     assert "RUNNING" not in states()
 
 
+@pytest.mark.slow
 def test_unsent_files_are_told_that_modules_patterns_and_deeper_paths_name(command: Run) -> None:
     files = dict.fromkeys(["config.json", "a.csv", "log_a.txt", "data/train.csv", "data/exclude.txt"], "")
     files["settings.py"] = "NAMES = 'config.json', 'NOTES'"
@@ -153,6 +156,7 @@ def test_unsent_files_are_told_that_modules_patterns_and_deeper_paths_name(comma
     assert "names NOTES, a.csv, config.json, data/exclude.txt, log_a.txt, which" in begun.stderr
 
 
+@pytest.mark.slow
 def test_cancel_ends_the_script_and_its_jobs(command: Run) -> None:
     def until(holds: Callable[[], bool]) -> None:
         deadline = time.monotonic() + 30
@@ -170,6 +174,7 @@ def test_cancel_ends_the_script_and_its_jobs(command: Run) -> None:
     until(lambda: not Path("/proc", Path("notes").read_text().split()[0], "cwd").exists())
 
 
+@pytest.mark.slow
 def test_a_script_finds_its_project_and_what_its_arguments_name(command: Run) -> None:
     save = "import pathlib\ndef save(): pathlib.Path(__file__).with_suffix('.bin').write_text('m')\n"
     script = """
@@ -202,6 +207,7 @@ except OSError:
     assert arrived == ["_SUCCESS", "bin/beside.bin", "results/new", "src/project/model.bin"]
 
 
+@pytest.mark.slow
 def test_links_among_inputs_deep_patterns_and_files_above_the_directory_are_told(command: Run) -> None:
     for name in ("data/monday/rows", "raw/2024/a.csv", "raw/2024/b.tsv"):
         Path(name).parent.mkdir(parents=True, exist_ok=True)
@@ -215,6 +221,7 @@ def test_links_among_inputs_deep_patterns_and_files_above_the_directory_are_told
     assert "../../score lies above the working directory, and is lost" in told
 
 
+@pytest.mark.slow
 def test_actions_are_counted_on_when_the_script_replaces_its_process(command: Run) -> None:
     source = (
         "import os, sys, ringreduce as rr\n"

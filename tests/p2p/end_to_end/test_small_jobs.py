@@ -74,6 +74,7 @@ def test_a_failure_after_the_first_rows_is_raised_in_the_loop(tmp_path: Path) ->
         next(rows)
 
 
+@pytest.mark.slow
 def test_leaving_the_loop_cancels_the_job(swarm: rr.LocalSwarm, tmp_path: Path) -> None:
     with rr.session(on=swarm):
         for _ in held_back(range(2), 1, tmp_path / "gate"):
@@ -82,6 +83,7 @@ def test_leaving_the_loop_cancels_the_job(swarm: rr.LocalSwarm, tmp_path: Path) 
 
 
 @pytest.mark.usefixtures("session")
+@pytest.mark.slow
 def test_flowing_rows_are_those_of_collect_for_empty_small_and_large_parts() -> None:
     rows = rr.items([0, 1, 50_000, 0, 3], per_task=1).flat_map(lambda count: map(str, range(count)))
     assert list(rows) == rows.collect() == [str(n) for count in (1, 50_000, 3) for n in range(count)]
@@ -97,6 +99,7 @@ def test_each_task_gets_its_own_items_however_they_travel(swarm: rr.LocalSwarm, 
         assert rr.items(values, per_task=1).collect() == values
 
 
+@pytest.mark.slow
 def test_sorting_samples_packed_items(swarm: rr.LocalSwarm) -> None:
     with rr.session(on=swarm, partitions=3):
         assert rr.items(range(99, -1, -1), per_task=7).sort().collect() == list(range(100))
@@ -107,6 +110,7 @@ def pids(then: Callable[[], object] = lambda: None) -> set[int]:
     return set(rr.items(range(4), per_task=1).map(lambda _: (then(), os.getpid())[1]).collect())
 
 
+@pytest.mark.slow
 def test_a_session_keeps_its_workers_and_no_other_session_sees_them(swarm: rr.LocalSwarm) -> None:
     with rr.session(on=swarm):
         own = pids() | pids() | pids()
@@ -116,6 +120,7 @@ def test_a_session_keeps_its_workers_and_no_other_session_sees_them(swarm: rr.Lo
     assert own.isdisjoint(others)
 
 
+@pytest.mark.slow
 def test_a_job_that_leaves_state_or_fails_passes_no_worker_on(swarm: rr.LocalSwarm) -> None:
     with rr.session(on=swarm):
         seeded = pids(lambda: random.seed(1))
@@ -135,6 +140,7 @@ def test_a_worker_loads_each_job_again_unless_the_session_says_otherwise(
     assert (max(counting.collect()[0] for _ in range(3)) > 1) == stays_loaded
 
 
+@pytest.mark.slow
 def test_a_warm_worker_gets_an_edited_module(swarm: rr.LocalSwarm, tmp_path: Path) -> None:
     (tmp_path / "main.py").write_text(
         "import pathlib, sys, ringreduce as rr\n"

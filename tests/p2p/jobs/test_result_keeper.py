@@ -284,6 +284,7 @@ def test_who_is_born_by_an_accept_learns_of_the_end_and_looks_after_the_result(
     swarm.close()
 
 
+@pytest.mark.slow
 def test_who_leaves_hands_on_the_record_of_a_job_that_ends_meanwhile(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -467,6 +468,7 @@ def test_when_all_copies_are_there_again_all_are_quiet(asked: list[object], swar
     assert made == swarm.copies_made == 2  # the two parts that the dead one held, once each
 
 
+@pytest.mark.slow
 def test_copies_for_which_there_were_too_few_peers_are_made_when_some_come(tmp_path: Path) -> None:
     swarm = Ended(tmp_path)
     try:
