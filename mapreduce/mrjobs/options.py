@@ -1,11 +1,16 @@
-"""The command-line options of every job: supported, ignored and refused ones."""
+"""The command-line options of every job: supported, ignored and refused ones.
+
+Shell: checks whether an argument is a directory, and warns.
+"""
 
 from __future__ import annotations
 
 import argparse
-from collections.abc import Sequence
+import os
 from functools import partial
 from typing import Any
+
+from mapreduce.system.warning_lines import warn
 
 __all__ = ["ENGINE_FLAGS", "ENGINE_VALUES", "add_engine_options", "add_options", "has_no_effect"]
 
@@ -123,17 +128,25 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--step-num", dest="step_num", type=int, default=0, help=argparse.SUPPRESS)
 
 
-def add_engine_options(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
-    """Collect ringreduce's own options in `engine_args`, except those that the job defines itself."""
+def add_engine_options(parser: argparse.ArgumentParser, arguments: list[str]) -> None:
+    """Collect ringreduce's own options in `engine_args`, except those that the job defines itself.
+
+    As in mrjob, `--local DIR` and `--local=DIR` abbreviate `--local-tmp-dir`.  The first is spelled out in
+    `arguments`, because tasks parse them again where DIR may be missing.
+    """
     parser.set_defaults(engine_args=[])
     # Only those in use are added, so that none makes an abbreviation of the job's options ambiguous.
-    for name in dict.fromkeys(str(word).partition("=")[0] for word in arguments):
+    for name in dict.fromkeys(str(word).partition("=")[0].rstrip("0123456789") for word in arguments):
         if any(known.startswith(name) for known in parser._option_string_actions.keys() - _LOOKALIKES):
             continue
+        for at, word in enumerate(arguments[1:] if name == "--local" else ()):
+            if arguments[at] == name and os.path.isdir(word):
+                arguments[at] = "--local-tmp-dir"
+                warn(f"{word} is no input: --local DIR means --local-tmp-dir; to read it, put --local last")
         common: dict[str, Any] = {"dest": "engine_args", "help": argparse.SUPPRESS}
         if name in ENGINE_VALUES:
             parser.add_argument(name, action="append", type=partial(_with_name, name), **common)
-        elif name in ENGINE_FLAGS:
+        elif name in ENGINE_FLAGS and name in arguments:
             parser.add_argument(name, action="append_const", const=(name,), **common)
 
 

@@ -386,3 +386,18 @@ def test_an_ignored_sort_or_partition_property_warns(name: str, caplog: pytest.L
 
     output_of(Copy(["-D", f"{name}=x"]))
     assert "is ignored" in caplog.text
+
+
+def test_local_with_a_directory_abbreviates_local_tmp_dir_and_warns(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    jobs = [MRJob(["--local", str(tmp_path), "in"]), MRJob([f"--local={tmp_path}", "in"])]
+    assert "is no input" in capsys.readouterr().err
+    tmp_path.rmdir()  # tasks parse the arguments again, where it is missing
+    for job in (*jobs, *(MRJob(job._cl_args) for job in jobs)):
+        options = job.options
+        assert (options.local_tmp_dir, options.args, options.engine_args) == (str(tmp_path), ["in"], [])
+
+
+def test_the_number_of_workers_may_be_joined_to_its_option() -> None:
+    assert MRJob(["-j12"]).options.engine_args == [("-j", "12")]
