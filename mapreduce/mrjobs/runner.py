@@ -81,8 +81,7 @@ class MRJobRunner:
         self._job = job
         self._options = options = with_conf_files(job.options)
         self._work = WorkDirectory(options.local_tmp_dir)
-        self._directory = self._work.path
-        self._output = options.output_dir or os.path.join(self._directory, "output")
+        self._output = options.output_dir or os.path.join(self._work.path, "output")
         self._counters: list[dict[str, dict[str, int]]] = []
         self._input_paths: Sequence[str] = options.args or ["-"]  # some scripts set it
 
@@ -167,7 +166,7 @@ class MRJobRunner:
             combine_lists(options.upload_files, options.upload_dirs, job.files(), job.dirs()),
             combine_lists(options.upload_archives, job.archives()),
             remote=remote,
-            downloads=self._directory,
+            downloads=self._work.path,
         )
         arguments = self._task_arguments(job_files)
         py_files = tuple(map(job_files.add, options.py_files))
@@ -234,7 +233,7 @@ class MRJobRunner:
             return None
         if self._job._stdin is None and os.isatty(0):
             log.info("reading standard input; end it with Ctrl-D")
-        path = os.path.join(self._directory, "stdin")
+        path = os.path.join(self._work.path, "stdin")
         with open(path, "wb") as file:
             file.writelines(self._job.stdin)
         return path

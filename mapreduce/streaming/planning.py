@@ -56,7 +56,6 @@ class StreamingPlan:
         job: for the engine.
         inputs: as the engine takes them.
         output: the directory, None: standard output.
-        label: what to call the job.
         compress: of the parts, None: not at all.
         split_bytes: how much a mapper reads.
         without_effect: properties that are only in the environment of the programs.
@@ -66,7 +65,6 @@ class StreamingPlan:
     job: Job
     inputs: list[str]
     output: str | None
-    label: str
     compress: str | None
     split_bytes: int
     without_effect: list[str] = field(default_factory=list)
@@ -188,7 +186,6 @@ def plan_job(
         job=Job(steps={"main": step}, name=label, side_files=job_files.side_files, max_attempts=attempts),
         inputs=inputs,
         output=output.removeprefix("file://") if output is not None else None,
-        label=label,
         compress=_compression(properties),
         split_bytes=split_bytes,
         without_effect=properties.unused(),

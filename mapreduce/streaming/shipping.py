@@ -23,6 +23,8 @@ from mapreduce.inputs.streams import open_stored
 from mapreduce.loading.code import Code
 from mapreduce.specs.bundling import bundle
 from mapreduce.streaming.words import PIPE, command_words
+from mapreduce.system.optional_files import names_in
+from mapreduce.system.warning_lines import warn
 
 __all__ = ["JobFiles"]
 
@@ -129,10 +131,11 @@ class JobFiles:
 
     def _add(self, path: str, name: str) -> None:
         if os.path.isdir(path):
-            for directory, _, names in os.walk(path):
-                for inner in sorted(names):
-                    whole = os.path.join(directory, inner)
-                    self._add(whole, os.path.join(name, os.path.relpath(whole, path)))
+            for inner in names_in(path):
+                if os.path.islink(whole := os.path.join(path, inner)) and os.path.isdir(whole):
+                    warn(f"tasks get a linked subdirectory only if you name it too: {whole}#{name}/{inner}")
+                else:
+                    self._add(whole, os.path.join(name, inner))
             return
         if name not in self.side_files:
             self.files.append(name)

@@ -46,9 +46,7 @@ class _Launcher:
         """Run a job into a directory; return its counters."""
         settings = self._settings(options) | {"output": output, "compress": None}
         is_named = options.output_dir is not None
-        code, counters = run_job(
-            job, inputs, settings, job.name, tells_output=is_named, stdin_copy=stdin_copy
-        )
+        code, counters = run_job(job, inputs, settings, tells_output=is_named, stdin_copy=stdin_copy)
         if code:
             sys.exit(code)
         return counters

@@ -69,7 +69,6 @@ def run_job(
     job: Any,
     inputs: list[str],
     given: dict[str, Any],
-    label: str,
     *,
     tells_output: bool = True,
     stdin_copy: str | None = None,
@@ -80,7 +79,6 @@ def run_job(
         job: to run.
         inputs: as the user wrote them.
         given: `engine_options` as click has read them, with `output` and `compress` as of `submit`.
-        label: how messages call the job.
         tells_output: whether the summary names the output directory.
         stdin_copy: see `run_on_swarm`.
 
@@ -97,7 +95,7 @@ def run_job(
             lambda _: (job, code, {}),
             inputs,
             options,
-            label=label,
+            label=job.name,
             quiet=given["quiet"],
             tells_output=tells_output,
         )
@@ -105,9 +103,9 @@ def run_job(
     ended: dict[str, Any] = {"counters": {}}
     following = follow_options(given, inputs)
     following = replace(following, is_output_temporary=not tells_output, on_report=ended.update)
-    options["name"], options["code"] = label, code
+    options["name"], options["code"] = job.name, code
     exit_code = run_on_swarm(
-        job, inputs, options, following, label=label, detach=given["detach"], stdin_copy=stdin_copy
+        job, inputs, options, following, label=job.name, detach=given["detach"], stdin_copy=stdin_copy
     )
     return exit_code, ended["counters"]
 
@@ -171,7 +169,7 @@ def _plan_and_run(command_line: Any, given: dict[str, Any], downloads: str) -> i
     if given["split_size"] == DEFAULT_SPLIT_BYTES:
         given["split_size"] = plan.split_bytes
     given["output"], given["compress"] = plan.output, plan.compress
-    code, counters = run_job(plan.job, plan.inputs, given, plan.label)
+    code, counters = run_job(plan.job, plan.inputs, given)
     if counters.get(WITHOUT_TAB):
         click.echo(WITHOUT_TAB_WARNING, err=True)
     if "lazyOutput" in command_line.flags and plan.output is not None and os.path.isdir(plan.output):

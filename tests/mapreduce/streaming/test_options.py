@@ -72,7 +72,7 @@ def test_what_cannot_be_done_is_an_error_that_names_it(arguments: list[str], mes
 def test_properties_without_a_meaning_are_told_and_harmless_ones_are_not_refused() -> None:
     found = plan("-D", "io.sort.mb=10", "-D", "mapred.job.name=My job", "-D", "mapred.skip.on=false")
     assert found.without_effect == ["mapreduce.job.skiprecords", "mapreduce.task.io.sort.mb"]
-    assert found.label == "My job"
+    assert found.job.name == "My job"
 
 
 def test_programs_find_properties_under_old_and_new_names() -> None:
@@ -89,7 +89,7 @@ def test_a_file_of_properties_is_read_and_the_command_line_goes_before_it(tmp_pa
         "<property><name>mapred.reduce.tasks</name><value>3</value></property></configuration>"
     )
     found = plan("-conf", str(tmp_path / "conf.xml"), "-D", "mapreduce.job.name=b")
-    assert (found.label, found.job.steps["main"].partitions) == ("b", 3)
+    assert (found.job.name, found.job.steps["main"].partitions) == ("b", 3)
 
 
 def test_inputs_are_lists_and_patterns_unless_a_file_is_called_so(
