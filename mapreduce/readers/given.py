@@ -11,18 +11,21 @@ from __future__ import annotations
 import os
 import pickle
 import struct
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
 from itertools import chain, islice
 from typing import Any, BinaryIO, ClassVar
 
+from xxhash import xxh3_64_intdigest, xxh3_128
+
 from mapreduce.errors import InputError
 from mapreduce.inputs.planning import SMALL_FILE_TASKS, Source
 from mapreduce.inputs.streams import open_source
 from mapreduce.job import Job, batch_kind
 from mapreduce.job_checks import takes_pairs
-from mapreduce.loading.code import packed_value, unpacked_value
+from mapreduce.loading.code import MAIN, packed_value, unpacked_value
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
 from mapreduce.readers.batches import FromStart, ListBatch
 from mapreduce.stored_by_name import stored_by_name
@@ -139,8 +142,6 @@ def stable_starts(values: Sequence[Any], batch_rows: int) -> list[int]:
     A value begins a task if its hash is below a threshold, which falls smoothly as the list grows. Bounds on
     a task's length deal with equal values.
     """
-    from xxhash import xxh3_64_intdigest
-
     mean = max(len(values) / STABLE_TASKS, 1 if batch_rows == 1 else 2 * batch_rows)
     least, most = max(1 << int(mean).bit_length() >> 3, batch_rows), 4 << int(mean).bit_length()
     threshold, starts = (1 << 64) / mean, [0]
@@ -163,13 +164,11 @@ def written_items(
     The source's version is a digest of its content. For tasks that run `here`, code goes by name: to open a
     copy of one of the script's classes would change the class itself.
     """
-    from xxhash import xxh3_128
-
     left, first, digest, size_bytes = iter(values[start:stop]), start, xxh3_128(), 0
     with nullcontext(into) if into else open(path, "wb") as file:
         while group := list(next_chunk(left, GROUP_RECORDS)):
             data = _framed(group, first, packed_value)
-            digest.update(data[_HEAD.size :])  # not its position
+            digest.update(_without_class_ids(data[_HEAD.size :]))  # not its position
             if here and b"cloudpickle" in data:
                 with suppress(InputError):  # a lambda has no name
                     data = _framed(group, first, pickle.dumps)
@@ -177,6 +176,15 @@ def written_items(
             first += len(group)
     version = digest.hexdigest()
     return Source(path=path, name="items", size_bytes=size_bytes, splittable=False, version=version)
+
+
+def _without_class_ids(data: bytes) -> bytes:
+    """Remove the random ids that cloudpickle gives classes, where a name in the script identifies one."""
+    tracked = getattr(sys.modules.get("cloudpickle.cloudpickle"), "_DYNAMIC_CLASS_TRACKER_BY_ID", {})
+    for class_id, kind in list(tracked.items()):
+        if getattr(sys.modules[MAIN], kind.__name__, None) is kind:
+            data = data.replace(class_id.encode(), b"")
+    return data
 
 
 @stored_by_name()
