@@ -23,7 +23,7 @@ import types
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple
 
-from mapreduce.kept.named_files import MAX_PATH_CHARS
+from mapreduce.kept.named_files import MAX_PATH_CHARS, MAX_QUERY_CHARS
 from mapreduce.kept.parts import digest
 from mapreduce.loading.changed_globals import changed_globals
 from mapreduce.loading.installed import Installation
@@ -36,7 +36,6 @@ from mapreduce.system.optional_files import read_in
 __all__ = ["Fingerprint", "fingerprint", "own_definitions", "package_digests"]
 
 MAX_PATHS = 10_000
-MAX_QUERY_CHARS = 64 << 10
 _FIND_ANY_CODE = frozenset({"__import__", "import_module", "spec_from_file_location", "__subclasses__"})
 
 

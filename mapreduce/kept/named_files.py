@@ -18,6 +18,7 @@ from mapreduce.system.optional_files import names_in
 __all__ = ["matched_files", "named_files", "strings_in"]
 
 MAX_PATH_CHARS = 1_024
+MAX_QUERY_CHARS = 64 << 10
 MAX_FIELDS = 64
 MAX_DEPTH = 3
 MAX_FOLDERS = 256
@@ -26,16 +27,18 @@ _QUOTED = re.compile(r"""['"]([^'"\n]+)(?=['"])""")  # as in SQL
 _UNQUOTED = re.compile(r"(?i)\b(?:from|join)\s+(\w+\.[\w.]+)")
 _PATTERN = re.compile(r"/[^/]*[*?{%].*")
 
-# `*.csv`, and in SQL also `'d/*.csv'`, `'d/a*'` and the `'d/` with which an f-string begins.
-_WILDCARDS = r"[\w./~=-]*[*?[][\w./*?[\]=-]*\.\w+|[\w./~=-]*\w\*(?=')"
-_GLOB = re.compile(rf"""(?:^(?!.*/)|['"])({_WILDCARDS})|['"]([\w./~-]*\w/[\w.-]*)$""")
+# `*.csv`, and in SQL also `'d/*.csv'`, `'d/a*'` and the `'d/` with which an f-string begins. Outside SQL,
+# `d/*.csv` counts as its folder, and `**/*.csv` not at all: it mostly follows a folder that is named
+# elsewhere. The bound is for `fnmatch`, which takes quadratic time.
+_WILDCARDS = r"[\w./~=-]*[*?[][\w./*?[\]=-]{0,255}\.\??\w[\w*?]*|[\w./~=-]*\w\.?\*(?=')"
+_GLOB = re.compile(rf"""(?:^(?!.*/)|^(?=\w[^/]*[*?]|\w.*\[)|['"])({_WILDCARDS})|['"]([\w./~-]*\w/[\w.-]*)$""")
 
 
-def strings_in(values: Iterable[Any], depth: int = MAX_DEPTH) -> Iterator[str]:
-    """Yield the strings and paths among some values and in their first fields."""
+def strings_in(values: Iterable[Any], depth: int = MAX_DEPTH, chars: int = MAX_PATH_CHARS) -> Iterator[str]:
+    """Yield the strings and paths of up to `chars` characters among some values and in their first fields."""
     for value in values:
         if isinstance(value, str | os.PathLike):
-            if len(text := os.fsdecode(value)) <= MAX_PATH_CHARS:
+            if len(text := os.fsdecode(value)) <= chars:
                 yield text
         elif depth and type(value) not in (int, float):
             fields = value if isinstance(value, _CONTAINERS) else getattr(value, "__dict__", None)
@@ -43,7 +46,7 @@ def strings_in(values: Iterable[Any], depth: int = MAX_DEPTH) -> Iterator[str]:
                 fields = gc.get_referents(value)
             if isinstance(fields, _CONTAINERS):
                 inner = fields.values() if isinstance(fields, dict) else fields
-                yield from strings_in(islice(inner, MAX_FIELDS), depth - 1)
+                yield from strings_in(islice(inner, MAX_FIELDS), depth - 1, chars)
 
 
 def matched_files(strings: Iterable[str], limit: int) -> Iterator[str]:

@@ -40,7 +40,7 @@ import re
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cache, partial
 from importlib.util import find_spec, source_from_cache
@@ -52,7 +52,7 @@ from typing import Any
 from mapreduce.job import Job
 from mapreduce.kept import uses as u
 from mapreduce.kept.files import signature_of
-from mapreduce.kept.named_files import matched_files, named_files, strings_in
+from mapreduce.kept.named_files import MAX_QUERY_CHARS, matched_files, named_files, strings_in
 from mapreduce.kept.parts import values_of
 from mapreduce.kept.sources import Source, counted, source_of, strings_near
 from mapreduce.kept.uses import Use
@@ -70,6 +70,7 @@ from mapreduce.loading.state.bytecode import uses_of
 from mapreduce.loading.state.reach import Reach, is_imported, reach
 from mapreduce.plan import LAUNCH_KEEP
 from mapreduce.readers import given
+from mapreduce.system.machine import current_directory
 from mapreduce.system.optional_files import read_in
 from mapreduce.tasks import hooks, surroundings
 from mapreduce.tasks.orders import Order, ReduceOrder, StepSetup
@@ -82,7 +83,7 @@ MAX_ITEM_FILES = 50_000
 
 MAX_NAMING_BYTES = 16 << 10
 _NAMING = (".sql", ".json", ".yaml", ".yml", ".toml", ".ini", ".cfg")
-_FILE_NAME = re.compile(r"(?<![\w./~*-])[\w./~*-]+\.[A-Za-z]\w*")
+_FILE_NAME = re.compile(r"(?<![\w./~*-])(?=([\w./~*=-]{1,1024}\.[A-Za-z]\w*))")  # also after each "="
 _READING_SOURCE = frozenset({"inspect", "linecache", "tokenize"})
 _FOR_THE_USER = hooks.USER, hooks.LIBRARY, hooks.UNSURE
 _PASSING_ON = "", "os", "posixpath", "collections.abc"
@@ -111,7 +112,7 @@ class Recorder:
 
     def __init__(self) -> None:
         self._variables = dict(os.environ)  # before the job has added its own
-        self._home, self._began_ns = _directory(), time.time_ns()
+        self._home, self._began_ns = current_directory(), time.time_ns()
         self._code: Code | None = None
         self._files: _Files = {}
         self._item_files: _Files = {}
@@ -398,12 +399,12 @@ class Recorder:
             use = Use(kind, path, u.state_of(kind, path))
             if use.state == u.SPECIAL:  # a pipe or a device is a service
                 return
-            root = self._code.sys_path[0] if self._code and self._code.sys_path else self._home
+            root = self._code.sys_path[0] if self._code and self._code.sys_path else self._home or os.sep
             if self._is_on_peer and root in above:
                 use = use._replace(name="", detail=os.path.relpath(path, root))
             elif self._is_on_peer:
                 use = use._replace(stamp=stamp)
-            elif os.path.isabs(name) or _directory() != self._home:
+            elif os.path.isabs(name) or current_directory() != self._home:
                 use = use._replace(detail=os.path.relpath(path, root))
             else:
                 use = use._replace(name=name)
@@ -466,7 +467,7 @@ class Recorder:
                     self._add(u.PACKAGE, name, u.state_of(u.PACKAGE, name))
             if (u.PARAMS, "") in self._others:
                 self._others[u.PARAMS, ""] = Use(u.PARAMS, "", u.short_digest(u.plain_params(self._params)))
-                self._strings.update(strings_in(list(self._params.values())))
+                self._strings.update(strings_in(self._params.values(), chars=MAX_QUERY_CHARS))
             self._note_named_files()
         return self._of_code[1]
 
@@ -526,12 +527,6 @@ class Recorder:
 
 class _NoBytecode(OSError):
     """Makes the import system read the source."""
-
-
-def _directory() -> str:
-    with suppress(OSError):  # it was removed
-        return os.getcwd()
-    return os.sep
 
 
 def _upwards(path: str) -> Iterable[str]:

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 import ringreduce as rr
 
+from mapreduce.kept.named_files import matched_files
 from mapreduce.kept.uses import TOO_LARGE, TREE, state_of
 
 
@@ -27,9 +28,9 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         Path(name).write_text("1")
 
 
-def check_runs_again(rows: rr.Dataset[Any], changed: str) -> None:
+def check_runs_again(rows: rr.Dataset[Any], changed: str, **params: str) -> None:
     def reused() -> int:
-        with rr.session(inline=True, on_message=print) as session:
+        with rr.session(inline=True, on_message=print, params=params) as session:
             rows.keep("n").collect()
             return int(session.reports[-1]["reuse"]["reused_tasks"])
 
@@ -49,6 +50,11 @@ def check_runs_again(rows: rr.Dataset[Any], changed: str) -> None:
         ("FROM '?.csv'", "b.csv"),
         ("FROM '[ab].csv'", "a.csv"),
         ("FROM read_csv('a*')", "a.csv"),
+        ("FROM read_csv('a.*')", "a.csv"),
+        ("FROM read_csv('*.cs*')", "a.csv"),
+        ("FROM read_csv('*.?sv')", "a.csv"),
+        ("d*/x/*.csv", "d/x/a.csv"),
+        ("d/x/[ab].csv", "d/x/a.csv"),
         ("FROM 'd/*/*.csv'", "d/y/a.csv"),
         ("FROM 'd/**/*.csv'", "d/y/a.csv"),
     ],
@@ -65,6 +71,23 @@ def test_an_item_names_files(item: object) -> None:
 def test_the_sql_file_of_an_item_names_files() -> None:
     Path("q.sql").write_text("FROM 'a.csv'")
     check_runs_again(rr.items([Path("q.sql")]).map(Path.read_text), "a.csv")
+
+
+@pytest.mark.parametrize("text", ['["y=1/a.csv"]', "path=y=1/a.csv", "path = y=1/a.csv"])
+def test_settings_name_a_file_in_a_hive_folder(text: str) -> None:
+    os.mkdir("y=1")
+    Path("y=1/a.csv").write_text("1")
+    Path("settings.ini").write_text(text)
+    check_runs_again(rr.items([1]).map(lambda _: Path("settings.ini").read_text()), "y=1/a.csv")
+
+
+def test_a_long_run_of_wildcards_is_no_pattern() -> None:
+    assert not list(matched_files(["'" + "*/" * 30_000 + ".a'"], 10))
+
+
+def test_long_sql_in_a_parameter_names_files() -> None:
+    rows = rr.items([1]).map(lambda _: rr.task.params["query"])
+    check_runs_again(rows, "a.csv", query=f"SELECT {'1, ' * 500} FROM 'a.csv'")
 
 
 def test_a_folder_counts_with_its_linked_folders() -> None:
