@@ -79,6 +79,7 @@ MAX_SEARCHED_ITEMS = 1_000  # of a container that is pickled anyway
 MAX_WRAPPERS = 100
 _WRAPPED_IN = {staticmethod: "__func__", classmethod: "__func__", property: "fget", cached_property: "func"}
 _DRAWING = frozenset({"random", "rand", "randn", "randint", "randperm"})
+_SEED_CALL = r"(?m)^(\w+\.)*(manual_|set_\w*)?seed(_everything)?\((?!None)[^)].*"
 _SEEDING = frozenset({"seed", "manual_seed", "Random", "RandomState", "SystemRandom", "default_rng"})
 _collected: ContextVar[list[FunctionType] | None] = ContextVar("reached functions", default=None)
 
@@ -455,7 +456,7 @@ def _warn_of_generators(found: Reach) -> None:
     owners = (one.value.__self__ for one in found.named if type(one.value) in (MethodType, BuiltinMethodType))
     draws = not found.names & _SEEDING and (found.names & _DRAWING or any(map(is_shared, owners)))
     for file in (vars(sys.modules[name]).get("__file__") or "" for name in found.modules if draws):
-        if call := re.search(r"(?m)^[\w.]*seed(_everything)?\((?!None)[^)].*", "".join(getlines(file))):
+        if call := re.search(_SEED_CALL, "".join(getlines(file))):
             warn(
                 f"each worker runs `{call[0]}` of {os.path.basename(file)}, and may repeat the numbers of "
                 "the others: remove that line, or make a generator in the function, with a seed from the row"

@@ -162,6 +162,7 @@ def test_a_generator_of_the_users_is_named(
         ("numpy.random.seed(0)\ndef f(x): return numpy.random.normal()", True),
         ("random.seed(1)\nSALT = random.random()\ndef f(x): return SALT", False),
         ("random.seed(1)\ndef f(x): return random.Random(x).random()", False),
+        ("load_seed = len\nload_seed('a.sql')\ndef f(x): return random.random()", False),
         ("random.seed()\ndef f(x): return random.random()", False),
     ],
 )
