@@ -46,6 +46,7 @@ from types import BuiltinMethodType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from mapreduce.errors import JobDefinitionError
+from mapreduce.inputs.local_files import absolute
 from mapreduce.job import Job
 from mapreduce.loading.environment import Environment, enter, of_file, variables_of
 from mapreduce.loading.ownership import OUR_PACKAGES, is_installed, is_users_module
@@ -169,17 +170,17 @@ def load_file(path: str, more_path: tuple[str, ...] = ()) -> ModuleType:
         ) from None
     except OSError as error:
         raise JobDefinitionError(f"cannot read {path}: {error.strerror}") from None
-    absolute = os.path.abspath(path)
+    full_path = absolute(path)
     try:
-        program = compile(source, absolute, "exec", dont_inherit=True)
+        program = compile(source, full_path, "exec", dont_inherit=True)
     except (SyntaxError, ValueError) as error:  # null bytes are the one or the other, by Python's version
         kind = "" if path.endswith(".py") else " (is it a Python file?)"
         from mapreduce.loading.load_errors import syntax_error
 
         raise JobDefinitionError(syntax_error(error, path) + kind) from None
-    replace_job(os.path.dirname(os.path.realpath(absolute)), *more_path)
+    replace_job(os.path.dirname(os.path.realpath(full_path)), *more_path)
     module = ModuleType(module_name(path))
-    module.__file__ = absolute
+    module.__file__ = full_path
     module.__package__ = ""
     _process.job_module = module.__name__
     _put_in_place(module)
@@ -417,8 +418,8 @@ def pack(job: Job, *, file: str | None = None, directory: str | None = None, rec
     path = [*([directory] if directory is not None else []), *sys.path]
     return Code(
         job=pickled,
-        file=os.path.abspath(file) if file is not None else None,
-        sys_path=tuple(dict.fromkeys(os.path.abspath(entry) for entry in path)),
+        file=absolute(file) if file is not None else None,
+        sys_path=tuple(dict.fromkeys(absolute(entry) for entry in path)),
         environment=of_file(file or getattr(sys.modules.get(MAIN), "__file__", None)),
         is_new=directory is not None,
     )

@@ -27,6 +27,7 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from mapreduce.errors import JobDefinitionError
+from mapreduce.inputs.local_files import absolute
 from mapreduce.job import ARROW, Job, Step, batch_kind
 from mapreduce.loading.code import (
     Code,
@@ -68,7 +69,7 @@ def load(argument: str, params: Mapping[str, str]) -> tuple[Job, Code, dict[str,
     """
     target, name = _split_name(argument)
     if _names_file(target):
-        file = os.path.abspath(target)  # first: the job file may change the current directory
+        file = absolute(target)  # first: the job file may change the current directory
         use_packages(of_file(file).packages)
         module = load_file(target)
         directory = os.path.dirname(os.path.realpath(file))

@@ -22,7 +22,7 @@ def beside(directory: str, paths: Mapping[str, str]) -> dict[str, str]:
         directory: of the file that names them.
         paths: by any name.
     """
-    here = {name: os.path.join(os.path.abspath(directory), path) for name, path in paths.items()}
+    here = {name: os.path.join(absolute(directory), path) for name, path in paths.items()}
     # A directory counts only where no file has the name.
     return {
         name: here[name]

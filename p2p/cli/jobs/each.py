@@ -127,7 +127,7 @@ def _rows(command: str, inputs: Sequence[str], peers: str | None, given: Mapping
         raise UsageError(f"--needs: {error}") from None
     options: Mapping[str, Any] = options_from(given)
     named = mentions_of(command)
-    side_files = _side_files([*given["side_file"], *named.files])
+    side_files = _side_files([*named.files, *given["side_file"]])  # the option wins if names clash
     on: object = "local"
     if peers:
         from p2p.client.swarm import Swarm
@@ -171,7 +171,7 @@ def _rows(command: str, inputs: Sequence[str], peers: str | None, given: Mapping
 def _side_files(paths: Iterable[str]) -> dict[str, str]:
     """Return {name: path} of files, and of those in folders."""
     return {
-        os.path.normpath(path_for(path) + rest): os.path.normpath(path + rest)
+        os.path.normpath(path_for(path) + rest): path + rest
         for path in paths
         for rest in ([f"/{one}" for one in entries_below(path)] if os.path.isdir(path) else [""])
     }

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -37,3 +39,37 @@ def test_a_failed_job_removes_the_parents_that_it_made(tmp_path: Path, overwrite
             tmp_path / "data", output=tmp_path / "a/b/c", overwrite=overwrite, inline=True
         )
     assert not (tmp_path / "a").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["-m", "ringreduce", "run", "link/../job.py", "rows.csv"],
+        [
+            "-m",
+            "ringreduce",
+            "each",
+            "--local",
+            "--side-file",
+            "link/../beside.py",
+            "cat beside.py {}",
+            "job.py",
+        ],
+        ["link/../script.py"],
+    ],
+)
+def test_code_and_tables_are_found_behind_a_link_and_two_dots(tmp_path: Path, words: list[str]) -> None:
+    (tmp_path / "real/sub").mkdir(parents=True)
+    (tmp_path / "link").symlink_to("real/sub")
+    for folder, word in ((tmp_path, "wrong"), (tmp_path / "real", "meant")):
+        (folder / "beside.py").write_text(f"WORD = {word!r}\n")
+        (folder / "job.py").write_text("import beside\ndef mapper(line):\n    yield beside.WORD, 1\n")
+        (folder / "rows.csv").write_text(f"id,word\n1,{word}\n")
+    (tmp_path / "real/script.py").write_text(
+        "import ringreduce as rr\n"
+        "if __name__ == '__main__':\n"
+        "    right = rr.read('link/../rows.csv', rr.Csv())\n"
+        "    print(list(rr.items([{'id': '1'}]).join(right, on='id', broadcast=True)))\n"
+    )
+    assert "meant" in subprocess.check_output([sys.executable, *words], cwd=tmp_path, text=True, timeout=60)
