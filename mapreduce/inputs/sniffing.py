@@ -77,7 +77,6 @@ _SIGNATURES: dict[bytes | tuple[bytes, ...], Content] = {
     b"\x5d\0\0": Packed("xz"),  # .lzma
     (b"\xff\xfe\0\0", b"\0\0\xfe\xff"): Encoded("utf-32"),
     (b"\xff\xfe", b"\xfe\xff"): Encoded("utf-16"),
-    b"\xef\xbb\xbf": Encoded("utf-8"),
     (b"\x04\x22\x4d\x18", b"\x02\x21\x4c\x18"): _unpack_with("lz4 data", "lz4 -dc"),
     b"\xff\x06\0\0sNaPpY": _unpack_with("snappy data", "snzip -dc"),
     b"\x82SNAPPY\0": _by_reader("snappy data", "python-snappy"),
@@ -173,7 +172,7 @@ def sniff(head: bytes) -> Content | None:
         return Refused("a tar archive", "", "tar")
     if b"\r\0\n\0" in head and _APPENDED_UTF_16.match(head):
         return _MIXED
-    codec = _unmarked_codec(head)
+    codec = "utf-8" if head.startswith(codecs.BOM_UTF8) else _unmarked_codec(head)
     return Encoded(codec) if codec else None
 
 

@@ -151,3 +151,7 @@ def test_a_bad_byte_among_good_characters_is_called_damaged() -> None:
 @pytest.mark.parametrize("codec", ["utf-16", "utf-16-le"])
 def test_utf_16_whose_bytes_include_line_feeds_is_no_mix(line: str, codec: str) -> None:
     assert not isinstance(sniff(f"{line}\r\n{line}\r\n".encode(codec)), Refused)
+
+
+def test_utf_16_appended_to_marked_utf_8_is_refused() -> None:
+    assert isinstance(sniff("one\r\n".encode("utf-8-sig") + "two\r\n".encode("utf-16-le")), Refused)
