@@ -46,6 +46,7 @@ from mapreduce.datasets.nodes import (
     United,
     in_order,
 )
+from mapreduce.inputs.local_files import absolute
 from mapreduce.job import Job, Keep, Step
 from mapreduce.specs.step_inputs import SPREAD_TASKS, Window
 
@@ -301,7 +302,7 @@ class Compiler:
             on_tables = left.has_tables and table.fits_columns
         else:
             assert isinstance(right, Read), "only a plain file needs no job"
-            reader, path = right.reader, os.path.abspath(right.inputs.paths[0])
+            reader, path = right.reader, absolute(right.inputs.paths[0])
             name += f"-{os.path.basename(path)}"  # its ending may name a format
             self._side_files[name] = path
             on_tables = left.has_tables and has_columns(reader)

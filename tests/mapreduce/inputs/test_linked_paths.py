@@ -7,6 +7,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 from mapreduce import Job
@@ -66,10 +68,11 @@ def test_code_and_tables_are_found_behind_a_link_and_two_dots(tmp_path: Path, wo
         (folder / "beside.py").write_text(f"WORD = {word!r}\n")
         (folder / "job.py").write_text("import beside\ndef mapper(line):\n    yield beside.WORD, 1\n")
         (folder / "rows.csv").write_text(f"id,word\n1,{word}\n")
+        pq.write_table(pa.table({"id": ["1"], "word": [word]}), folder / "rows.parquet")
     (tmp_path / "real/script.py").write_text(
         "import ringreduce as rr\n"
         "if __name__ == '__main__':\n"
-        "    right = rr.read('link/../rows.csv', rr.Csv())\n"
+        "    right = rr.read('link/../rows.parquet', rr.Parquet())\n"
         "    print(list(rr.items([{'id': '1'}]).join(right, on='id', broadcast=True)))\n"
     )
     assert "meant" in subprocess.check_output([sys.executable, *words], cwd=tmp_path, text=True, timeout=60)
