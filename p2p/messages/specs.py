@@ -62,11 +62,13 @@ def spec_digest(packed: bytes) -> str:
 
 
 def are_alike(one: JobSpec, other: JobSpec) -> bool:
-    """Return whether two specs describe the same job, ignoring whether its inputs were put on the ring."""
+    """Return whether two specs describe the same job, wherever its inputs and its code lie."""
     one, other = _without_places(one), _without_places(other)
     first, second = one.plan.reuse, other.plan.reuse
     if first and second and first.input_bytes == second.input_bytes and not _read_other_files(one, other):
-        other = replace(other, plan=one.plan)  # the later plan reuses what the earlier one has computed
+        # The later plan reuses what the earlier one has computed, and lacks the items of those tasks.
+        items = other.items if len(other.items) == len(one.items) else one.items
+        other = replace(other, plan=replace(one.plan, out_format=other.plan.out_format), items=items)
     return one == other
 
 
@@ -80,7 +82,9 @@ def _read_other_files(one: JobSpec, other: JobSpec) -> bool:
 def _without_places(spec: JobSpec) -> JobSpec:
     def of(split: InputSplit) -> InputSplit:
         files = tuple([replace(file, path="", version="") for file in split.files])
-        return replace(split, path="", key="", files=files, version="")
+        # The range of a task's items depends on which other tasks are reused.
+        return replace(split, path="", key="", start=0, end=-1, files=files, version="", peers=())
 
     side_inputs = tuple([replace(one, path="") for one in spec.plan.side_inputs])
-    return spec.with_splits(of, side_inputs=side_inputs, output=None, session="")
+    code = replace(spec.code, root="", environment=replace(spec.code.environment, places=()))
+    return replace(spec, code=code).with_splits(of, side_inputs=side_inputs, output=None, session="")

@@ -76,6 +76,32 @@ def test_jobs_that_keep_steps_differ_by_their_inputs_but_not_by_what_they_reuse(
     assert not are_alike(keeping("a"), keeping(reused, input_bytes=8))
 
 
+def test_a_job_is_the_same_from_another_directory() -> None:
+    spec = spec_of("a", "a")
+    environment = replace(spec.code.environment, places=(("helpers", "/other/src"),))
+    assert are_alike(spec, replace(spec, code=replace(spec.code, root="/other", environment=environment)))
+
+
+def spec_of_items(items: bytes, *, reused: int = 0, out_format: str = "") -> JobSpec:
+    """Each byte is the input of a task, and the first tasks are reused."""
+    splits = [InputSplit(path="", name="", key="")] * reused
+    for at, task in enumerate(range(reused, len(items))):
+        splits.append(InputSplit(path="items:", name=f"{task}", key="", start=at, end=at + 1, size_bytes=1))
+    spec, steps = spec_of("", ""), (StepPlan(name="main", map_only=True, splits=tuple(splits)),)
+    plan = replace(spec.plan, steps=steps, reuse=Reuse(input_bytes=len(items)), out_format=out_format)
+    return replace(spec, plan=plan, items=items[reused:])
+
+
+@pytest.mark.parametrize("reused", [1, 2])
+def test_a_job_is_the_same_without_the_items_of_reused_tasks(reused: int) -> None:
+    assert are_alike(spec_of_items(b"ab"), spec_of_items(b"ab", reused=reused))
+
+
+def test_jobs_that_keep_steps_differ_by_their_items_and_output_format() -> None:
+    assert not are_alike(spec_of_items(b"ab"), spec_of_items(b"ac"))
+    assert not are_alike(spec_of_items(b"ab"), spec_of_items(b"ab", out_format="jsonl"))
+
+
 @pytest.fixture
 def peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Talking]:
     made = Talking(tmp_path)
