@@ -31,6 +31,7 @@ from mapreduce.protocol.tallies import UNKEPT
 from mapreduce.readers.batches import ListBatch
 from mapreduce.stored_by_name import stored_by_name
 from mapreduce.system.optional_files import read_in
+from mapreduce.system.plain_text import some_of
 from mapreduce.system.warning_lines import warn
 
 __all__ = ["FileCommand", "FilePlaces", "locale_of"]
@@ -139,9 +140,8 @@ class FileCommand:
         made = entries_below(out)
         lost = [name for name, stamp in stamps_below(top).items() if given.get(name) != stamp]
         used_up = os.path.relpath(copy, top) if made else ""
-        lost = [name for name in lost if name != used_up and "__pycache__" not in name]
-        if lost:
-            yield "warning", f"the command's change to {shown(lost[0])} is lost: only files in {{out}} arrive"
+        if names := some_of([shown(one) for one in lost if one != used_up and "__pycache__" not in one], 3):
+            yield "warning", f"the command's change to {names} is lost: only files in {{out}} arrive"
         yield from file_rows(file.name, out, made)
         _clear(own, folders, sides)
 

@@ -20,6 +20,8 @@ from mapreduce.system.warning_lines import warn
 
 __all__ = ["Receiver"]
 
+MAX_WARNINGS = 10
+
 
 class Receiver:
     """Takes the rows of some programs.
@@ -41,7 +43,7 @@ class Receiver:
 
     def files(self, given: Iterable[Any]) -> Iterator[tuple[str, Iterable[bytes], int]]:
         """Print what was printed, and yield the files as `NamedFiles.write_pieces` takes them."""
-        rows, has_warned = iter(given), False
+        rows, warnings = iter(given), set[str]()
         for row in rows:
             match row:
                 case "stdout", data:
@@ -52,9 +54,9 @@ class Receiver:
                     self.has_missed_files |= b"No such file or directory" in data
                 case "exit", code:
                     self.exit_code = code
-                case "warning", text if not has_warned:
-                    has_warned = True
-                    warn(plain(text))
+                case "warning", text if len(warnings) <= MAX_WARNINGS:
+                    warnings.add(text)
+                    warn(plain(text) if len(warnings) <= MAX_WARNINGS else "more files are lost than these")
                 case "failed", owner, reason:
                     self.failures.append(f"{shown(os.fsdecode(owner))}: {plain(reason)}")
                 case "files", owner, files:

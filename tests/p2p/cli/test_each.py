@@ -12,6 +12,7 @@ import pytest
 
 from mapreduce.errors import BadValue, UsageError
 from mapreduce.programs.mentions import mentions_of
+from mapreduce.programs.receiving import Receiver
 from mapreduce.programs.templates import completed, own_path, script_of, variables_for
 from p2p.client.local_peers import LocalPeers
 from tests.p2p.conftest import Run
@@ -256,20 +257,27 @@ def test_each_kind_of_failure_is_listed_and_stops_no_other_file(ringreduce: Run)
     for name in "def":
         Path("in", name).touch()
     command = """case {/} in
-        a) touch {out}/same stray;; b) touch {out}/same {out}/b;; c) sleep 60 & sleep 60;;
+        a) touch {out}/same stray too;; b) touch {out}/same {out}/b;; c) sleep 60 & sleep 60;;
         d) no-such-program | cat >{out}/d;; e) touch {out}/e; exit 3;;
         f) (sleep 0.1; touch {out}/late) >/dev/null 2>&1 & ;;
     esac"""
     done = ringreduce("each", command, "in", "-o", "out", "--task-timeout", "1.5", "--local", "-q")
     assert (done.returncode, sorted(files_in("out"))) == (1, ["late", "same"])
     for text in (
-        "change to stray is lost",
+        "change to stray, too is lost",
         "in/b: it writes same, as in/a does",
         "in/c: it ran for more than 1.5 s",
         f"in/d: there is no program 'no-such-program' on the PATH (on {socket.gethostname()})",
         "in/e: exit code 3",
     ):
         assert text in done.stderr
+
+
+def test_ten_lost_files_are_named_and_further_ones_mentioned(capsys: pytest.CaptureFixture[str]) -> None:
+    list(Receiver().files(("warning", f"{number // 2} is lost") for number in range(40)))
+    *named, last = capsys.readouterr().err.splitlines()
+    assert named == [f"warning: {number} is lost" for number in range(10)]
+    assert "more files are lost" in last
 
 
 def test_a_dry_run_prints_the_commands(ringreduce: Run) -> None:
