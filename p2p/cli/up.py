@@ -69,7 +69,7 @@ def up(hosts: Sequence[str], quiet: bool, **given: Any) -> int:
     command to add hosts, restart dead peers, and upgrade one peer after another. Options are remembered, and
     apply to the hosts that are named, or to all.
 
-    Exits with 1 if some hosts failed, and with 3 if all did.
+    Exits with 1 if some hosts failed, and with 3 if no host of the ring is ready.
     """
     from p2p.errors import NoPeerReached
     from p2p.transport.ssh import check_host
