@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cache, partial
 from itertools import chain
 from operator import itemgetter
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 import msgpack
 
@@ -43,6 +43,7 @@ FORMATS = ("text", "jsonl", "msgpack")
 
 _ENDINGS = {".txt": "text", ".tsv": "text", ".jsonl": "jsonl", ".ndjson": "jsonl", ".msgpack": "msgpack"}
 MSGPACK_PAIR = b"\x92"
+UNPACKING: Final = {"strict_map_key": False, "unicode_errors": "surrogatepass"}
 
 # Pairs in one chunk, and its bytes.  Larger chunks gain nothing, leave the caches, and hold so many values in
 # memory at once.
@@ -246,15 +247,13 @@ def _dumps() -> Callable[[Any], str]:
     import json
 
     # Circular values end in a RecursionError, at no cost for all others.
-    encoder = json.JSONEncoder(
-        ensure_ascii=False, check_circular=False, allow_nan=False, default=_unknown_to_json
-    )
+    encoder = json.JSONEncoder(ensure_ascii=False, check_circular=False, allow_nan=False)
     make = getattr(json.encoder, "c_make_encoder", None)
     if make is None:
         return encoder.encode
     # `encode` makes such a C encoder anew for each value that is not a string: two thirds of its time.
     quote = json.encoder.encode_basestring
-    write = make(None, _unknown_to_json, quote, None, ": ", ", ", False, False, False)
+    write = make(None, encoder.default, quote, None, ": ", ", ", False, False, False)
     return lambda value: "".join(write(value, 0))
 
 
@@ -286,10 +285,6 @@ def _is_true(has_dicts: bool, values: list[Any]) -> bool:
     return True
 
 
-def _unknown_to_json(value: Any) -> NoReturn:
-    raise TypeError(f"{type(value).__qualname__} is written by json_of")
-
-
 # --- msgpack ----------------------------------------------------------------------------------------
 
 
@@ -298,8 +293,7 @@ def encode_msgpack(pairs: list[Pair]) -> bytes:
     if compiled.core and (data := compiled.core.encode_msgpack(pairs)):
         return data
 
-    if set(map(type, pairs)) != {tuple}:
-        pairs = list(map(tuple, pairs))
+    pairs = list(map(tuple, pairs))
     try:
         array = _packed(pairs)
     except _REFUSALS as error:
@@ -309,8 +303,19 @@ def encode_msgpack(pairs: list[Pair]) -> bytes:
 
 
 def _packed(value: Any) -> bytes:
-    packed: bytes = msgpack.packb(value, default=_plain_value, unicode_errors="surrogatepass")
+    try:
+        packed: bytes = msgpack.packb(value, unicode_errors="surrogatepass")
+    except TypeError:  # of other types, two keys may get one form, as a date and its text do
+        packed = msgpack.packb(value, default=_plain_value, unicode_errors="surrogatepass")
+        msgpack.unpackb(packed, use_list=False, object_pairs_hook=_distinct, **UNPACKING)
     return packed
+
+
+def _distinct(items: list[Pair]) -> frozenset[Pair]:
+    """Refuse a map that would lose an entry when it is read. The result is hashable, as it may be a key."""
+    if len(dict(items)) < len(items):
+        raise ValueError("two keys of a dict are equal in msgpack")
+    return frozenset(items)
 
 
 # --- what cannot be written ---------------------------------------------------------------------------

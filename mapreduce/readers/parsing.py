@@ -20,7 +20,7 @@ from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.inputs.failures import read_from, reading
 from mapreduce.inputs.names import one_line, shown
 from mapreduce.inputs.streams import first_bytes, open_source, open_text
-from mapreduce.outputs.formats import FORMATS, MSGPACK_PAIR, format_by_content, format_by_ending
+from mapreduce.outputs.formats import FORMATS, MSGPACK_PAIR, UNPACKING, format_by_content, format_by_ending
 from mapreduce.plan import Split
 from mapreduce.readers import Text
 from mapreduce.readers.batches import Batch, DerivedBatch, numbered_batch, selected
@@ -354,6 +354,13 @@ def _meaning(text: str) -> Any:
 TEXT_PAIRS = Notation(_text_pairs, _text_pair, blanks="")
 
 
+def _dict_of(items: list[tuple[Any, Any]]) -> dict[Any, Any]:
+    try:
+        return dict(items)
+    except TypeError:
+        return {_key(key): value for key, value in items}
+
+
 def packed_pairs(file: BinaryIO, name: str, batch_bytes: int, max_record_bytes: int) -> Iterator[Batch]:
     """Yield the pairs of a stream of msgpack arrays [key, value].
 
@@ -362,9 +369,8 @@ def packed_pairs(file: BinaryIO, name: str, batch_bytes: int, max_record_bytes: 
     """
     import msgpack
 
-    unpacker = msgpack.Unpacker(
-        strict_map_key=False, unicode_errors="surrogatepass", max_buffer_size=max_record_bytes + batch_bytes
-    )
+    buffer_bytes = max_record_bytes + batch_bytes
+    unpacker = msgpack.Unpacker(object_pairs_hook=_dict_of, max_buffer_size=buffer_bytes, **UNPACKING)
     number = size_bytes = 0
     while True:
         chunk = read_from(file, name, batch_bytes)
@@ -378,7 +384,7 @@ def packed_pairs(file: BinaryIO, name: str, batch_bytes: int, max_record_bytes: 
                 f"{shown(name)}, pair {number + 1:,}: larger than {max_record_bytes:,} bytes; to allow "
                 "it, raise Pairs(max_record_bytes=…)"
             ) from None
-        except (ValueError, msgpack.UnpackException) as error:
+        except (TypeError, ValueError, msgpack.UnpackException) as error:
             reason = one_line(error) or type(error).__name__
             raise InputError(f"{where}: not msgpack as a job writes it: {reason}") from None
         if not chunk:

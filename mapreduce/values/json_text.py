@@ -25,7 +25,7 @@ In a line of text dates, times, UUIDs and enums have no quotes, and a number alo
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 from json.encoder import encode_basestring
 from typing import Any
 
@@ -46,10 +46,9 @@ def json_of(value: Any) -> str:
         TypeError: it, or something in it, has none.
         ValueError: two keys of a dict have one name.
     """
-    kind = type(value)
-    if kind not in PLAIN_KINDS and kind not in (list, tuple, dict):
+    if type(value) not in PLAIN_KINDS and type(value) not in (list, tuple, dict):
         value = plain_of(value)
-        kind = type(value)
+    kind = type(value)
     if kind is str:
         return str(encode_basestring(value))
     if value is None or kind is bool:
@@ -152,26 +151,23 @@ def _of_numpy(value: Any) -> Any:
     return list(plain) if isinstance(plain, tuple) else plain
 
 
-def _ordered(elements: Iterable[Any]) -> list[Any]:
-    some = list(elements)
+def _ordered(elements: Collection[Any]) -> list[Any]:
     try:
-        return sorted(some, key=lambda element: order_key(normal_key(element)))
+        return sorted(elements, key=lambda element: order_key(normal_key(element)))
     except BadKey:
-        return sorted(some, key=json_of)
+        return sorted(elements, key=json_of)
 
 
 def _named(value: dict[Any, Any]) -> list[tuple[str, Any]]:
     """Return the items of a dict with their names in JSON."""
     named: dict[str, Any] = {}
-    for key, item in value.items():
+    for key in value:
         name = json_of(key) if isinstance(key, bytes) else encode_basestring(text_of(key))
-        if name in named:
-            other = next(other for other in value if encode_basestring(text_of(other)) == name)
+        if (other := named.setdefault(name, key)) is not key:
             raise ValueError(
                 f"the keys {short_repr(other)} and {short_repr(key)} of a dict are both {name} in JSON"
             )
-        named[name] = item
-    return list(named.items())
+    return list(zip(named, value.values(), strict=True))
 
 
 def _duration(delta: Any) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import math
 from datetime import UTC, date, datetime, time, timedelta
@@ -16,6 +17,7 @@ from hypothesis import strategies as st
 
 from mapreduce.errors import BadValue
 from mapreduce.outputs.formats import encode_jsonl, encode_msgpack, encode_text
+from mapreduce.readers.parsing import packed_pairs
 from tests.mapreduce.values.test_kinds import BERLIN, Colour, Level, Pair, Point, Rights, Word
 
 
@@ -79,6 +81,29 @@ def test_two_keys_with_one_name_are_refused_by_name(value: Any) -> None:
                 BadValue, match=r"of key 'k' cannot be written: the keys .* are both .* in JSON"
             ):
                 encode(pairs)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        {date.min: 1, "0001-01-01": 2},
+        {"a": [{"1": 1, Decimal(1): 2}]},
+        {Colour.RED: 1, "red": 2},
+        {(1,): 1, frozenset([1]): 2},
+        {(date.min,): 1, ("0001-01-01",): 2},
+    ],
+    ids=repr,
+)
+def test_two_keys_with_one_form_in_msgpack_are_refused(value: Any) -> None:
+    with pytest.raises(BadValue, match=r"of key 'k' cannot be written: two keys of a dict are equal"):
+        encode_msgpack([("a", 1), ("k", value)])
+
+
+def test_dict_keys_are_read_back_from_msgpack() -> None:
+    value = {1: 1, "1": 2, b"1": 3, ("a", ("b",)): [4], "\udc80": {}}
+    data = encode_msgpack([("k", value), ("l", {date.min: value})])
+    (batch,) = packed_pairs(io.BytesIO(data), "part", 1000, 1000)
+    assert list(batch.records) == [("k", value), ("l", {"0001-01-01": value})]
 
 
 keys = st.one_of(
