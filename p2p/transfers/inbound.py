@@ -23,6 +23,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from math import inf
 from typing import Final
 
@@ -82,6 +83,7 @@ Answer = Received | NotReadable | Stored
 _Key = tuple[NodeId, int, int]
 
 
+@dataclass(eq=False, repr=False)
 class Inbound:
     """The transfers that come to one peer.
 
@@ -92,18 +94,12 @@ class Inbound:
         count: told the sender, size and time of each chunk.
     """
 
-    def __init__(
-        self,
-        store: Store,
-        refuse: Callable[[str, int, NodeId], str],
-        *,
-        short_circuits: bool,
-        count: Callable[[NodeId, int, float], None] = lambda *_: None,
-    ) -> None:
-        self._store = store
-        self._refuse = refuse
-        self._count = count
-        self._short_circuits = short_circuits
+    _store: Store
+    _refuse: Callable[[str, int, NodeId], str]
+    short_circuits: bool
+    count: Callable[[NodeId, int, float], None] = lambda *_: None
+
+    def __post_init__(self) -> None:
         self._incoming: OrderedDict[_Key, SegmentWriter] = OrderedDict()
         # The remaining chunks of the transfers that are read from local files.
         self._copying: OrderedDict[_Key, Iterator[bytes]] = OrderedDict()
@@ -150,7 +146,7 @@ class Inbound:
             places = parse_ranges(rows) if rows else []
         except (ValueError, TypeError, msgpack.UnpackException):
             return []
-        self._count(NodeId(sender), len(data), now)
+        self.count(NodeId(sender), len(data), now)
         if more[:1] == [True]:
             data = memoryview(unpack(data, MAX_BULK_BYTES))
             if not data:
@@ -177,7 +173,7 @@ class Inbound:
         if is_new:
             if offset != 0 or not header:
                 return _received(key, 0)
-            if places and not self._short_circuits:
+            if places and not self.short_circuits:
                 return _not_readable(key)
             if len(self._incoming) >= MAX_INCOMING:
                 self._abandon(next(iter(self._incoming)))

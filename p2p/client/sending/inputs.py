@@ -17,7 +17,7 @@ import secrets
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, BinaryIO
 
@@ -53,11 +53,12 @@ HEAD_BYTES = 64 << 10
 _MAGIC = re.compile(r"[*?\[]")
 
 
+@dataclass(eq=False, repr=False)
 class RingSources(contextlib.AbstractContextManager["RingSources"]):
     """The ring inputs of one submission. Use it as a context manager.
 
     Args:
-        client: of the swarm; a connection of its own is made for files.
+        jobs: of the swarm; a connection of its own is made for files.
         options: of the submission.
         tell: takes a line for people.
         on_progress: told of inputs on their way: (bytes more, bytes in all).
@@ -66,17 +67,13 @@ class RingSources(contextlib.AbstractContextManager["RingSources"]):
         brought: names of the inputs that were put on the ring.
     """
 
-    def __init__(
-        self,
-        client: JobClient,
-        options: SubmitOptions,
-        tell: Callable[[str], Any],
-        on_progress: Callable[[int, int], Any],
-    ) -> None:
-        self._client = FileClient.beside(client)
-        self._options = options
-        self._tell = tell
-        self._on_progress = on_progress
+    _jobs: JobClient
+    _options: SubmitOptions
+    _tell: Callable[[str], Any]
+    _on_progress: Callable[[int, int], Any]
+
+    def __post_init__(self) -> None:
+        self._client = FileClient.beside(self._jobs)
         self._directory = WorkDirectory()
         self._paths: dict[str, RingPath] = {}
         self.brought: list[str] = []

@@ -196,6 +196,7 @@ def planned_reuse(
                 given.ring.take_back()
 
 
+@dataclass(eq=False, repr=False)
 class _Inputs:
     """The inputs of one submission.
 
@@ -208,20 +209,15 @@ class _Inputs:
         side_inputs, side_uploads: the side files on the ring, and how many of them were put there.
     """
 
-    def __init__(
-        self,
-        client: SubmitClient,
-        options: SubmitOptions,
-        tell: Callable[[str], Any],
-        on_progress: Callable[[int, int], Any],
-        stack: contextlib.ExitStack,
-    ) -> None:
-        self._client = client
-        self._options = options
-        self._tell = tell
-        self._on_progress = on_progress
-        self._stack = stack
-        self._new_directory = partial(_new_directory, stack, options)
+    _client: SubmitClient
+    _options: SubmitOptions
+    _tell: Callable[[str], Any]
+    _on_progress: Callable[[int, int], Any]
+    _stack: contextlib.ExitStack
+
+    def __post_init__(self) -> None:
+        client, options = self._client, self._options
+        self._new_directory = partial(_new_directory, self._stack, options)
         self._not_in_place: set[str] = set()
         self.sources: list[Source] = []
         self.remarks = Remarks()
