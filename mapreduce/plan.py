@@ -6,7 +6,7 @@ are: this is what makes two runs comparable byte for byte.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -109,7 +109,7 @@ def check_graph(steps: Mapping[str, Step]) -> None:
     from graphlib import CycleError, TopologicalSorter  # most jobs have one step
 
     try:
-        order = tuple(TopologicalSorter({name: step.after for name, step in steps.items()}).static_order())
+        TopologicalSorter({name: step.after for name, step in steps.items()}).prepare()
     except CycleError as error:
         circle = " -> ".join(map(repr, error.args[1]))
         raise JobDefinitionError(f"steps read each other in a circle: {circle}") from None
@@ -117,16 +117,22 @@ def check_graph(steps: Mapping[str, Step]) -> None:
     ends = [name for name, step in steps.items() if name not in read and not (step.keep and step.keep.id)]
     if len(ends) > 1:
         # The last one written down is taken for the end: people write pipelines in order.
-        used = {ends[-1]}
-        for name in reversed(order):
-            if name in used:
-                used.update(steps[name].after)
+        used = set(lineage(steps, ends[-1:]))
         unused = sorted(name for name in steps.keys() - used if name in ends or name in read)
         raise JobDefinitionError(
             f"a job ends in one step, but {ends[-1]!r} is not reachable from "
             + ", ".join(repr(name) for name in unused)
             + ": let a step read their output with after=, or drop them"
         )
+
+
+def lineage(steps: Mapping[str, Step], names: Collection[str]) -> list[str]:
+    """Return these steps and all that lead to them, in execution order."""
+    order, found = execution_order(steps), set(names)
+    for name in reversed(order):
+        if name in found:
+            found.update(steps[name].after)
+    return [name for name in order if name in found]
 
 
 def last_step(steps: Mapping[str, Step]) -> str:

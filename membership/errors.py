@@ -6,6 +6,8 @@ input from the network is ignored, answered or announced. These exceptions alway
 
 from __future__ import annotations
 
+from typing import Any
+
 __all__ = [
     "DamagedVote",
     "EmptyRing",
@@ -16,6 +18,7 @@ __all__ = [
     "SwimStopped",
     "TooManyProposals",
     "UnknownRegister",
+    "check_config",
 ]
 
 
@@ -56,3 +59,16 @@ class DamagedVote(MembershipError):
 
 class UnknownRegister(MembershipError, LookupError):
     """A key was used whose group this node does not know (the caller's fault: it must `learn` it first)."""
+
+
+def check_config(config: Any, may_be_zero: tuple[str, ...], have_ranges: tuple[str, ...] = ()) -> None:
+    """Raise `InvalidConfig` unless a configuration's other fields are positive and its `_relations` hold."""
+    for name in config.__slots__:
+        value = getattr(config, name)
+        if name in may_be_zero and value < 0:
+            raise InvalidConfig(f"{name} must not be negative, but is {value!r}")
+        if name not in may_be_zero + have_ranges and not value > 0:
+            raise InvalidConfig(f"{name} must be positive, not {value!r}")
+    for holds, message in config._relations():
+        if not holds:
+            raise InvalidConfig(message)

@@ -158,11 +158,9 @@ class UrlStore(Store):
 
     def read(self, name: str) -> bytes | None:
         """See `Store.read`."""
-        with self._service(self.path(name)) as (system, inner):
-            try:
-                return bytes(system.cat_file(inner))
-            except FileNotFoundError:
-                return None
+        with self._service(self.path(name)) as (system, inner), suppress(FileNotFoundError):
+            return bytes(system.cat_file(inner))
+        return None
 
     def remove(self, path: str) -> None:
         """See `Store.remove`."""

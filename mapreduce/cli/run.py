@@ -150,7 +150,8 @@ def execute(
             parent = None if options["on"] and is_url(str(options["temp_dir"] or "")) else options["temp_dir"]
             options["output"] = os.path.join(stack.enter_context(_private_directory(parent)), "out")
         prints_here = is_inline or options["on"] is not None  # Ray prints warnings to stdout
-        with Reporter(quiet=quiet) as reporter, _terminal_for_tasks(prints_here):
+        terminal = _terminal_for_tasks() if prints_here else contextlib.nullcontext()
+        with Reporter(quiet=quiet) as reporter, terminal:
             from mapreduce.local import run as local
 
             options["on_progress"] = (lambda _: None) if is_inline else reporter.update
@@ -167,14 +168,11 @@ def execute(
 
 
 @contextlib.contextmanager
-def _terminal_for_tasks(is_inline: bool) -> Iterator[None]:
+def _terminal_for_tasks() -> Iterator[None]:
     """Within the block what tasks in this process print goes to stderr, where debuggers find a terminal.
 
     Standard output itself is led there, not only `sys.stdout`: `input()` edits lines on a terminal alone.
     """
-    if not is_inline:
-        yield
-        return
     try:
         out = sys.stdout.fileno()
     except (OSError, ValueError, AttributeError):  # a stream in memory

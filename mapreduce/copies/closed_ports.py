@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+from mapreduce.system.plain_text import some_of
 from membership.view import BULK_PORT_META, Member, NodeId, View
 
 __all__ = [
@@ -78,9 +79,9 @@ def describe(member: Member, view: View) -> str:
     senders = [_host(one) for one in view if (one.id, member.id) in directions]
     ports = [_data_port(one) for one in view if (member.id, one.id) in directions]
     if len(ports) > len(senders):
-        return f"cannot reach the data port at {_some(ports)} from {_host(member)}"
+        return f"cannot reach the data port at {some_of(sorted(set(ports)), MAX_NAMED)} from {_host(member)}"
     closed = f"has a closed data port: {_data_port(member)} cannot be reached"
-    return f"{closed} from {_some(senders)}" if senders else closed
+    return f"{closed} from {some_of(sorted(set(senders)), MAX_NAMED)}" if senders else closed
 
 
 def _host(member: Member) -> str:
@@ -89,9 +90,3 @@ def _host(member: Member) -> str:
 
 def _data_port(member: Member) -> str:
     return f"{_host(member)}:{dict(member.meta).get(BULK_PORT_META, '?')}"
-
-
-def _some(names: list[str]) -> str:
-    names = sorted(set(names))
-    more = f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else ""
-    return ", ".join(names[:MAX_NAMED]) + more

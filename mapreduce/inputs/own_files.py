@@ -27,7 +27,6 @@ import glob
 import os
 import stat
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import NamedTuple
 
 import xxhash
@@ -38,6 +37,7 @@ from mapreduce.inputs.identities import Identity, network_source, sample_of
 from mapreduce.inputs.local_files import NoFiles, absolute, has_magic, local_files
 from mapreduce.inputs.names import shown
 from mapreduce.inputs.remarks import Remarks
+from mapreduce.system.optional_files import names_in
 
 __all__ = ["MAX_OWN_FILES", "OwnFile", "find_again", "host_name", "list_own_files"]
 
@@ -139,8 +139,7 @@ def find_again(path: str, listed: Identity) -> str:
 def _candidates(path: str) -> Iterator[str]:
     yield path
     directory = os.path.dirname(os.path.realpath(path))
-    with suppress(OSError):
-        yield from (os.path.join(directory, name) for name in sorted(os.listdir(directory)))
+    yield from (os.path.join(directory, name) for name in names_in(directory))
 
 
 def _has_bytes(candidate: str, path: str, listed: Identity) -> bool:

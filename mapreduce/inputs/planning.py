@@ -44,7 +44,7 @@ from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
 if TYPE_CHECKING:
     from mapreduce.readers.batches import Batch
 
-__all__ = ["Reader", "Source", "expand", "paths_of", "plan_splits"]
+__all__ = ["Reader", "Source", "expand", "one_split", "paths_of", "plan_splits"]
 
 STANDARD_INPUT = "-"
 # A last range that would be smaller than this share of a split is read with the one before it
@@ -288,7 +288,7 @@ def _shared(
         is_whole = number in whole
         begins = xxh3_64_intdigest(os.fsencode(split.name)) % most == 0 if is_stable else len(waiting) == most
         if waiting and (not is_whole or begins or size + split.size_bytes > split_bytes):
-            yield _joined(waiting, size)
+            yield one_split(waiting)
             waiting, size = [], 0
         if is_whole:
             waiting.append(split)
@@ -296,10 +296,12 @@ def _shared(
         else:
             yield split
     if waiting:
-        yield _joined(waiting, size)
+        yield one_split(waiting)
 
 
-def _joined(files: Sequence[Split], size_bytes: int) -> Split:
+def one_split(files: Sequence[Split]) -> Split:
+    """Join whole files into one split."""
     if len(files) == 1:
         return files[0]
+    size_bytes = sum(file.size_bytes for file in files)
     return Split(path=files[0].path, name=files[0].name, size_bytes=size_bytes, files=tuple(files))

@@ -27,8 +27,7 @@ from typing import Any
 from mapreduce.errors import UsageError
 from mapreduce.job import MAP_SIDE, Job, Keep, Step, TotalOrder
 from mapreduce.kept.fingerprints import own_definitions
-from mapreduce.kept.recipes import lineage
-from mapreduce.plan import execution_order
+from mapreduce.plan import execution_order, lineage
 from mapreduce.specs.options import JobOptions
 
 __all__ = ["marked", "row_classes"]

@@ -7,35 +7,26 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable
 
-from mapreduce.job import Job, Step
+from mapreduce.job import Job
 from mapreduce.kept.files import Watched
 from mapreduce.kept.fingerprints import Fingerprint, fingerprint
 from mapreduce.kept.parts import FORMAT, digest, values_of
 from mapreduce.kept.uses import plain_params
 from mapreduce.loading.code import Code
 from mapreduce.loading.environment import own_zone, variables_of
-from mapreduce.plan import execution_order
+from mapreduce.plan import lineage
 from mapreduce.specs.options import JobOptions
 from membership.features import RELEASE
 
-__all__ = ["NUMBERED", "OWN_SIDE_FILE", "Recipes", "lineage"]
+__all__ = ["NUMBERED", "OWN_SIDE_FILE", "Recipes"]
 
 OWN_SIDE_FILE = "@"
 """A side file whose name begins so counts only for the steps that name it."""
 # What `task` tells user code of its place in the job; jobs for mrjob and Hadoop get all of it.
 NUMBERED = frozenset({"task_id", "mapreduce.mrjobs", "mapreduce.streaming"})
 _ASKED = (*NUMBERED, "task", "step", "input_path")
-
-
-def lineage(steps: Mapping[str, Step], names: Collection[str]) -> list[str]:
-    """Return these steps and all that lead to them, in execution order."""
-    order, found = execution_order(steps), set(names)
-    for name in reversed(order):
-        if name in found:
-            found.update(steps[name].after)
-    return [name for name in order if name in found]
 
 
 class Recipes:

@@ -482,8 +482,7 @@ class Recorder:
         while waiting := (wanted & paths.keys()) - sources.keys():
             for name in waiting:
                 if paths[name] not in self._sources:
-                    with open(paths[name], "rb") as file:
-                        self._sources[paths[name]] = file.read()
+                    self._sources[paths[name]] = Path(paths[name]).read_bytes()
                 sources[name] = source_of(self._sources[paths[name]])
                 wanted.update(one for one in paths if one.rpartition(".")[2] in sources[name].imports)
                 wanted.add(name.rpartition(".")[0])

@@ -26,10 +26,10 @@ from mapreduce.kept.directory import KeptDirectory, linked
 from mapreduce.kept.marking import row_classes
 from mapreduce.kept.parts import Done, Part, Store
 from mapreduce.kept.planning import ReusePlan
-from mapreduce.kept.recipes import OWN_SIDE_FILE, Recipes, lineage
+from mapreduce.kept.recipes import OWN_SIDE_FILE, Recipes
 from mapreduce.loading.code import Code
 from mapreduce.outputs.styles import style_of
-from mapreduce.plan import DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S, Split
+from mapreduce.plan import DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S, Split, lineage
 from mapreduce.protocol.tallies import BAD_RECORDS, Tally, counters_of, summed
 from mapreduce.specs.options import RunOptions, checked
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from math import ceil, inf
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -264,9 +265,7 @@ class StageRun:
             self._paces.granted_at = now
             items.append(GrantItem(task=task, attempt=attempt, number=tried, piece=self._piece(task, tried)))
         return peer.node, Grant(
-            job=self._counts.job,
-            ballot=self._counts.ballot,
-            stage=self.stage.index,
+            **self._heading(),
             number=number,
             items=tuple(items),
             lease_s=self._config.lease_s,
@@ -463,12 +462,7 @@ class StageRun:
 
     def settled(self, worker: NodeId, attempts: Sequence[int]) -> Addressed:
         """Return the message that lets a worker forget these attempts."""
-        return worker, Settled(
-            job=self._counts.job,
-            ballot=self._counts.ballot,
-            stage=self.stage.index,
-            attempts=tuple(attempts),
-        )
+        return worker, Settled(**self._heading(), attempts=tuple(attempts))
 
     # -- timers ------------------------------------------------------------------------------------------
 
@@ -524,11 +518,9 @@ class StageRun:
                 messages.append(self._revoke(peer.node, queued, force=False))
         return messages
 
+    def _heading(self) -> dict[str, Any]:
+        """Return the fields by which a message names this stage."""
+        return {"job": self._counts.job, "ballot": self._counts.ballot, "stage": self.stage.index}
+
     def _revoke(self, worker: NodeId, attempts: Sequence[int], *, force: bool) -> Addressed:
-        return worker, Revoke(
-            job=self._counts.job,
-            ballot=self._counts.ballot,
-            stage=self.stage.index,
-            attempts=tuple(attempts),
-            force=force,
-        )
+        return worker, Revoke(**self._heading(), attempts=tuple(attempts), force=force)

@@ -10,7 +10,7 @@ import pickle
 from collections.abc import Callable
 from typing import Any
 
-from mapreduce.mrjobs.util import safeeval
+from mapreduce.mrjobs.util import safeeval, text_of
 
 __all__ = [
     "BytesProtocol",
@@ -165,7 +165,7 @@ class TextProtocol(BytesProtocol):
 
     def read(self, line: bytes) -> tuple[Any, Any]:
         """Return a line's key and value; without a tab all is key."""
-        key, tab, value = _text(line).partition("\t")
+        key, tab, value = text_of(line).partition("\t")
         return key, value if tab else None
 
     def write(self, key: Any, value: Any) -> bytes:
@@ -177,18 +177,11 @@ class TextValueProtocol(_Value):
     """The value is the line, as text: UTF-8, falling back to Latin-1."""
 
     def _loads(self, value: bytes) -> Any:
-        return _text(value)
+        return text_of(value)
 
     def _dumps(self, value: Any) -> bytes:
         text: bytes = value.encode()
         return text
-
-
-def _text(line: bytes) -> str:
-    try:
-        return line.decode()
-    except UnicodeDecodeError:
-        return line.decode("latin-1")
 
 
 JSONProtocol = StandardJSONProtocol

@@ -9,6 +9,8 @@ from io import StringIO
 from urllib.parse import ParseResult, urljoin, urlparse
 from urllib.request import pathname2url, urlopen
 
+from mapreduce.mrjobs.util import text_of
+
 __all__ = [
     "PY2",
     "ParseResult",
@@ -31,9 +33,4 @@ xrange = range
 
 def to_unicode(text: str | bytes) -> str:
     """Decode bytes as UTF-8, falling back to Latin-1."""
-    if isinstance(text, str):
-        return text
-    try:
-        return text.decode()
-    except UnicodeDecodeError:
-        return text.decode("latin-1")
+    return text if isinstance(text, str) else text_of(text)

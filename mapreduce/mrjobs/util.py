@@ -115,3 +115,11 @@ def which(cmd: str, path: str | None = None) -> str | None:
 def unique(items: Iterable[Any]) -> Iterator[Any]:
     """Yield items, each only the first time."""
     return iter(dict.fromkeys(items))
+
+
+def text_of(data: bytes) -> str:
+    """Decode bytes as UTF-8, falling back to Latin-1."""
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return data.decode("latin-1")

@@ -38,6 +38,7 @@ from mapreduce.system.whole_files import discard, write_bytes
 
 __all__ = [
     "BeforePlace",
+    "NumberedParts",
     "Output",
     "OutputDirectory",
     "Place",
@@ -124,7 +125,28 @@ class BeforePlace:
         self._place.abort()
 
 
-class OutputDirectory:
+class NumberedParts(Place):
+    """The base of places that publish each part under its number."""
+
+    _ending: str
+    _committed: dict[int, int]
+
+    def commit(self, part: int, attempt: int) -> bool:
+        """Publish an attempt's part; the first attempt that is committed stays.
+
+        Returns:
+            True if this attempt is the part's, now or since an earlier call.
+
+        Raises:
+            EnvironmentFailed: the rename failed.
+        """
+        if part not in self._committed:
+            self.publish(self.attempt_path(part, attempt), part_name(part) + self._ending)
+            self._committed[part] = attempt
+        return self._committed[part] == attempt
+
+
+class OutputDirectory(NumberedParts):
     """The directory that a job's parts go to.
 
     Use: `check` before any work, `prepare`, then `attempt_path` and `commit` for each part, at last `finish`
@@ -242,20 +264,6 @@ class OutputDirectory:
 
     def fetch(self, part: int, attempt: int) -> None:
         """Do nothing: an adopted part is at its `attempt_path`."""
-
-    def commit(self, part: int, attempt: int) -> bool:
-        """Make an attempt's part visible; the first attempt that is committed stays.
-
-        Returns:
-            True if this attempt is the part's, now or since an earlier call.
-
-        Raises:
-            EnvironmentFailed: the rename failed.
-        """
-        if part not in self._committed:
-            self.publish(self.attempt_path(part, attempt), part_name(part) + self._ending)
-            self._committed[part] = attempt
-        return self._committed[part] == attempt
 
     def publish(self, source: str, name: str) -> None:
         """Make a file that lies beside the attempts' visible as `name`.

@@ -56,7 +56,7 @@ from typing import Any
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.inputs.names import one_line, shown
 from mapreduce.inputs.remarks import JOURNAL
-from mapreduce.outputs.publishing import SUCCESS, TEMPORARY, part_name
+from mapreduce.outputs.publishing import SUCCESS, TEMPORARY, NumberedParts, part_name
 from mapreduce.outputs.replacing import names_listed
 from mapreduce.outputs.staging import FOLDER, PROBE, StagedPart, Staging, Storage
 from mapreduce.outputs.styles import is_part
@@ -69,7 +69,7 @@ JOURNAL_VERSION = 1
 SPOILED = b'{"version": 1, "spoiled": true}'
 
 
-class RemoteOutput:
+class RemoteOutput(NumberedParts):
     """Where a job's parts go; methods as of `mapreduce.outputs.publishing.OutputDirectory`.
 
     Args:
@@ -181,13 +181,6 @@ class RemoteOutput:
         if staged := self._adopted.pop(path, None):
             with self._sending():
                 self._storage.download(f"{self._folder}/{staged.name}", path)
-
-    def commit(self, part: int, attempt: int) -> bool:
-        """Take an attempt's part; the first attempt that is committed stays."""
-        if part not in self._committed:
-            self.publish(self.attempt_path(part, attempt), part_name(part) + self._ending)
-            self._committed[part] = attempt
-        return self._committed[part] == attempt
 
     def publish(self, source: str, name: str) -> None:
         """Take a file that is to be sent."""

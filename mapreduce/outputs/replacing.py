@@ -28,6 +28,7 @@ from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.inputs.names import shown
 from mapreduce.outputs.publishing import SUCCESS, TEMPORARY, OutputDirectory, folders_of
 from mapreduce.outputs.styles import is_part
+from mapreduce.system.whole_files import read_bytes
 
 __all__ = ["ReplacedDirectory", "names_listed"]
 
@@ -131,7 +132,7 @@ def _check_written_by_job(path: str) -> None:
     if not found.get(SUCCESS):
         problem = "no job has written this directory, so it is never overwritten"
         raise OutputError(f"{shown(path)}: {problem}")
-    listed = _listed(os.path.join(path, SUCCESS))
+    listed = names_listed(read_bytes(os.path.join(path, SUCCESS)))
     for folder in sorted(folders_of(listed)):  # outer ones first
         if folder in found and not found[folder] and not os.path.islink(os.path.join(path, folder)):
             del found[folder]
@@ -143,11 +144,6 @@ def _check_written_by_job(path: str) -> None:
                 f"{shown(path)}: contains {shown(name)}, which no job has written; move it elsewhere, "
                 "or choose another directory"
             )
-
-
-def _listed(marker: str) -> set[str]:
-    with open(marker, "rb") as file:
-        return names_listed(file.read())
 
 
 def names_listed(success: bytes) -> set[str]:
@@ -206,7 +202,7 @@ def _remove(path: str) -> None:
         shutil.rmtree(os.path.join(path, TEMPORARY), ignore_errors=True)
         # `_SUCCESS` goes last: it says which files are ours.
         marker = os.path.join(path, SUCCESS)
-        listed = _listed(marker) if os.path.exists(marker) else set()
+        listed = names_listed(read_bytes(marker)) if os.path.exists(marker) else set()
         folders = folders_of(listed)
         for directory, _, names in os.walk(path, topdown=False):  # it follows no link
             inside = directory[len(path) + 1 :]

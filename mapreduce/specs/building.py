@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from mapreduce.errors import BadValue, InputError, JobDefinitionError, UsageError
-from mapreduce.inputs.planning import Source, plan_splits
+from mapreduce.inputs.planning import Source, one_split, plan_splits
 from mapreduce.job import UNNAMED, Job, TotalOrder
 from mapreduce.loading.relative_paths import side_file_paths
 from mapreduce.needs import amounts_of
@@ -118,7 +118,8 @@ def _step(name: str, job: Job, order: list[str], sources: Sequence[Source], opti
     if not (step.after or (step.keep and step.keep.is_done)):
         if step.limit:
             whole_files = plan_splits(sources_of(job, step, sources), step.reader or Text(), sys.maxsize)
-            splits = [_one_split(whole_files)]
+            # Only a task that reads the files in order can count the first records.
+            splits = [one_split([file for split in whole_files for file in split.files or (split,)])]
         else:
             splits = splits_of(job, step, sources, options["split_bytes"])
         if len(splits) > MAX_TASKS:
@@ -145,15 +146,6 @@ def _step(name: str, job: Job, order: list[str], sources: Sequence[Source], opti
         splits=tuple(map(InputSplit.of, splits)),
         samples=tuple(map(InputSplit.of, samples)),
     )
-
-
-def _one_split(whole_files: Sequence[Split]) -> Split:
-    """Join whole files into one split: only a task that reads them in order can count the first records."""
-    files = tuple([file for split in whole_files for file in split.files or (split,)])
-    if len(files) == 1:
-        return files[0]
-    size_bytes = sum(file.size_bytes for file in files)
-    return Split(path=files[0].path, name=files[0].name, size_bytes=size_bytes, files=files)
 
 
 def _check_names(what: str, names: Iterable[object]) -> None:

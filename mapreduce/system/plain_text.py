@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-__all__ = ["counted", "is_plain", "plain", "plain_lines", "size_text", "some_of"]
+__all__ = ["counted", "is_plain", "plain", "plain_lines", "seconds_text", "size_text", "some_of"]
 
 # Controls, half surrogate pairs, line and paragraph separators; then what takes no room or turns the
 # direction.
@@ -47,6 +47,15 @@ def size_text(size_bytes: float) -> str:
             return f"{size_bytes:.0f} B" if unit == "B" else f"{size_bytes:.1f} {unit}"
         size_bytes /= 1024
     return f"{size_bytes:.1f} TiB"
+
+
+def seconds_text(seconds: float) -> str:
+    """Return a duration for people."""
+    if seconds < 1:
+        return f"{seconds * 1000:.1f} ms"
+    if seconds < 600:
+        return f"{seconds:.2f} s"
+    return f"{seconds / 60:.1f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"
 
 
 def counted(count: int, noun: str) -> str:

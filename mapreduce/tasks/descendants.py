@@ -58,8 +58,7 @@ class Descendants:
         for name in names:
             # A package's module cannot be replaced alone; it is found in its package.
             if "." not in name:
-                with open(os.path.join(self._directory, f"{name}.py"), "w", encoding="utf-8") as module:
-                    module.write(source)
+                write_bytes(os.path.join(self._directory, f"{name}.py"), source.encode())
         sys.path.insert(0, self._directory)
 
     def _forget(self) -> None:

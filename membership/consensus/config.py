@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from membership.errors import InvalidConfig
+from membership.errors import check_config
 
 __all__ = ["LAN_REGISTER", "LOCAL_REGISTER", "RegisterConfig"]
 
@@ -66,15 +66,7 @@ class RegisterConfig:
     ill_health: int = 3
 
     def __post_init__(self) -> None:
-        for name in self.__slots__:
-            value = getattr(self, name)
-            if name != "batch_s" and not value > 0:
-                raise InvalidConfig(f"{name} must be positive, not {value!r}")
-        if self.batch_s < 0:
-            raise InvalidConfig(f"batch_s must not be negative, but is {self.batch_s!r}")
-        for holds, message in self._relations():
-            if not holds:
-                raise InvalidConfig(message)
+        check_config(self, may_be_zero=("batch_s",))
 
     def _relations(self) -> tuple[tuple[bool, str], ...]:
         return (

@@ -37,7 +37,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from math import log10
 
-from membership.errors import InvalidConfig
+from membership.errors import check_config
 
 __all__ = ["LAN", "LOCAL", "WAN", "SwimConfig"]
 
@@ -115,15 +115,7 @@ class SwimConfig:
     history_max: int = 32
 
     def __post_init__(self) -> None:
-        for name in self.__slots__:
-            value = getattr(self, name)
-            if name in _MAY_BE_ZERO and value < 0:
-                raise InvalidConfig(f"{name} must not be negative, but is {value!r}")
-            if name not in _MAY_BE_ZERO + _HAVE_RANGES and not value > 0:
-                raise InvalidConfig(f"{name} must be positive, not {value!r}")
-        for holds, message in self._relations():
-            if not holds:
-                raise InvalidConfig(message)
+        check_config(self, _MAY_BE_ZERO, _HAVE_RANGES)
 
     def _relations(self) -> tuple[tuple[bool, str], ...]:
         nack_s = self.probe_timeout_s * self.nack_fraction

@@ -12,7 +12,7 @@ from click.core import ParameterSource
 from mapreduce.cli.console import Command
 from mapreduce.errors import UsageError
 from mapreduce.plan import DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S
-from mapreduce.system.plain_text import size_text
+from mapreduce.system.plain_text import seconds_text, size_text
 from mapreduce.system.spelling import closest
 from p2p.cli.options import (
     DEFAULT_ADDRESS,
@@ -40,7 +40,6 @@ def kept(remove: tuple[str, ...], local: bool, keep_in: str, format: str, **give
     RINGREDUCE_PEER or of 'ringreduce up' if there is one.
     """
     from mapreduce.kept.directory import KeptDirectory
-    from p2p.cli.jobs.status import seconds_text
     from p2p.errors import PeerError
 
     source = click.get_current_context().get_parameter_source("peer")

@@ -32,10 +32,12 @@ __all__ = [
     "Where",
     "asked_options",
     "format_option",
+    "job_timeout",
     "key_options",
     "key_source",
     "options",
     "peer_options",
+    "peer_settings",
     "print_json",
     "print_table",
     "ring_of_up",
@@ -134,16 +136,21 @@ token_option = click.option(
 format_option = click.option(
     "--format", type=click.Choice(["text", "json"]), default="text", show_default=True
 )
-_peer_option = options(
-    click.option(
-        "--peer",
-        default=DEFAULT_ADDRESS,
-        callback=some_peer,
-        metavar="ADDR[,ADDR…]",
-        help=f"Peer to ask; further addresses are fallbacks {PEER_DEFAULT_HELP}.",
-    ),
-    click.option("--via", **_VIA_SETTINGS),
-)
+
+
+def peer_settings(verb: str) -> dict[str, Any]:
+    """Return click's arguments for `--peer`; the verb says in its help what the peer is for."""
+    text = f"Peer to {verb}; further addresses are fallbacks {PEER_DEFAULT_HELP}."
+    return {"default": DEFAULT_ADDRESS, "callback": some_peer, "metavar": "ADDR[,ADDR…]", "help": text}
+
+
+_peer_option = options(click.option("--peer", **peer_settings("ask")), click.option("--via", **_VIA_SETTINGS))
+
+
+def job_timeout(*names: str) -> Callable[[F], F]:
+    """Return the option that limits the wait for a job."""
+    text = "Stop waiting after this time, with exit code 4; the job continues."
+    return click.option(*names, type=Seconds(min=0.001), metavar="S", help=text)
 
 
 def _answer_timeout(*names: str) -> Callable[[F], F]:

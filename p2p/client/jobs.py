@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING, Any
@@ -117,7 +118,7 @@ class JobEvent:
         return f"{self.kind}: {self.text}" if self.kind != "progress" else self.text
 
 
-class JobHandle:
+class JobHandle(AbstractContextManager["JobHandle"]):
     """A job on a swarm.
 
     Args:
@@ -154,9 +155,6 @@ class JobHandle:
         self.reuse_reasons: list[str] = []
         self._never_reused: set[int] = set()  # stages
         self.at_end: Callable[[q.JobView], None] | None = None
-
-    def __enter__(self) -> JobHandle:
-        return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
@@ -386,7 +384,6 @@ class JobClient(PartClient):
             raise JobUnknown(f"{prefix!r} is not a job id: 'ringreduce jobs' lists them")
         if len(prefix) == FULL_ID_CHARS:
             return prefix  # whether it is known shows when it is asked for
-        found: list[str] = []
         for _ in range(self._asked_in_doubt()):
             found = [row.job for row in self.jobs(prefix).jobs]
             if found:

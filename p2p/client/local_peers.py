@@ -165,16 +165,14 @@ class LocalPeers(contextlib.AbstractContextManager["LocalPeers"]):
         if self._lifeline_write < 0:
             return
         for process in self._started:
-            if process.poll() is None:
-                process.send_signal(signal.SIGTERM)
-                process.send_signal(signal.SIGCONT)  # one that is stopped could not obey
+            process.send_signal(signal.SIGTERM)  # Popen signals no process that has ended
+            process.send_signal(signal.SIGCONT)  # one that is stopped could not obey
         deadline = time.monotonic() + STOP_LIMIT_S
         for process in self._started:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 process.wait(max(0.0, deadline - time.monotonic()))
-            if process.poll() is None:
-                process.kill()
-                process.wait()
+            process.kill()
+            process.wait()
             for stream in (process.stdout, process.stderr):
                 if stream is not None:
                     stream.close()

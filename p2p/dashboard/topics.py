@@ -63,7 +63,7 @@ class Topic:
         """See `Source.read`."""
         read, pause_s = {
             "ring": (self._ring, LIVE_S),
-            "jobs": (self._jobs, LIVE_S),
+            "jobs": (lambda: self._client.jobs().jobs, LIVE_S),
             "status": (self._status, LIVE_S),
             "trace": (lambda: page_data(self._trace()), OFTEN_S),
             "logs": (self._logs, SELDOM_S),
@@ -131,9 +131,6 @@ class Topic:
         }
 
     # ---- jobs ----------------------------------------------------------------------------------------------
-
-    def _jobs(self) -> object:
-        return self._client.jobs().jobs
 
     def _history(self) -> object:
         summaries = [*self._traces.history(), *local_history.running(), *local_history.summaries()]

@@ -279,9 +279,7 @@ class BlockKeeper:
     def _look(self, now: float) -> None:
         """Process the next slice of blocks to copy or drop."""
         if self._work is None:
-            if now < max(self._not_before, self._rests_until):
-                return
-            if not self._is_stale and now < self._look_at:
+            if now < max(self._not_before, self._rests_until) or (not self._is_stale and now < self._look_at):
                 return
             self._begin_looking(now)
         assert self._work is not None

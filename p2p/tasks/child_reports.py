@@ -78,9 +78,7 @@ def with_known_kind(error: TaskError, task: RunTask) -> TaskError:
         error: as the child tells it.
         task: what it ran.
     """
-    if error.kind in _BY_THE_PEER:
-        return error
-    if error.kind == FailureKind.INPUT_NOT_HERE and task.split is not None:
+    if error.kind in _BY_THE_PEER or (error.kind == FailureKind.INPUT_NOT_HERE and task.split is not None):
         return error
     if error.kind in (BlockNotHere.__name__, BlockDamaged.__name__):
         split = task.split

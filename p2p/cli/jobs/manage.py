@@ -14,8 +14,8 @@ from mapreduce.cli.console import Command, interruptible
 from mapreduce.system.peer_names import name_of
 from p2p.cli.jobs.following import ID_CHARS, FollowOptions, follow_job, is_launch
 from p2p.cli.options import (
-    Seconds,
     Where,
+    job_timeout,
     peer_options,
     print_json,
     print_table,
@@ -93,14 +93,7 @@ overwrite_option = click.option(
 @overwrite_option
 @click.option("--report", metavar="FILE", help="Write a report: a page if FILE ends in .html, else JSON.")
 @click.option("--bad-records", metavar="FILE", help="List the records that it leaves out.")
-@click.option(
-    "--timeout",
-    "--wait",
-    "timeout",
-    type=Seconds(min=0.001),
-    metavar="S",
-    help="Stop waiting after this time, with exit code 4; the job continues.",
-)
+@job_timeout("--timeout", "--wait", "timeout")
 @click.option("-q", "--quiet", is_flag=True, help="No progress and no summary; warnings stay.")
 @waiting_options
 def attach(job: str, peer_timeout: float, **given: Any) -> int:

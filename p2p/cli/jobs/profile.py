@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mapreduce.cli.console import Command
-from mapreduce.system.plain_text import plain
+from mapreduce.system.plain_text import plain, seconds_text
 from p2p.cli.jobs.traces import find_trace
 from p2p.cli.options import peer_options
 
@@ -51,7 +51,6 @@ def profile(job: str, top: int, format: str, **where_to: Any) -> None:
 
 def _lines(found: Profile, top: int) -> Iterator[str]:
     from mapreduce.loading.user_frames import near_path
-    from p2p.cli.jobs.status import seconds_text
 
     yield f"{'SHARE':>6}  {'TIME':>9}  {'WAITING':>7}  LINE"
     for one in found.lines[:top]:

@@ -18,7 +18,7 @@ from msgspec import to_builtins
 from mapreduce.protocol.changes import ROUTINE_KINDS
 from mapreduce.report.progress import TASKS_SHOWN, RunningTask, left_text, task_line
 from mapreduce.system.peer_names import named
-from mapreduce.system.plain_text import plain, size_text
+from mapreduce.system.plain_text import plain, seconds_text, size_text
 from mapreduce.traces import local_history
 from mapreduce.traces.live import Live
 from mapreduce.traces.trace import JobTrace, StageTrace, TraceEvent
@@ -28,22 +28,13 @@ if TYPE_CHECKING:
     from p2p.client.traces import TraceClient
     from p2p.messages.jobs import JobView
 
-__all__ = ["local_snapshots", "seconds_text", "show_status", "snapshots"]
+__all__ = ["local_snapshots", "show_status", "snapshots"]
 
 Snapshot = tuple["JobView | None", JobTrace]
 
 WATCH_INTERVAL_S = 1.0
 KEYS_SHOWN = 3
 EVENTS_WATCHED = 5
-
-
-def seconds_text(seconds: float) -> str:
-    """Return a duration for people."""
-    if seconds < 1:
-        return f"{seconds * 1000:.1f} ms"
-    if seconds < 600:
-        return f"{seconds:.2f} s"
-    return f"{seconds / 60:.1f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"
 
 
 def snapshots(client: TraceClient, job: str, *, watch: bool) -> Iterator[Snapshot]:

@@ -28,15 +28,7 @@ from mapreduce.loading.finding import note_on
 from mapreduce.specs.options import LOCAL_ONLY, RunOptions
 from mapreduce.system.peer_names import named
 from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, FollowOptions, follow_job
-from p2p.cli.options import (
-    DEFAULT_ADDRESS,
-    PEER_DEFAULT_HELP,
-    Seconds,
-    key_options,
-    some_peer,
-    token_option,
-    via_parameter,
-)
+from p2p.cli.options import job_timeout, key_options, peer_settings, token_option, via_parameter
 
 __all__ = ["follow_options", "run_on_swarm", "submit"]
 
@@ -44,25 +36,14 @@ SMALL_STDIN_BYTES = 8 << 20
 """With --timeout so much standard input is put on the ring, in case the job outlives the command."""
 
 
-_PEER = click.Option(
-    ["--peer"],
-    default=DEFAULT_ADDRESS,
-    callback=some_peer,
-    metavar="ADDR[,ADDR…]",
-    help=f"Peer to submit to; further addresses are fallbacks {PEER_DEFAULT_HELP}.",
-)
+_PEER = click.Option(["--peer"], **peer_settings("submit to"))
 
 
 @click.command(cls=Command, params=[_PEER, via_parameter(), *job_flags(without=LOCAL_ONLY)])
 @click.argument("job_argument", metavar="JOB")
 @click.argument("inputs", metavar="INPUT…", nargs=-1)
 @click.option("--detach", is_flag=True, help="Print the job's id and leave it running.")
-@click.option(
-    "--timeout",
-    type=Seconds(min=0.001),
-    metavar="S",
-    help="Stop waiting after this time, with exit code 4; the job continues.",
-)
+@job_timeout("--timeout")
 @key_options
 @token_option
 def submit(job_argument: str, inputs: tuple[str, ...], **given: Any) -> int:

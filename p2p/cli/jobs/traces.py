@@ -16,7 +16,7 @@ from click.core import ParameterSource
 
 from mapreduce.cli.console import Command
 from mapreduce.errors import UsageError
-from mapreduce.system.plain_text import size_text
+from mapreduce.system.plain_text import seconds_text, size_text
 from p2p.cli.jobs.following import ID_CHARS
 from p2p.cli.options import Where, peer_options, print_json, print_table
 
@@ -156,7 +156,6 @@ def _peer_source() -> ParameterSource | None:
 
 
 def _task_row(one: AttemptRecord, job: JobSummary) -> dict[str, Any]:
-    from p2p.cli.jobs.status import seconds_text
 
     row = dict.fromkeys(_TASK_COLUMNS, "-")
     row.update(step=one.step, task=one.task, attempt=str(one.attempt), peer=one.peer, state=one.state)
@@ -176,7 +175,6 @@ def _task_row(one: AttemptRecord, job: JobSummary) -> dict[str, Any]:
 
 
 def _job_row(job: JobSummary) -> dict[str, Any]:
-    from p2p.cli.jobs.status import seconds_text
 
     return {
         "id": job.job_id[:ID_CHARS],

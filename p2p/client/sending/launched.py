@@ -11,10 +11,9 @@ from itertools import count
 from typing import Any
 
 from mapreduce.job import UNNAMED, Job, Keep
-from mapreduce.kept.recipes import lineage
 from mapreduce.kept.steps import KeptSteps
 from mapreduce.loading.environment import variables_of
-from mapreduce.plan import LAUNCH_KEEP, LAUNCH_VARIABLE
+from mapreduce.plan import LAUNCH_KEEP, LAUNCH_VARIABLE, lineage
 from mapreduce.specs.options import RunOptions
 from p2p.client.jobs import ID_CHARS
 from p2p.client.receiving.delivery import print_message
