@@ -150,10 +150,15 @@ def table_of_values(columns: Mapping[str, list[Any]], exact: Container[str] = ()
 
 
 def with_constants(table: pa.Table, values: Mapping[str, Any]) -> pa.Table:
-    """Append a column for each value whose name the table lacks."""
+    """Append a column for each value whose name the table lacks.
+
+    If the value is None and the table's column is all null, it gets the null type, which mixes with any.
+    """
     for name, value in values.items():
         if name not in table.column_names:
             table = table.append_column(name, pa.repeat(value, len(table)))
+        elif value is None and table[name].null_count == len(table):
+            table = table.set_column(table.column_names.index(name), name, pa.nulls(len(table)))
     return table
 
 

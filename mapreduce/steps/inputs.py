@@ -95,6 +95,12 @@ class TextInFolders:
             known -= _own_columns(reader, split)
         columns = [name for name in reader.columns or () if name not in known]
         types = {name: kind for name, kind in (reader.types or {}).items() if name not in known}
+        if others := [name for name in columns if name not in named]:
+            # Files with and without a folder's column must agree on its place and type. If a step reads
+            # only such columns, they stay text, as in 0.3.0. As int, a null folder's blank fields are null.
+            own = {name: int if one is None else type(one) for name, one in named.items() if name in columns}
+            columns = [*others, *own]
+            types = {name: kind for name, kind in own.items() if kind is not str} | types
         return replace(reader, columns=columns or None, types=types or None), split
 
     def batches(self, split: Split, batch_bytes: int) -> Iterator[Batch]:

@@ -81,12 +81,36 @@ def test_a_column_of_a_text_file_wins_over_its_folder(tmp_path: Path, text: str,
 
 
 @both_forms
+@pytest.mark.parametrize("keys", [(9, 10), (date(2024, 1, 5), date(2024, 1, 6)), ("a", "b")])
+def test_a_key_in_file_and_folder_has_the_folders_type(tmp_path: Path, keys: Any, plain: bool) -> None:
+    texts = {"__HIVE_DEFAULT_PARTITION__": "v,w\n,1\n", keys[0]: f"v,w\n{keys[0]},1\n", keys[1]: "w\n1\n"}
+    for key, text in texts.items():
+        (tmp_path / f"v={key}").mkdir()
+        (tmp_path / f"v={key}/a").write_text(text)
+    found = rows(steps.sum("w", "v", reader=Csv(), plain=plain), tmp_path)
+    assert found == [{"v": key, "sum": 1} for key in (None, *keys)]
+    found = rows(steps.distinct(reader=Csv(columns=["v", "w"]), plain=plain), tmp_path)
+    assert found == [{"w": "1", "v": key} for key in (None, *keys)]
+
+
+@both_forms
+def test_a_folder_never_replaces_an_undeclared_key(tmp_path: Path, plain: bool) -> None:
+    (tmp_path / "v=9").mkdir()
+    (tmp_path / "v=9/a").write_text("v,w\n9,1\n10,2\n")
+    job = steps.sum("w", "v", reader=Csv(), plain=plain)
+    assert rows(job, tmp_path) == [{"v": 9, "sum": 1}, {"v": 10, "sum": 2}]
+    (tmp_path / "v=9/a").write_text("v,w\n9,1\nx,2\n")
+    with pytest.raises(JobError, match="'x' in column 'v' is not a valid int"):
+        rows(job, tmp_path)
+
+
+@both_forms
 def test_the_search_for_a_folders_column_counts_no_row_and_needs_none(tmp_path: Path, plain: bool) -> None:
     (tmp_path / "v=0").mkdir()
-    (tmp_path / "v=0/a").write_text("v,w\n,\nx,1\n")
+    (tmp_path / "v=0/a").write_text("v,w\n,\n7,1\n")
     (tmp_path / "v=0/b").write_text("v,w\n")
     with steps.sum("w", "v", reader=Csv(), plain=plain).run(tmp_path, inline=True) as result:
-        assert (list(result), list(result.counters.values())) == ([("x", 1.0)], [1])
+        assert (list(result), list(result.counters.values())) == ([(7, 1.0)], [1])
 
 
 @pytest.mark.parametrize(("how", "value", "count"), [("==", 0.1, 1), ("in", [0.1], 1), (">=", 0.1, 2)])
