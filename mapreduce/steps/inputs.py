@@ -109,13 +109,15 @@ class TextInFolders:
 
 
 def _own_columns(reader: Any, split: Split) -> set[str]:
-    """Return the names in the header of a split's file, or the fields of its first JSON lines."""
+    """Return the names in the header of a split's file, or the fields that all its first JSON lines have."""
     whole = replace(reader, columns=None, types=None)
     counters, task.counters = task.counters, task.counters.copy()  # these rows are read and counted later
     try:
         for batch in whole.batches(Split(split.path, split.name), batch_bytes=16 << 10):
-            fields = (name for row in batch.each() if isinstance(row, dict) for name in row)
-            return set(getattr(batch, "columns", None) or fields)
+            if header := getattr(batch, "columns", None):
+                return set(header)
+            fields = [set(row) for row in batch.each() if isinstance(row, dict)]
+            return set.intersection(*fields) if fields else set()
         return set()
     finally:
         task.counters = counters

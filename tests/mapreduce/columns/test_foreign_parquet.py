@@ -279,3 +279,11 @@ def test_a_table_on_the_ring_is_refused() -> None:
     remarks.add(Remark.HIDDEN, "ring:sales/_delta_log/0.json")
     with pytest.raises(JobError, match="is a Delta or Hudi table"):
         live_files([], [], remarks, print)
+
+
+@both_forms
+def test_a_folder_gives_the_field_that_only_some_json_lines_have(tmp_path: Path, plain: bool) -> None:
+    (tmp_path / "v=9").mkdir()
+    (tmp_path / "v=9/a").write_text('{"v": 9, "w": 1}\n{"w": 1}\n')
+    job = steps.sum("w", "v", reader=JsonLines(columns=["v", "w"]), plain=plain)
+    assert rows(job, tmp_path) == [{"v": 9, "sum": 2}]
