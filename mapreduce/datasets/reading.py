@@ -75,7 +75,8 @@ def _rows_of_pandas(frame: Any) -> list[Any]:
     if not frame.columns.is_unique:
         raise TypeError("items: the table has two columns of one name; rename one")
     for name, column in frame.items():
-        if name in frame.index.names and not column.array.equals(frame.index.get_level_values(name).array):
+        namesakes = (one for one in levels if name is not None and one.name == name)
+        if name in frame.index.names and not all(column.array.equals(one.array) for one in namesakes):
             warn(f"items: the index {name!r} is dropped, as a column has its name; rename one to keep both")
         if getattr(column.dtype, "ordered", False):
             warn(f"items: column {name!r} loses the order of its categories; to keep it, store their codes")

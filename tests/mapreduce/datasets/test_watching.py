@@ -154,6 +154,8 @@ def test_items_names_what_a_pandas_table_loses(capsys: pytest.CaptureFixture[str
     pd = pytest.importorskip("pandas")
     frame = pd.DataFrame({"city": ["a", "a", None]})
     rr.items(frame.set_index("city", drop=False))
+    rr.items(frame.set_index(["city", "city"], drop=False))
+    rr.items(pd.DataFrame({None: [5, 6], 1.5: [1, 2], "a": [1, 2]}))
     assert capsys.readouterr().err == ""
     rr.items(frame.groupby("city").agg({"city": "count"}))
     assert "the index 'city' is dropped" in capsys.readouterr().err
