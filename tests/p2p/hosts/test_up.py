@@ -182,9 +182,7 @@ def test_streaming_and_mrjob_use_the_ring_unless_told_to_stay_here(
 ) -> None:
     chosen: list[str | None] = []
 
-    def run_job(
-        _job: object, _inputs: object, given: dict[str, str | None], _label: str
-    ) -> tuple[int, dict[str, int]]:
+    def run_job(_job: object, _inputs: object, given: dict[str, str | None]) -> tuple[int, dict[str, int]]:
         chosen.append(given["peer"])
         return 0, {}
 
