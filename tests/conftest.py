@@ -7,6 +7,7 @@ and they would wait for ever.
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 
@@ -17,6 +18,18 @@ os.environ["RINGREDUCE_HISTORY"] = "off"
 for number, handler in ((signal.SIGINT, signal.default_int_handler), (signal.SIGHUP, signal.SIG_DFL)):
     if signal.getsignal(number) is signal.SIG_IGN:
         signal.signal(number, handler)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Hide the collected tests from the garbage collector: they are half a million objects that all stay."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_make_parametrize_id(val: object, argname: str) -> str | None:

@@ -142,7 +142,6 @@ MODULES = {
     if "__pycache__" not in path.parts
 }
 SOURCES = {name: path.read_text(encoding="utf-8") for name, path in MODULES.items()}
-parsed = cache(ast.parse)
 
 
 def last_line_of_docstring(source: str) -> str:
@@ -184,12 +183,13 @@ def imports_of(source: str, module: str = "", is_package: bool = False) -> list[
                 for child in node.orelse:
                     visit(child, at_import, for_types)
                 return
-            case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.Lambda():
+            case ast.FunctionDef() | ast.AsyncFunctionDef():
                 at_import = False
         for child in ast.iter_child_nodes(node):
-            visit(child, at_import, for_types)
+            if not isinstance(child, ast.expr):
+                visit(child, at_import, for_types)
 
-    visit(parsed(source), True, False)
+    visit(ast.parse(source), True, False)
     return found
 
 
@@ -198,11 +198,16 @@ def imports(module: str) -> list[Import]:
     return imports_of(SOURCES[module], module, MODULES[module].name == "__init__.py")
 
 
-def dotted(tree: ast.AST) -> Iterator[str]:
+def nodes_of(source: str) -> list[ast.AST]:
+    return list(ast.walk(ast.parse(source)))
+
+
+def dotted(nodes: Iterable[ast.AST]) -> Iterator[str]:
     """Yield each a.b.c that a source uses, as a whole."""
-    inner = {node.value for node in ast.walk(tree) if isinstance(node, ast.Attribute)}
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Attribute) and node not in inner:
+    attributes = [node for node in nodes if isinstance(node, ast.Attribute)]
+    inner = {node.value for node in attributes}
+    for node in attributes:
+        if node not in inner:
             whole = ast.unparse(node)
             if whole.replace(".", "").isidentifier():
                 yield whole
@@ -210,16 +215,17 @@ def dotted(tree: ast.AST) -> Iterator[str]:
 
 def impurities(source: str) -> Iterator[str]:
     """Yield what a source does that pure code must not do."""
-    tree = parsed(source)
-    impure_parts = {d.partition(".")[0] for d in dotted(tree) if d not in PURE_PARTS}
     for found in imports_of(source):
         if found.module.partition(".")[0] in IMPURE and not found.for_types:
-            if found.module in ("io", "os") and found.module not in impure_parts:
+            if found.module in ("io", "os") and PURE_PARTS.issuperset(
+                name for name in dotted(nodes_of(source)) if name.startswith(f"{found.module}.")
+            ):
                 continue
             yield f"line {found.line}: imports {found.module}"
+    nodes = nodes_of(source)
     # A hash that nobody looks at only asks whether there is one.
-    dropped = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
-    for node in ast.walk(tree):
+    dropped = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    for node in nodes:
         match node:
             case ast.Call(func=ast.Name(id="hash")) if node in dropped:
                 pass
@@ -352,7 +358,8 @@ def test_pickles_are_opened_in_child_processes_only() -> None:
     opening = {
         name
         for name, source in SOURCES.items()
-        if {"pickle.loads", "pickle.load", "pickle.Unpickler"}.intersection(dotted(parsed(source)))
+        if "pickle." in source
+        and {"pickle.loads", "pickle.load", "pickle.Unpickler"}.intersection(dotted(nodes_of(source)))
     }
     # A protocol of mrjob opens what the same job has written, where the job's own code runs.
     jobs_own = {"mapreduce.mrjobs.protocol"}
@@ -373,7 +380,7 @@ def test_pickles_are_opened_in_child_processes_only() -> None:
         alias.name
         for name in callers
         if name.startswith("p2p.")
-        for node in ast.walk(parsed(SOURCES[name]))
+        for node in nodes_of(SOURCES[name])
         if isinstance(node, ast.ImportFrom) and node.module == "mapreduce.loading.code"
         for alias in node.names
     }
@@ -415,7 +422,7 @@ def test_the_list_of_impure_modules_names_modules_that_exist() -> None:
 
 def test_the_list_of_impure_modules_names_no_pure_ones() -> None:
     def touches(module: str) -> bool:
-        return bool(list(impurities(SOURCES[module]))) or any(i.module in SHELL for i in imports(module))
+        return any(i.module in SHELL for i in imports(module)) or any(impurities(SOURCES[module]))
 
     assert [name for name in SHELL if name in MODULES and not touches(name)] == []
 
@@ -426,7 +433,7 @@ def test_errors_are_leaves() -> None:
 
 
 def test_every_file_opens_with_what_it_is_for() -> None:
-    assert [name for name, source in SOURCES.items() if not ast.get_docstring(parsed(source))] == []
+    assert [name for name, line in _LAST_LINES.items() if not line] == []
 
 
 # -- the rules can fail -------------------------------------------------------------------------------

@@ -23,7 +23,7 @@ def swarm() -> Iterator[rr.LocalSwarm]:
         yield swarm
 
 
-@pytest.fixture(params=["here", "peers"])
+@pytest.fixture(params=["here", pytest.param("peers", marks=pytest.mark.slow)])
 def session(request: pytest.FixtureRequest) -> Iterator[rr.Session]:
     options = {"workers": 2} if request.param == "here" else {"on": request.getfixturevalue("swarm")}
     with rr.session(**options) as session:

@@ -52,6 +52,7 @@ class Somewhere(Connection):
     """Where answers go: nowhere."""
 
 
+@pytest.mark.slow
 @settings(
     max_examples=150,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture],
