@@ -30,6 +30,7 @@ _INDEX = "__index_level_"
 _NO_COLUMNS = "rows without any column, such as {}, may be lost in a table; give each a column, if only None"
 _AS_IT_IS = "Python rows have no column types: convert the values yourself, or use a function of tables"
 ARROW_TYPES: Mapping[type, pa.DataType] = {
+    type(None): pa.null(),
     str: pa.string(),
     int: pa.int64(),
     float: pa.float64(),
@@ -38,7 +39,7 @@ ARROW_TYPES: Mapping[type, pa.DataType] = {
     date: pa.date32(),
     datetime: pa.timestamp("us"),
 }
-_KNOWN = frozenset({*ARROW_TYPES, bytes, time, timedelta, Decimal, list, dict, type(None)})
+_KNOWN = frozenset({*ARROW_TYPES, bytes, time, timedelta, Decimal, list, dict})
 
 
 def values_of(column: Any, *, exact: bool = True) -> list[Any]:
@@ -150,15 +151,10 @@ def table_of_values(columns: Mapping[str, list[Any]], exact: Container[str] = ()
 
 
 def with_constants(table: pa.Table, values: Mapping[str, Any]) -> pa.Table:
-    """Append a column for each value whose name the table lacks.
-
-    If the value is None and the table's column is all null, it gets the null type, which mixes with any.
-    """
+    """Append a column for each value whose name the table lacks."""
     for name, value in values.items():
         if name not in table.column_names:
             table = table.append_column(name, pa.repeat(value, len(table)))
-        elif value is None and table[name].null_count == len(table):
-            table = table.set_column(table.column_names.index(name), name, pa.nulls(len(table)))
     return table
 
 

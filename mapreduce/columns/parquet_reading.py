@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 READ_BYTES = 64 << 10
 PROBE_ROWS = 64
 # Planning refuses a condition on a column that no file has, but it cannot read these, nor sees side files.
-UNSEARCHED = ("ring:", "peers:", "@")
+UNSEARCHED = ("ring:", "@")
 # A column keeps a dictionary of up to this stored size, if its pages are as small as indexes alone would be.
 DICTIONARY_BYTES = 64 << 10
 ENCODED_ROW_BYTES = 3

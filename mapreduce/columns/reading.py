@@ -16,7 +16,7 @@ from typing import Any
 import pyarrow as pa
 
 from mapreduce.columns.arrays import table_of
-from mapreduce.columns.conversion import ARROW_TYPES, columns_of, records_of, table_of_values
+from mapreduce.columns.conversion import ARROW_TYPES, columns_of, records_of, table_of_values, with_constants
 from mapreduce.columns.parsing import ParsedTable, TableParser, parse_json, parse_lines
 from mapreduce.columns.schemas import conformed, unified
 from mapreduce.errors import BadValue, InputError
@@ -88,7 +88,7 @@ class TableReader:
             return self._csv(reader, split)
         from mapreduce.readers import FixedLength, JsonLines
 
-        if type(reader) is JsonLines:
+        if type(reader) is JsonLines or (isinstance(reader, JsonLines) and hasattr(reader, "defaults")):
             return self._json(reader, split)
         size_bytes = PARQUET_BATCH_BYTES if getattr(reader, "is_columnar", False) else BATCH_BYTES
         batches: Iterator[Batch] = reader.batches(split, size_bytes)
@@ -117,10 +117,21 @@ class TableReader:
             self.convert = partial(_fitted, schema, batch)
             try:
                 data = b"" if reader.nulls else batch.text.encode()
-                table = parse_json(data, schema, ignore_others=reader.columns is not None)
+                table = _json_table(data, schema, reader)
             except (InputError, UnicodeEncodeError):
                 table = None  # its records say which line is bad
             yield _or_table(batch, table)
+
+
+def _json_table(data: bytes, schema: pa.Schema, reader: Any) -> pa.Table | None:
+    """Parse lines if all or none have each field with a default: Arrow takes a missing field for null."""
+    defaults = {name: one for name, one in getattr(reader, "defaults", {}).items() if name in schema.names}
+    absent = {name: one for name, one in defaults.items() if f'"{name}"'.encode() not in data}
+    parsed = pa.schema([one.with_type(pa.string()) if one.name in absent else one for one in schema])
+    table = parse_json(data, parsed, ignore_others=reader.columns is not None)
+    if table is None or any(table[name].null_count != len(table) * (name in absent) for name in defaults):
+        return None
+    return conformed(with_constants(table.drop_columns(list(absent)), absent), schema) if absent else table
 
 
 def _or_table(batch: Batch, table: pa.Table | None) -> Batch:

@@ -75,6 +75,7 @@ _PARSERS: Mapping[type, Callable[[str], Any]] = {
     datetime: _datetime,
     Decimal: _decimal,
     UndeclaredFloat: exact_float,
+    type(None): lambda _: None,  # in a task, of a CSV column that a folder names as null
 }
 NOT_CONVERTIBLE = (ValueError, KeyError, OverflowError)
 
@@ -105,7 +106,7 @@ def check_types(what: str, types: Any) -> None:
         raise JobDefinitionError(f"{what}={types!r}: expected a dict, such as {{'amount': float}}")
     for name in names_of(what, list(types)):
         if not (isinstance(types[name], type) and types[name] in _PARSERS):
-            known = ", ".join(kind.__name__ for kind in _PARSERS if kind is not UndeclaredFloat)
+            known = ", ".join(kind.__name__ for kind in _PARSERS if kind not in (UndeclaredFloat, type(None)))
             raise JobDefinitionError(f"{what}: column {name!r} has type {types[name]!r}; choose from {known}")
 
 

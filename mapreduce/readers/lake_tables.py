@@ -3,6 +3,7 @@
 Such a folder keeps the files of earlier versions, so reading all of them counts replaced and deleted rows.
 The live files of a Delta table are chosen with the `deltalake` package. Tables whose files alone do not give
 the right rows are refused, as are the other two formats. A file that the user names is always read.
+Where no metadata is found, a file's name may still point to a table. That proves nothing, so it only warns.
 
 Shell: looks for the metadata of tables.
 """
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import glob
 import os
+import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cache
 from typing import Any
@@ -20,6 +22,7 @@ from mapreduce.errors import InputError
 from mapreduce.inputs.names import is_url, one_line, shown, without_secrets
 from mapreduce.inputs.planning import Source
 from mapreduce.inputs.remarks import Remark, Remarks
+from mapreduce.plan import IDENTIFIED
 from mapreduce.readers.folders import folder_columns, folder_type
 
 DELTA, ICEBERG, HUDI = "Delta", "Iceberg", "Hudi"
@@ -30,6 +33,9 @@ _INSTALL = "to read its current version: pip install deltalake"
 _KNOWN_FEATURES = {"timestampNtz", "v2Checkpoint", "vacuumProtocolCheck", "columnMapping", "deletionVectors"}
 # Each costs a few requests.
 MAX_REMOTE_FOLDERS = 32
+# Names of data files, around a UUID. Spark names plain files like those of Delta tables.
+_ICEBERG_OR_HUDI_FILE = re.compile(r"/\d{5}-\d+-[-0-9a-f]{36,}\.parquet|_\d+-\d+-\d+_\d{14,17}\.parquet")
+_DELTA_FILE = re.compile(r"/part-\d{5}-[-0-9a-f]{36}[-.]c\d{3}")
 
 
 def live_files(
@@ -48,15 +54,20 @@ def live_files(
     """
     finder = _Finder()
     tables: dict[tuple[str, str], list[Source]] = {}
+    suspect = ""
     for source in sources:
         if table := finder.table_of(source.path.rpartition("/")[0]):
             tables.setdefault(table, []).append(source)
+        elif not suspect and finder.may_have_missed(source.path, source.name):
+            suspect = shown(without_secrets(source.name))
     if not tables and Remark.TABLE_LOG in remarks.counts:
         raise InputError(
             f"{remarks.example(Remark.TABLE_LOG)}: the input is a Delta or Hudi table whose log cannot be "
             f"read here, and {OLD_ROWS}; give the path of a Delta table, or {_EXPORT}"
         )
     remarks.counts.pop(Remark.TABLE_LOG, None)
+    if suspect:
+        warn(f"{suspect} is named like a file of a Delta, Iceberg or Hudi table; if it is one, {OLD_ROWS}")
     stale: set[str] = set()
     for (kind, root), files in tables.items():
         where = f"{shown(without_secrets(root))} is {'an' if kind == ICEBERG else 'a'} {kind} table"
@@ -80,6 +91,12 @@ class _Finder:
         self.table_of = cache(self._table_of)
         self._kind_of = cache(self._kind_at)
         self._remote: set[str] = set()
+
+    def may_have_missed(self, path: str, name: str) -> bool:
+        """Whether a file for which `table_of` has found nothing is named like the files of a table."""
+        is_unsearched = "::" in path or path.startswith(("http:", "https:", IDENTIFIED))
+        is_unsearched |= name.startswith("ring:") or len(self._remote) > MAX_REMOTE_FOLDERS
+        return bool(_ICEBERG_OR_HUDI_FILE.search(name) or (is_unsearched and _DELTA_FILE.search(name)))
 
     def _table_of(self, folder: str) -> tuple[str, str] | None:
         for root, child in self._roots(folder):

@@ -72,6 +72,7 @@ class SelectedBatch(DerivedBatch[Batch]):
         super().__init__(batch)
         self._types: Mapping[str, type] = reader.types or {}
         self._nulls = frozenset(reader.nulls)
+        self._defaults: Mapping[str, Any] = getattr(reader, "defaults", {})
         header = getattr(batch, "columns", None)
         self._row = Row if header else dict
         self._sources = {name: name for name in reader.columns or ()}
@@ -104,7 +105,8 @@ class SelectedBatch(DerivedBatch[Batch]):
     def _selected(self, record: Any) -> dict[str, Any]:
         if not isinstance(record, dict):
             raise ValueError(f"{short_repr(record)} has no named fields")
-        row: dict[str, Any] = record
+        absent = self._defaults and {name: one for name, one in self._defaults.items() if name not in record}
+        row: dict[str, Any] = record | dict.fromkeys(absent) if absent else record
         if self._sources:
             row = self._row({name: dict.get(record, source) for name, source in self._sources.items()})
         if self._nulls:
@@ -116,4 +118,4 @@ class SelectedBatch(DerivedBatch[Batch]):
                 raise rounded(name, row[name]) from None
             except NOT_CONVERTIBLE as error:
                 raise ValueError(not_convertible(name, row[name], kind, error)) from None
-        return row
+        return row | absent if absent else row

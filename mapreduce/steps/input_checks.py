@@ -22,7 +22,7 @@ from mapreduce.inputs.planning import Source
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.inputs.streams import open_stored
 from mapreduce.job import Job, Step
-from mapreduce.plan import Split
+from mapreduce.plan import IDENTIFIED, Split
 from mapreduce.readers.folders import folder_columns, folder_type
 from mapreduce.readers.rows import columns_like
 from mapreduce.steps.file_joins import divided_sources
@@ -135,9 +135,14 @@ def _adds_folders(step: Step) -> bool:
     return step.operation is not None and step.mapper is None
 
 
+def _is_readable(file: Source) -> bool:
+    """Whether this process can open a file: those of `ring:` and `peers:` inputs have no path here."""
+    return not (file.name.startswith("ring:") or file.path.startswith(IDENTIFIED))
+
+
 def _check_conditions(reader: Any, files: Sequence[Source]) -> None:
     """Refuse a misspelt column in `where=`. Tasks warn of each file that lacks one, as older files may."""
-    if not files or any(file.name.startswith(("ring:", "peers:")) for file in files):
+    if not files or not all(map(_is_readable, files)):
         return
     for column in {condition[0] for condition in reader.where}:
         if not any(column in folder_columns(one.name) or _may_have(one, column) for one in reversed(files)):
@@ -170,8 +175,7 @@ def _check_json_fields(step: Step, reader: Any, files: Sequence[Source], warn: W
 def _json_fields(reader: Any, files: Sequence[Source], wanted: set[str]) -> tuple[dict[str, None], bool]:
     """Return the fields of the first records, until all wanted ones are seen, and whether that was all."""
     seen: dict[str, None] = {}
-    # This process cannot read the files of the ring, which have no path here.
-    readable = [file for file in files if not file.name.startswith("ring:")][:SEARCHED_FILES]
+    readable = list(filter(_is_readable, files))[:SEARCHED_FILES]
     is_all = len(readable) == len(files)
     share = SEARCHED_BYTES // max(1, len(readable))
     for file in readable:

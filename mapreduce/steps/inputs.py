@@ -6,7 +6,7 @@ Shell: readers open files.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, ClassVar
 
 from mapreduce import readers
@@ -68,8 +68,15 @@ def reader_of_task(reader: Any, operation: Operation) -> Any:
     return TextInFolders(reader) if type(reader) in (readers.Csv, readers.JsonLines, SideReaders) else reader
 
 
+@dataclass(frozen=True, slots=True)
+class JsonWithDefaults(readers.JsonLines):
+    """Gives a line the `defaults` of the fields that it lacks. A null in a line stays."""
+
+    defaults: dict[str, Any] = field(kw_only=True)
+
+
 class TextInFolders:
-    """Reads CSV or JSON lines without the columns that are only in folder names; the attempt adds those."""
+    """Reads CSV or JSON lines whose columns may be in folder names only; the attempt adds those left out."""
 
     sides = ()  # tells `TableReader` to ask `of`
 
@@ -91,34 +98,36 @@ class TextInFolders:
         if found is None or not (named := self.folder_values(split.name)):
             return found
         reader, split = found
-        if known := named.keys() & {*(reader.columns or ()), *(reader.types or ())}:
-            known -= _own_columns(reader, split)
-        columns = [name for name in reader.columns or () if name not in known]
-        types = {name: kind for name, kind in (reader.types or {}).items() if name not in known}
+        columns, types = reader.columns or (), reader.types or {}
+        if not named.keys() & {*columns, *types}:
+            return found
+        is_json = type(reader) is readers.JsonLines
+        absent = set() if is_json else named.keys() - _header(reader, split)
         if others := [name for name in columns if name not in named]:
             # Files with and without a folder's column must agree on its place and type. If a step reads
-            # only such columns, they stay text, as in 0.3.0. As int, a null folder's blank fields are null.
-            own = {name: int if one is None else type(one) for name, one in named.items() if name in columns}
-            columns = [*others, *own]
-            types = {name: kind for name, kind in own.items() if kind is not str} | types
-        return replace(reader, columns=columns or None, types=types or None), split
+            # only such columns, they stay text, as in 0.3.0. A null folder's files spell null in many ways.
+            columns = [*others, *named]
+            types = {
+                name: type(one) for name, one in named.items() if not isinstance(one, str | None)
+            } | types
+            types |= {name: type(None) for name, one in named.items() if one is None and not is_json}
+        columns = [name for name in columns if name not in absent]
+        types = {name: kind for name, kind in types.items() if name not in absent}
+        reader = replace(reader, columns=columns or None, types=types or None)
+        return (JsonWithDefaults(**asdict(reader), defaults=named) if is_json else reader), split
 
     def batches(self, split: Split, batch_bytes: int) -> Iterator[Batch]:
         if found := self.of(split):
             yield from found[0].batches(found[1], batch_bytes)
 
 
-def _own_columns(reader: Any, split: Split) -> set[str]:
-    """Return the names in the header of a split's file, or the fields that all its first JSON lines have."""
+def _header(reader: Any, split: Split) -> Names:
+    """Return the column names of a split's CSV file."""
     whole = replace(reader, columns=None, types=None)
     counters, task.counters = task.counters, task.counters.copy()  # these rows are read and counted later
     try:
-        for batch in whole.batches(Split(split.path, split.name), batch_bytes=16 << 10):
-            if header := getattr(batch, "columns", None):
-                return set(header)
-            fields = [set(row) for row in batch.each() if isinstance(row, dict)]
-            return set.intersection(*fields) if fields else set()
-        return set()
+        first = next(whole.batches(Split(split.path, split.name), batch_bytes=16 << 10), None)
+        return getattr(first, "columns", None) or ()
     finally:
         task.counters = counters
 

@@ -16,9 +16,12 @@ import pytest
 from zmq.utils import z85
 
 from mapreduce import Csv, Job, JobError, JsonLines, Parquet, steps
+from mapreduce.inputs.planning import Source
 from mapreduce.inputs.remarks import Remark, Remarks
 from mapreduce.job import identity
-from mapreduce.readers.lake_tables import live_files
+from mapreduce.plan import IDENTIFIED
+from mapreduce.readers.lake_tables import MAX_REMOTE_FOLDERS, live_files
+from mapreduce.steps.input_checks import checked_sources
 from tests.mapreduce.columns.tables import parts, rows, unchanged
 
 both_forms = pytest.mark.parametrize("plain", [False, True])
@@ -287,3 +290,60 @@ def test_a_folder_gives_the_field_that_only_some_json_lines_have(tmp_path: Path,
     (tmp_path / "v=9/a").write_text('{"v": 9, "w": 1}\n{"w": 1}\n')
     job = steps.sum("w", "v", reader=JsonLines(columns=["v", "w"]), plain=plain)
     assert rows(job, tmp_path) == [{"v": 9, "sum": 2}]
+
+
+@both_forms
+@pytest.mark.parametrize("first", [1, 1_000])
+def test_each_json_line_falls_back_on_its_folder(tmp_path: Path, first: int, plain: bool) -> None:
+    (tmp_path / "v=9").mkdir()
+    (tmp_path / "v=9/a").write_text('{"v": 7, "w": 1}\n' * first + '{"w": 2}\n{"v": null, "w": 3}\n')
+    (tmp_path / "v=9/b").write_text('{"w": 2}\n')
+    job = steps.sum("w", "v", reader=JsonLines(types={"v": int, "w": int}), plain=plain)
+    assert rows(job, tmp_path) == [{"v": None, "sum": 3}, {"v": 7, "sum": first}, {"v": 9, "sum": 4}]
+
+
+@both_forms
+def test_a_file_in_a_null_folder_may_spell_null_as_it_likes(tmp_path: Path, plain: bool) -> None:
+    (folder := tmp_path / "v=__HIVE_DEFAULT_PARTITION__").mkdir()
+    (folder / "a").write_text("v,w\nNULL,1\n\\N,1\n")
+    assert rows(steps.sum("w", "v", reader=Csv(), plain=plain), tmp_path) == [{"v": None, "sum": 2}]
+
+
+ID = "0a1b2c3d-0000-4000-8000-0123456789ab"
+
+
+@pytest.mark.parametrize(
+    ("name", "is_suspect"),
+    [
+        (f"ring:t/00000-0-{ID}.parquet", True),
+        (f"/copy/{ID}-0_1-22-33_20240101120000123.parquet", True),
+        (f"zip://t/p=1/part-00000-{ID}-c000.snappy.parquet::/t.zip", True),
+        (f"http://127.0.0.1/t/part-00000-{ID}.c000.zstd.parquet", True),
+        (f"/spark/part-00000-{ID}-c000.snappy.parquet", False),
+        (f"ring:t/p=1/part-00000-{ID}-c000.snappy.parquet", True),
+        ("zip://part-00000.parquet::/t.zip", False),
+    ],
+)
+def test_a_file_named_like_those_of_tables_gets_a_warning(name: str, is_suspect: bool) -> None:
+    warnings: list[str] = []
+    files = [Source(path=name, name=name, size_bytes=1, splittable=True)]
+    assert live_files(files, [], Remarks(), warnings.append) == files
+    assert len(warnings) == is_suspect
+
+
+@pytest.mark.parametrize("more", [0, 1])
+def test_remote_folders_that_are_not_searched_get_a_warning(more: int) -> None:
+    warnings: list[str] = []
+    names = [f"memory://t/f{n}/part-00000-{ID}-c000.parquet" for n in range(MAX_REMOTE_FOLDERS + more)]
+    files = [Source(path=name, name=name, size_bytes=1, splittable=True) for name in names]
+    live_files(files, [], Remarks(), warnings.append)
+    assert len(warnings) == more
+
+
+@pytest.mark.parametrize("reader", [Parquet(where=[("v", "==", 1)]), JsonLines(types={"v": int})])
+def test_planning_does_not_open_the_files_of_peers(reader: Any) -> None:
+    warnings: list[str] = []
+    path = f"/t/part-00000-{ID}-c000.parquet"
+    files = [Source(path=f"{IDENTIFIED}1,1,1,1,,/0{path}", name=f"a:{path}", size_bytes=1, splittable=True)]
+    assert checked_sources(steps.sum("v", reader=reader), files, [], Remarks(), warnings.append) == files
+    assert len(warnings) == isinstance(reader, Parquet)
