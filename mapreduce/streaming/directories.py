@@ -39,7 +39,7 @@ def task_directory(files: Iterable[str], archives: Mapping[str, str]) -> Iterato
     Raises:
         JobDefinitionError: an archive cannot be unpacked, or the block has left files in `OUTPUT`.
     """
-    home = os.path.abspath(task._directory) if task._directory else None
+    home = os.path.realpath(task._directory) if task._directory else None
     with tempfile.TemporaryDirectory(prefix="task-", dir=home, ignore_cleanup_errors=True) as directory:
         for name in (TEMPORARY, OUTPUT):
             os.mkdir(os.path.join(directory, name))
@@ -81,7 +81,7 @@ def _fill(shared: str, files: Iterable[str], archives: Mapping[str, str]) -> Non
 
 def _copy_or_link(source: str, path: str) -> None:
     if os.path.getsize(source) > MAX_COPIED_BYTES:
-        os.symlink(os.path.abspath(source), path)
+        os.symlink(os.path.realpath(source), path)
         return
     shutil.copyfile(source, path)
     os.chmod(path, 0o755)  # scripts are often sent without execute permission

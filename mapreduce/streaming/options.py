@@ -69,7 +69,7 @@ def parse(arguments: Sequence[str]) -> CommandLine:
                 f"unexpected argument {word!r}; name inputs with -input, and quote commands that contain "
                 "spaces"
             )
-        if word.startswith("--") or word in ("-h", "-j", "-q"):  # ours, not Hadoop's
+        if word.startswith("--") or word.rstrip("0123456789") in ("-h", "-j", "-q"):  # ours, not Hadoop's
             command_line.rest.append(word)
             # The option's value is the next word, unless it follows "=".
             if "=" not in word and left and not left[0].startswith("-"):
@@ -100,16 +100,14 @@ def _take(name: str, left: list[str], command_line: CommandLine) -> None:
             values.append(value)
             while left and (not left[0].startswith("-") or left[0] == "-"):
                 values.append(left.pop(0))
-        case "D" | "jobconf":
+        case "D" | "jobconf" | "cmdenv":
             key, equals, text = value.partition("=")
             if not equals or not key.strip():
                 raise UsageError(f"-{name} {value}: expected NAME=VALUE")
-            command_line.properties[new_name(key.strip())] = text  # Hadoop trims the name only
-        case "cmdenv":
-            key, equals, text = value.partition("=")
-            if not equals or not key:
-                raise UsageError(f"-cmdenv {value}: expected NAME=VALUE")
-            command_line.environment[key] = text
+            if name == "cmdenv":
+                command_line.environment[key] = text
+            else:
+                command_line.properties[new_name(key.strip())] = text  # Hadoop trims the name only
         case "conf" | "additionalconfspec":
             command_line.configurations.append(value)
         case "libjars":

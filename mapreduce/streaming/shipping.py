@@ -18,6 +18,7 @@ from urllib.parse import unquote, urlsplit
 
 from mapreduce.errors import UsageError
 from mapreduce.inputs.failures import reading
+from mapreduce.inputs.local_files import absolute
 from mapreduce.inputs.names import is_url, shown
 from mapreduce.inputs.streams import open_stored
 from mapreduce.loading.code import Code
@@ -93,15 +94,15 @@ class JobFiles:
     def _is_program(self, word: str) -> bool:
         if word.lower().endswith(_SCRIPTS):
             return os.path.normpath(word) in self.side_files or os.path.isfile(word)
-        return shutil.which(word) is not None
+        return any(map(shutil.which, (word, self.side_files.get(os.path.normpath(word), word))))
 
     def _resolve(self, word: str, *, is_program: bool) -> str:
-        if os.path.normpath(word) in self.side_files or not os.path.isfile(word):
+        if (os.path.normpath(word) in self.side_files and "/../" not in word) or not os.path.isfile(word):
             return word
         is_bare = os.sep not in word
         if is_bare and not is_program and not word.lower().endswith(_SCRIPTS):
             # It may be a pattern that happens to be a file's name, as in `grep error`, so it must not change.
-            self._add(os.path.abspath(word), word)
+            self._add(absolute(word), word)
             return word
         path = os.path.realpath(word)
         if path in self._names:
@@ -109,8 +110,8 @@ class JobFiles:
         if (is_program and is_bare and shutil.which(word)) or (os.path.isabs(word) and _is_installed(path)):
             return word
         if not self._remote and (not is_program or os.access(path, os.X_OK)):
-            return os.path.abspath(word)
-        return self._add_script(os.path.abspath(word))
+            return absolute(word)
+        return self._add_script(absolute(word))
 
     def _add_script(self, path: str) -> str:
         directory, name = os.path.split(path)
@@ -174,7 +175,7 @@ def _path_and_name(text: str) -> tuple[str, str]:
             raise UsageError(f"{text}: no such file")
     if os.path.isabs(name) or ".." in name.split("/"):
         raise UsageError(f"{text}: the name after # must be a relative path without '..'")
-    path = os.path.abspath(path)
+    path = absolute(path)
     return path, name or os.path.basename(path)
 
 

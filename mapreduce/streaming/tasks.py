@@ -25,6 +25,7 @@ from operator import itemgetter
 from typing import Any, ClassVar
 
 from mapreduce.context import task
+from mapreduce.inputs.local_files import absolute
 from mapreduce.shuffle.heavy_keys import HeavyKeys
 from mapreduce.streaming.directories import OUTPUT, TEMPORARY, task_directory
 from mapreduce.streaming.inputs import SplitInfo
@@ -188,9 +189,7 @@ class TaskSetup:
         """Return an input's name as Hadoop's tasks see it."""
         if name == "-" or ":" in name.partition("/")[0]:
             return name
-        if not self.home:
-            return f"file://{name}"
-        return f"file://{os.path.normpath(os.path.join(self.home, name))}"
+        return "file://" + (absolute(os.path.join(self.home, name)) if self.home else name)
 
 
 @dataclass(frozen=True)
