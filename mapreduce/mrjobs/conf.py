@@ -23,9 +23,13 @@ def combine_dicts(*dicts: Mapping[Any, Any] | None) -> dict[Any, Any]:
     return {key: value for one in dicts if one for key, value in one.items()}
 
 
-def combine_lists(*sequences: Iterable[Any] | None) -> list[Any]:
-    """Concatenate sequences; a string counts as one item."""
-    return [item for one in sequences if one for item in ([one] if isinstance(one, str) else one)]
+def combine_lists(*sequences: Any) -> list[Any]:
+    """Concatenate sequences; a string, bytes, a dict or a number counts as one item."""
+    return [item for one in sequences if one is not None for item in _items(one)]
+
+
+def _items(value: Any) -> Iterable[Any]:
+    return value if isinstance(value, Iterable) and not isinstance(value, str | bytes | dict) else [value]
 
 
 def combine_jobconfs(*jobconfs: Mapping[str, Any] | None) -> dict[str, str]:
@@ -50,7 +54,7 @@ def with_conf_files(options: Namespace) -> Namespace:
             if name in ("cmdenv", "jobconf") and isinstance(value, dict):
                 setattr(options, name, combine_dicts(value, given))
             elif name in ("py_files", "upload_archives", "upload_dirs", "upload_files"):
-                setattr(options, name, combine_lists(value, given))
+                setattr(options, name, combine_lists(value or None, given))
             elif name in ("local_tmp_dir", "num_cores"):
                 setattr(options, name, given or value)
             elif value and not has_no_effect("--" + name.replace("_", "-")):

@@ -203,6 +203,9 @@ class MRJob:
 
     def map_pairs(self, pairs: Iterable[Pair], step_num: int = 0) -> Iterator[Pair]:
         """Run a step's mapper, with `_init` and `_final`, over pairs."""
+        if any(step["mapper_raw"] for step in self.steps()[step_num : step_num + 1]):
+            # As in mrjob, it ignores the pairs: the last two arguments are a file's path and its URL.
+            return stages.call(self, step_num, "mapper_raw", [self.options.args[-2:]])
         return stages.call(self, step_num, "mapper", pairs)
 
     def combine_pairs(self, pairs: Iterable[Pair], step_num: int = 0) -> Iterator[Pair]:

@@ -18,6 +18,7 @@ from functools import cached_property, reduce
 from types import ModuleType
 from typing import Any, ClassVar
 
+from mapreduce.inputs.local_files import absolute
 from mapreduce.loading.code import MAIN, module_name
 from mapreduce.mrjobs import provide
 
@@ -53,7 +54,7 @@ class JobClass:
         data = plain_data(vars(sys.modules[MAIN])), plain_data(vars(self.value))
         with open(path, "rb") as file:
             # A script may open files as it loads.  On a peer they exist only in a task's directory.
-            return Script if self.remote else _load_now, (file.read(), os.path.abspath(path), name, *data)
+            return Script if self.remote else _load_now, (file.read(), absolute(path), name, *data)
 
 
 @dataclass
@@ -96,14 +97,10 @@ def plain_data(names: Mapping[str, Any]) -> dict[str, Any]:
     def is_plain(value: Any) -> bool:
         if type(value) in _COLLECTIONS:
             items = value.values() if type(value) is dict else value
-            return len(value) <= MAX_ITEMS and all(map(_is_atom, value)) and all(map(_is_atom, items))
-        return _is_atom(value)
+            return len(value) <= MAX_ITEMS and all(type(item) in _ATOMS for item in (*value, *items))
+        return type(value) in _ATOMS
 
     return {name: value for name, value in names.items() if not name.startswith("__") and is_plain(value)}
-
-
-def _is_atom(value: Any) -> bool:
-    return type(value) in _ATOMS
 
 
 # Unpickling a job imports this module first, and what follows in the pickle imports `mrjob`.

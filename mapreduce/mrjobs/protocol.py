@@ -157,7 +157,7 @@ class BytesValueProtocol(_Value):
         return value
 
     def _dumps(self, value: Any) -> bytes:
-        return bytes(value)
+        return b"".join([value])  # `bytes` would turn a number into that many zeros
 
 
 class TextProtocol(BytesProtocol):

@@ -175,10 +175,12 @@ class MRJobRunner:
             "mapreduce.job.name": type(job).__name__,
             "mapreduce.job.user.name": getpass.getuser(),
         }
+        # The job overrides configuration files, and its command line overrides the job.
+        jobconfs = defaults, options.jobconf, job.jobconf(), job.options.jobconf
         job_class, steps = JobClass(type(job), remote), job.steps()
         planned: dict[str, Step] = {}
         for number, step in enumerate(steps):
-            properties = combine_jobconfs(defaults, job.jobconf(), options.jobconf, step["jobconf"])
+            properties = combine_jobconfs(*jobconfs, step["jobconf"])
             for name in _IGNORED_PROPERTIES:
                 if jobconf_from_dict(properties, name):
                     log.warning("step %d: %s is ignored, as in mrjob's local runners", number + 1, name)
@@ -235,7 +237,9 @@ class MRJobRunner:
             log.info("reading standard input; end it with Ctrl-D")
         path = os.path.join(self._work.path, "stdin")
         with open(path, "wb") as file:
-            file.writelines(self._job.stdin)
+            # A sandbox may list lines without newlines.  A stream may be compressed, so it must not change.
+            is_stream = hasattr(lines := self._job.stdin, "read")
+            file.writelines(lines if is_stream else (line.removesuffix(b"\n") + b"\n" for line in lines))
         return path
 
 

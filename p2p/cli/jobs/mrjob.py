@@ -83,6 +83,7 @@ def mrjob(file: str, arguments: tuple[str, ...], **given: Any) -> int:
     """
     import traceback
 
+    from mapreduce.inputs.local_files import absolute
     from mapreduce.mrjobs import provide
     from p2p.errors import PeerError
 
@@ -96,12 +97,13 @@ def mrjob(file: str, arguments: tuple[str, ...], **given: Any) -> int:
         arguments = ("--output-dir", given.pop("output"), *arguments)
     MRJobRunner.launcher = _Launcher({**given, "detach": False})
     sys.argv = [file, *arguments]
-    sys.path.insert(0, os.path.dirname(os.path.abspath(file)))
+    # If the file is a link, Python imports the modules beside its target.
+    sys.path[:0] = dict.fromkeys(map(os.path.dirname, (os.path.realpath(file), absolute(file))))
     main = sys.modules["__main__"]
     try:
         use_packages(of_file(file).packages)
         with variables_set(given["env"]):
-            _run_script(os.path.abspath(file))
+            _run_script(absolute(file))
     except (JobError, PeerError, click.ClickException, BrokenPipeError):
         raise
     except Exception as error:  # the script's own: print it as Python would, from the script's first frame

@@ -13,9 +13,10 @@ from typing import Any
 import pytest
 
 from mapreduce.mrjobs.compat import jobconf_from_env
+from mapreduce.mrjobs.conf import combine_lists
 from mapreduce.mrjobs.job import MRJob
 from mapreduce.mrjobs.parse import is_s3_uri, parse_s3_uri
-from mapreduce.mrjobs.protocol import RawValueProtocol
+from mapreduce.mrjobs.protocol import BytesValueProtocol, RawValueProtocol
 from mapreduce.mrjobs.step import MRStep
 from mapreduce.plan import Split
 from mapreduce.streaming.inputs import Lines
@@ -135,3 +136,36 @@ def test_every_step_has_its_counter_groups_and_an_input_file() -> None:
 def test_s3_urls_are_taken_apart() -> None:
     assert parse_s3_uri("s3n://bucket/a/b") == ("bucket", "a/b")
     assert not is_s3_uri("s3://bucket")
+
+
+def test_texts_dicts_and_numbers_are_single_items_of_a_combined_list() -> None:
+    assert combine_lists(None, "ab", b"cd", {"e": 1}, 0, [1], (2,)) == ["ab", b"cd", {"e": 1}, 0, 1, 2]
+
+
+def test_a_number_is_not_written_as_that_many_zero_bytes() -> None:
+    with pytest.raises(TypeError):
+        BytesValueProtocol().write(None, 3)
+
+
+def test_the_lines_of_a_sandbox_need_no_newlines() -> None:
+    with Echo([]).sandbox(stdin=[b"a", b"b\n", b"c"]).make_runner() as runner:
+        runner.run()
+        assert b"".join(runner.cat_output()) == b'"a"\t1\n"b"\t1\n"c"\t1\n'
+
+
+def test_map_pairs_calls_a_raw_mapper_with_the_last_two_arguments(tmp_path: Path) -> None:
+    (path := tmp_path / "a").write_text("text")
+    assert list(Raw([str(path), "s3://b/a"]).map_pairs([])) == [("a", True)]
+
+
+class Configured(MRJob):
+    def jobconf(self) -> dict[str, str]:
+        return {"b": "job", "c": "job"}
+
+    def mapper(self, *_: object) -> Pairs:
+        yield 1, [jobconf_from_env(name) for name in "abc"]
+
+
+def test_properties_of_the_job_beat_those_of_a_file_but_not_those_of_options(tmp_path: Path) -> None:
+    (path := tmp_path / "conf").write_text('{"runners": {"inline": {"jobconf": {"a": "file", "b": "file"}}}}')
+    assert run(Configured(["-c", str(path), "-D", "c=option"]), b"x")[0] == b'1\t["file", "job", "option"]\n'
