@@ -72,7 +72,7 @@ class SelectedBatch(DerivedBatch[Batch]):
         super().__init__(batch)
         self._types: Mapping[str, type] = reader.types or {}
         self._nulls = frozenset(reader.nulls)
-        self._defaults: Mapping[str, Any] = getattr(reader, "defaults", {})
+        self._defaults: dict[str, Any] = getattr(reader, "defaults", {})
         header = getattr(batch, "columns", None)
         self._row = Row if header else dict
         self._sources = {name: name for name in reader.columns or ()}

@@ -99,18 +99,14 @@ class TextInFolders:
             return found
         reader, split = found
         columns, types = reader.columns or (), reader.types or {}
-        if not named.keys() & {*columns, *types}:
-            return found
         is_json = type(reader) is readers.JsonLines
-        absent = set() if is_json else named.keys() - _header(reader, split)
+        absent = named.keys() - _header(reader, split) if (columns or types) and not is_json else set()
         if others := [name for name in columns if name not in named]:
             # Files with and without a folder's column must agree on its place and type. If a step reads
             # only such columns, they stay text, as in 0.3.0. A null folder's files spell null in many ways.
             columns = [*others, *named]
-            types = {
-                name: type(one) for name, one in named.items() if not isinstance(one, str | None)
-            } | types
-            types |= {name: type(None) for name, one in named.items() if one is None and not is_json}
+            own = {name: type(one) for name, one in named.items() if not isinstance(one, str | None)}
+            types = own | types | {name: type(None) for name in named if named[name] is None and not is_json}
         columns = [name for name in columns if name not in absent]
         types = {name: kind for name, kind in types.items() if name not in absent}
         reader = replace(reader, columns=columns or None, types=types or None)
