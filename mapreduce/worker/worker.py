@@ -457,10 +457,13 @@ class Worker:
             job.claiming.may_use(usable, now)
         return out
 
-    def _rank(self, job: WorkerJob, kept: int) -> tuple[float, int]:
-        """Order jobs by the part of their share that they use. One with needs wins every other tie."""
+    def _rank(self, job: WorkerJob, kept: int) -> tuple[float, int, float]:
+        """Order jobs by the part of their share that they use.
+
+        One with needs wins every other tie. Priority decides the rest: on a single slot, all are ties.
+        """
         turn = 0 if not job.needs else 1 if job.job == self._began_last else -1
-        return (job.hands.running + kept) * self._width(job) / _weight(job), turn
+        return (job.hands.running + kept) * self._width(job) / _weight(job), turn, -_weight(job)
 
     def _resources_in(self, view: View) -> dict[str, int]:
         me = view.get(self._me)

@@ -101,6 +101,17 @@ def test_jobs_share_the_slots_by_priority() -> None:
     swarm.commit(high)
 
 
+def test_a_single_slot_goes_to_the_higher_priority_although_that_job_came_later() -> None:
+    swarm = FakeSwarm(2, slots=1)
+    swarm.task_s = 0.5
+    low = swarm.submit(plan(tasks=20), job="0" * 32)
+    swarm.run_for(0.2)
+    high = swarm.submit(plan(tasks=4, priority=1), job="1" * 32, leader=1)
+    swarm.commit(high)
+    assert swarm.done(0, low) < 10
+    swarm.commit(low)
+
+
 def test_a_small_job_runs_at_once_on_idle_peers_although_its_tasks_belong_to_busy_ones() -> None:
     swarm = FakeSwarm(4, slots=2)
     busy = {node(0), node(1)}
