@@ -226,6 +226,7 @@ class WorkerJob:
         self.out += [CancelPush(job=self.job, number=number) for number in dropped]
         self.hands.clear()
         self.reports.clear()
+        self._status = ""
 
     def _find_own(self, view: View) -> None:
         """Which tasks of the stage are ours, by their data or by the ring."""

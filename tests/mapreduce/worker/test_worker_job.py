@@ -335,6 +335,15 @@ def test_what_a_task_says_that_it_does_goes_with_the_next_report() -> None:
     }
 
 
+def test_the_status_of_a_task_ends_with_its_stage() -> None:
+    hand = Hand()
+    hand.grant(10)
+    hand.worker.on_task_status(JOB, "at line 7")
+    hand.hear(replace(hand.offer, stage=1, version=3))
+    told = hand.hear(replace(hand.offer, stage=1, ballot=5), SUCCESSOR)
+    assert [working.status for working in only(m.Working, told)] == [""]
+
+
 def test_small_outputs_wait_longer_for_each_other_while_much_work_is_queued() -> None:
     hand = Hand()
     hand.grant(10, 11, 12, 13)
