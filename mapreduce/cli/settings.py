@@ -70,9 +70,7 @@ def from_file(command: str, options: Collection[str], path: str = SETTINGS_FILE)
     for table in document.keys() - shared.keys():
         if table not in tables():
             raise UsageError(f"{path}: there is no command for the table [{table}]{closest(table, tables())}")
-    own = document.get(command, {})
-    if not isinstance(own, dict):
-        raise UsageError(f"{path}: {command!r} names the table [{command}]; it cannot be a setting as well")
+    own = {} if command in shared else document.get(command, {})  # "keys" is a setting and a command
     shared = _renamed(shared, path, SHARED, "above the tables")
     shared = {_OPTION_OF.get(key, key): value for key, value in shared.items()}
     found = {

@@ -102,6 +102,14 @@ def test_the_peers_of_all_commands_and_the_table_of_the_peer_command_stand_in_on
     assert from_file("peer", {"slots", "cluster"}, str(path)) == {"slots": "3", "cluster": "blue"}
 
 
+def test_a_shared_setting_may_have_the_name_of_the_command(tmp_path: Path) -> None:
+    path = tmp_path / "ringreduce.toml"
+    path.write_text('keys = "here"')
+    assert from_file("keys", {"keys"}, str(path)) == {"keys": "here"}
+    with pytest.raises(UsageError, match="no setting 'run' above the tables"):
+        settings(tmp_path, "run = 3")
+
+
 def test_every_command_may_have_its_table() -> None:
     assert set(COMMANDS) <= tables()
 
