@@ -24,6 +24,7 @@ __all__ = ["closed_ports", "health"]
     "--min-peers",
     type=click.IntRange(min=1),
     default=1,
+    show_default=True,
     metavar="N",
     help="Require N peers in its ring, including itself.",
 )
