@@ -103,7 +103,7 @@ class Script:
                 yield None, row
 
     def _rows(self, top: str) -> Generator[Any, None, None]:
-        here = os.path.join(top, "_", "_", "_")  # so that what it writes to `..` is seen
+        here = os.path.join(top, *["_"] * 16)  # so that what it writes to `..` is seen
         modules = [(folder, place) for top, folder in self.modules for place in places_of(top)[:1]]
         copies = [(os.path.join(folder, os.path.basename(place)), place) for folder, place in modules]
         for folder in self.folders:

@@ -20,6 +20,7 @@ import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from fnmatch import fnmatch
 from functools import cache, lru_cache, partial
 from importlib.machinery import EXTENSION_SUFFIXES
 from itertools import islice
@@ -285,7 +286,8 @@ def _sources_at(package: str, place: str) -> Iterator[tuple[str, str]]:
     """Yield the Python files in a package's directory, each with its path below the module path."""
     for directory, below, names in os.walk(place):
         below[:] = sorted(b for b in below if b.isidentifier() and b != "__pycache__")
-        for path in (os.path.join(directory, name) for name in sorted(names) if name.endswith(".py")):
+        below[:] = [name for name in below if not os.path.exists(f"{directory}/{name}/pyvenv.cfg")]
+        for path in (os.path.join(directory, name) for name in sorted(names) if fnmatch(name, "[!.]*.py")):
             yield package + path.removeprefix(place), path
 
 

@@ -16,7 +16,7 @@ from hashlib import blake2b
 
 from mapreduce.loading.environment import Environment, own_zone, zone_rules
 from mapreduce.loading.ownership import places_of
-from mapreduce.loading.versions import PYTHON, own_platform
+from mapreduce.loading.versions import PYTHON, own_platform, own_processor
 from mapreduce.specs.spec import MAX_IMPORTS, MAX_PINS, WITH_IMPORTS, JobEnvironment
 
 __all__ = [
@@ -46,6 +46,8 @@ def described(environment: Environment, modules: Iterable[str]) -> JobEnvironmen
     names = sorted(set(modules) - sys.stdlib_module_names - _OF_ENGINE)
     versions = {name: version for name in names if len(name) <= 256 and (version := version_of(name))}
     zone, rules = own_zone()
+    # The lock then says nothing about what another processor needs.
+    system = own_processor() if "platform_machine" in environment.block else sys.platform
     return JobEnvironment(
         variables=packed_variables(dict(environment.variables)),
         zone=os.fsencode(zone).decode(errors="replace")[:1_024],
@@ -53,7 +55,7 @@ def described(environment: Environment, modules: Iterable[str]) -> JobEnvironmen
         packages=digest,
         block=environment.block if digest else "",
         pins=pins if len(pins) <= MAX_PINS else (),
-        system=sys.platform if digest else "",
+        system=system if digest else "",
         imports=tuple(versions.items())[:MAX_IMPORTS],
     )
 
@@ -90,7 +92,7 @@ def is_installed_here(environment: JobEnvironment) -> bool:
 
     here, pins = Installation(), [pin.partition("==")[::2] for pin in environment.pins]
     has_all = all((one := here.get(name)) and one.declared_version == version for name, version in pins)
-    return environment.system == sys.platform and bool(pins) and has_all
+    return environment.system in (sys.platform, own_processor()) and bool(pins) and has_all
 
 
 def version_of(module: str) -> str:

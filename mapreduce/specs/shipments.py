@@ -63,7 +63,8 @@ PARCEL_BYTES = 64 << 10
 PARCELS = 32
 MAX_OPTIONAL_BYTES = 64 << 20
 
-_FOR_DEVELOPERS = re.compile(r"dev|doc|test|lint|typ|bench|all|example|maint|build|check|cover|full")
+_STEMS = "bench|build|cover|devel|documentation|example|lint|maint|typing"
+_FOR_DEVELOPERS = re.compile(rf"test|\b({_STEMS})|\b(all|check|dev|doc|full|type|typecheck)s?\b")
 
 _File = bytes | Path
 

@@ -8,6 +8,7 @@ Each process loads the model once. With --gpu the tasks run only where a GPU is 
 
 import argparse
 import os
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -18,7 +19,7 @@ Row = dict[str, Any]
 
 
 def paragraphs(document: str) -> Iterator[Row]:
-    texts = filter(None, (" ".join(block.split()) for block in document.split("\n\n")))
+    texts = filter(None, (" ".join(block.split()) for block in re.split(r"\n\s*\n", document)))
     for number, text in enumerate(texts):
         yield {"path": rr.task.input_path, "paragraph": number, "text": text}
 

@@ -14,6 +14,7 @@ from mapreduce.errors import EnvironmentFailed, JobDefinitionError
 from mapreduce.loading.environment import Environment, of_file, script_block
 from mapreduce.loading.locking import lock
 from mapreduce.loading.versions import own_platform
+from mapreduce.specs import environments
 from mapreduce.specs.environments import version_of
 from tests.wheels import only_index, write_wheel
 
@@ -136,3 +137,15 @@ def test_another_platform_gets_the_version_that_the_block_asks_for_there(index: 
     needs = ["tiny==1.0; platform_machine != 's390x'", "tiny==2.0; platform_machine == 's390x'"]
     archive = lock(f"dependencies = {needs}").archive("linux-s390x-glibc-2.28", str(tmp_path))
     assert b"2.0" in zipfile.ZipFile(archive).read("tiny/__init__.py")
+
+
+@pytest.mark.usefixtures("index")
+def test_our_versions_do_not_serve_a_processor_that_needs_more(monkeypatch: pytest.MonkeyPatch) -> None:
+    needs = ["pluggy", "tiny; platform_machine == 's390x'"]
+    plain, marked = (
+        environments.described(Environment(block=f"dependencies = {one}"), ()) for one in (needs[:1], needs)
+    )
+    assert environments.is_installed_here(marked)
+    monkeypatch.setattr("mapreduce.loading.versions.own_platform", lambda: "linux-s390x-glibc-2.28")
+    assert environments.is_installed_here(plain)
+    assert not environments.is_installed_here(marked)

@@ -30,7 +30,8 @@ def test_a_packages_data_travels_as_far_as_it_fits_but_no_hidden_file_or_other_d
 ) -> None:
     monkeypatch.setattr(bundling, "MAX_BYTES", 100)
     sent = {"job.py": "import lib, csv", "lib/__init__.py": "", "lib/stop-words/en.txt": "a"}
-    code = bundled(tmp_path, sent | {"lib/.env": "", "lib/model.bin": "x" * 100, "csv/in.csv": ""})
+    others = dict.fromkeys(["lib/.env", "lib/.keys.py", "lib/venv/pyvenv.cfg", "lib/venv/bin/tool.py"], "")
+    code = bundled(tmp_path, sent | others | {"lib/model.bin": "x" * 100, "csv/in.csv": ""})
     assert code.files.keys() == sent.keys()
     assert "not sent with the job: lib/model.bin" in capsys.readouterr().err
 

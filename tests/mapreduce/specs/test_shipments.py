@@ -230,9 +230,12 @@ def test_a_library_that_was_edited_in_place_is_sent(world: World) -> None:
     assert world.lacking("import library") == ["library"]
 
 
-def test_installed_optional_requirements_travel_but_not_those_for_developers(world: World) -> None:
+@pytest.mark.parametrize("usual", ["excel", "parallel", "docx", "checkpoint"])
+def test_installed_optional_requirements_travel_but_not_those_for_developers(
+    usual: str, world: World
+) -> None:
     extras = [
-        f"{name}; extra == '{extra}'" for name, extra in [("xl", "excel"), ("absent", "x"), ("qa", "test")]
+        f"{name}; extra == '{extra}'" for name, extra in [("xl", usual), ("absent", "x"), ("qa", "test")]
     ]
     world.laptop.install("frames", "1", *extras)
     for name in ("xl", "qa"):
