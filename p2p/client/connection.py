@@ -201,7 +201,8 @@ class Client:
                 probe_at, self._failed = now + RENEW_S, {}
                 self._probe()
             if now >= began_at + RENEW_S:
-                warn(f"no peer has answered since {since}; waiting for one, until Ctrl-C. Jobs continue")
+                end = "Ctrl-C" if self.contact.until == inf else "the timeout"
+                warn(f"no peer has answered since {since}; waiting for one, until {end}. Jobs continue")
             self._arrived(min(probe_at, self.contact.until) - now)
         if not self._responder:
             self._failed = failed

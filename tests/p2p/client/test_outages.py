@@ -140,6 +140,7 @@ def test_a_timeout_ends_the_wait_as_a_timeout(network: Network) -> None:
     with pytest.raises(JobTimeout, match="no peer reached") as caught:
         JobHandle(JobClient(KEYS, [A]), JOB).wait(10)
     assert (round(network.now), caught.value.exit_code) == (10, 4)
+    assert ["until the timeout" in line for line in network.warnings] == [True]
 
 
 def test_after_ctrl_c_nothing_waits_again(network: Network) -> None:
