@@ -63,8 +63,6 @@ _ZIP = Refused("a zip archive", "", "zip")
 _WORKBOOK = Refused(
     "an Excel workbook", "save it as CSV UTF-8, or read it with a function marked @reader that uses openpyxl"
 )
-_OPEN_DOCUMENT = Refused("an OpenDocument file", "save it as CSV or as text")
-_WORD = Refused("an Office document", "save it as plain text")
 _PICTURE = _by_reader("an image", "Pillow")
 _MEDIA = Refused("an audio or video file", "read it with WholeFile() or a function marked @reader")
 
@@ -148,6 +146,10 @@ _SKIPPABLE = re.compile(rb"[\x50-\x5f]\x2a\x4d\x18")
 _ZLIB = re.compile(rb"\x78[\x01\x5e\x9c\xda]")
 # A line of single bytes, then one in UTF-16.  Either encoding would turn the other part into garbage.
 _APPENDED_UTF_16 = re.compile(rb"(?s)[^\0]*(\n(\xff\xfe)?([\t -~]\0)+|[\t\r -~]{4}\n(..)*?)\r\0\n\0")
+# The same without a line end between them.  A few Chinese characters in UTF-16 can look like the first part.
+_MIDLINE = re.compile(rb"([\t\n\r\x1b -\xff]+?)(?:\xff\xfe)?[\t\r -~]\0(?:[^\0]\0)+.?", re.DOTALL)
+# In UTF-16, each letter of some Indian scripts has the byte of a tab or a line end.
+_WIDE = re.compile(rb"([^\0][\t\n\r\x1b\x7f])+[^\0]\0|([\t\n\r\x1b\x7f][^\0])+\0")
 _MIXED = Refused(
     "a mix of UTF-8 and UTF-16",
     "Windows PowerShell's >> appends UTF-16; if all characters are ASCII, use "
@@ -155,11 +157,12 @@ _MIXED = Refused(
 )
 
 
-def sniff(head: bytes) -> Content | None:
+def sniff(head: bytes, declared: str = "") -> Content | None:
     """Tell what begins with these bytes; None for text in the reader's own encoding, or nothing known.
 
     Args:
         head: the first 4 KiB of a file, or all of it.
+        declared: the reader's own codec.
     """
     for magics, content in _SIGNATURES.items():
         if head.startswith(magics, _OFFSETS.get(magics, 0)) and _fits(magics, head):
@@ -170,7 +173,7 @@ def sniff(head: bytes) -> Content | None:
         return Packed("zlib")
     if _is_tar(head):
         return Refused("a tar archive", "", "tar")
-    if b"\r\0\n\0" in head and _APPENDED_UTF_16.match(head):
+    if b"\r\0\n\0" in head and (_APPENDED_UTF_16.match(head) or _changes_midline(head, declared)):
         return _MIXED
     codec = "utf-8" if head.startswith(codecs.BOM_UTF8) else _unmarked_codec(head)
     return Encoded(codec) if codec else None
@@ -208,12 +211,12 @@ def _is_zlib(head: bytes) -> bool:
 def _of_zip(head: bytes) -> Refused:
     """Tell an Office file from other archives by the names that stand between its members."""
     if b"mimetypeapplication/vnd.oasis" in head:
-        return _OPEN_DOCUMENT
+        return Refused("an OpenDocument file", "save it as CSV or as text")
     # The header before a name ends in a zero byte, so "keyword/" is not taken for "word/".
     if b"\0xl/" in head or (b"docProps/" in head and b"word/" not in head and b"ppt/" not in head):
         return _WORKBOOK
     if b"\0word/" in head or b"\0ppt/" in head:
-        return _WORD
+        return Refused("an Office document", "save it as plain text")
     if b"[Content_Types].xml" in head or b"_rels/.rels" in head:
         return _WORKBOOK
     if b".npy" in head[30:80]:
@@ -231,6 +234,12 @@ def _is_tar(head: bytes) -> bool:
     except ValueError:
         return False
     return stored == sum(block[:148]) + sum(block[156:]) + 8 * 0x20
+
+
+def _changes_midline(head: bytes, declared: str) -> bool:
+    """Tell whether UTF-8 text is followed by Latin-1 characters in UTF-16."""
+    found = None if declared.startswith("utf-16") or _WIDE.match(head) else _MIDLINE.fullmatch(head)
+    return found is not None and "\ufffd" not in found[1].decode(errors="replace")
 
 
 def _unmarked_codec(head: bytes) -> str | None:
@@ -252,13 +261,11 @@ def _unmarked_codec(head: bytes) -> str | None:
 
 def _is_utf_8(head: bytes) -> bool:
     """Tell whether these are characters of UTF-8 beyond ASCII, with zero bytes between them."""
-    if head.isascii():
-        return False
     try:
         codecs.getincrementaldecoder("utf-8")().decode(head)
     except UnicodeDecodeError:
         return False
-    return True
+    return not head.isascii()
 
 
 def _is_one_text(text: str) -> bool:

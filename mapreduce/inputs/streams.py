@@ -103,11 +103,13 @@ class TextFile(NamedTuple):
         self.file.close()
 
 
-def open_text(path: str, name: str | None = None) -> TextFile:
+def open_text(path: str, name: str | None = None, declared: str = "", binary: bytes = b"") -> TextFile:
     """Open a file of text, unpacked and looked at, whatever it is called.
 
     Args:
         path, name: as of `open_source`.
+        declared: the reader's own codec.
+        binary: the signature of a binary format that the reader takes too.
 
     Raises:
         InputError: it cannot be opened, or its first bytes say that it is no text; the message names its form
@@ -121,12 +123,12 @@ def open_text(path: str, name: str | None = None) -> TextFile:
         for layer in range(MAX_LAYERS + 1):
             with reading(name):
                 head = file.peek(HEAD_BYTES)[:HEAD_BYTES]  # type: ignore[attr-defined]
-            if is_plain_text(head):
+            if is_plain_text(head) or (binary and head.startswith(binary)):
                 return TextFile(file, None, layer > 0)
             # Imported late, since most inputs are plain text.
             from mapreduce.inputs.sniffing import Packed, Refused, refused_by_name, sniff
 
-            found = sniff(head)
+            found = sniff(head, declared)
             if found is None and not layer and not may_be_text(head):
                 # Either damaged, which reading will report, or in a format without a signature.
                 found = Packed(named) if named else refused_by_name(name)

@@ -146,7 +146,7 @@ class Text:
                 if data:
                     yield LineBatch(split, 0, data, len(data), codec, self.errors)
                 return
-        with open_text(split.path, split.name) as text:
+        with open_text(split.path, split.name, codec) as text:
             found = text.codec or codec
             if text.is_packed or found != codec:
                 split = replace(split, end=-1)  # no other split reads any of it

@@ -19,13 +19,13 @@ from typing import Any, BinaryIO, ClassVar
 from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.inputs.failures import read_from, reading
 from mapreduce.inputs.names import one_line, shown
-from mapreduce.inputs.streams import first_bytes, open_source, open_text
+from mapreduce.inputs.streams import open_text
 from mapreduce.outputs.formats import FORMATS, MSGPACK_PAIR, UNPACKING, format_by_content, format_by_ending
 from mapreduce.plan import Split
 from mapreduce.readers import Text
 from mapreduce.readers.batches import Batch, DerivedBatch, numbered_batch, selected
 from mapreduce.readers.decoded_lines import TextBatch
-from mapreduce.readers.lines import MAX_RECORD_BYTES, LineBatch, check_positive
+from mapreduce.readers.lines import MARK, MAX_RECORD_BYTES, LineBatch, check_positive
 from mapreduce.stored_by_name import stored_by_name
 
 # How much of a file is looked at to tell the format of a part.
@@ -145,7 +145,7 @@ class Pairs:
         """
         match self._format_of(split.path, split.name):
             case "msgpack":
-                with open_source(split.path, split.name) as file:
+                with open_text(split.path, split.name, binary=MSGPACK_PAIR).file as file:
                     yield from packed_pairs(file, split.name, batch_bytes, self.max_record_bytes)
             case found:
                 # Text has bytes as they are, so what is not UTF-8 must survive being read.
@@ -157,11 +157,12 @@ class Pairs:
 
     def _format_of(self, path: str, name: str) -> str:
         found = self.format or format_by_ending(path)
-        if found is None and first_bytes(path).startswith(MSGPACK_PAIR):
-            return "msgpack"
         if found is None:
-            with open_text(path, name) as text, reading(name):
-                found = format_by_content(text.file.read(PEEK_BYTES))
+            with open_text(path, name, binary=MSGPACK_PAIR) as text, reading(name):
+                head = text.file.read(PEEK_BYTES)
+            if text.codec:
+                head = head.decode(text.codec, "replace").removeprefix(MARK).encode()
+            found = format_by_content(head)
         return found
 
 

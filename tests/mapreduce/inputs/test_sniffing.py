@@ -9,14 +9,18 @@ import random
 import tarfile
 import zipfile
 import zlib
+from pathlib import Path
 
 import pytest
 import zstandard
 
+from mapreduce import Text
+from mapreduce.errors import InputError
 from mapreduce.inputs.compression import HEAD_BYTES
 from mapreduce.inputs.sniffing import Encoded, Packed, Refused, sniff
 from mapreduce.inputs.streams import is_plain_text
 from mapreduce.readers.guessing import advice
+from tests.mapreduce.reading import read
 
 
 def zipped(*names: str) -> bytes:
@@ -155,3 +159,21 @@ def test_utf_16_whose_bytes_include_line_feeds_is_no_mix(line: str, codec: str) 
 
 def test_utf_16_appended_to_marked_utf_8_is_refused() -> None:
     assert isinstance(sniff("one\r\n".encode("utf-8-sig") + "two\r\n".encode("utf-16-le")), Refused)
+
+
+@pytest.mark.parametrize("first", ["a", "hello", "a\nb\nc", "one\r\ntwo", "Grüße", "\ufeffhello"])
+@pytest.mark.parametrize("mark", ["", "\ufeff"])
+def test_utf_16_after_an_unfinished_line_is_refused(tmp_path: Path, first: str, mark: str) -> None:
+    (tmp_path / "log").write_bytes(first.encode() + f"{mark}second\r\n".encode("utf-16-le"))
+    with pytest.raises(InputError, match="a mix of UTF-8 and UTF-16"):
+        read(tmp_path / "log", Text())
+
+
+def test_declared_utf_16_may_begin_like_ascii(tmp_path: Path) -> None:
+    (tmp_path / "log").write_bytes("你好 world\r\n".encode("utf-16-le"))
+    assert read(tmp_path / "log", Text("utf-16-le")) == ["你好 world"]
+
+
+@pytest.mark.parametrize("codec", ["utf-16-le", "utf-16-be"])
+def test_a_first_word_in_devanagari_is_not_taken_for_ascii_with_tabs(codec: str) -> None:
+    assert sniff("राम 1\r\nb 2\r\n".encode(codec)) == Encoded(codec)
