@@ -276,7 +276,7 @@ class Parser:
         """Return the row with a field for each column; None if it is empty, or what is wrong with it."""
         if self._width is None or len(row) == self._width:
             return row
-        if not row or (len(row) == 1 and not row[0].strip(_NOTHING)):
+        if (len(row) < 2 and not "".join(row).strip(_NOTHING)) or not (any(row) or self.dialect.empty_rows):
             return None
         if len(row) > self._width and not any(row[self._width :]):
             return row[: self._width]
@@ -285,6 +285,8 @@ class Parser:
             return row + [""] * (self._width - len(row))
         names = "the header" if self.dialect.header is True else "header=(…)"
         problem = f"{len(row)} fields, but {names} names {self._width} columns"
+        if len(row) > self._width and any(field.startswith(' "') for field in row):
+            return f"{problem}; if spaces precede quotes, read with Csv(skipinitialspace=True); {SKIP}"
         if len(row) > self._width and self.dialect.header is not True:
             return f"{problem}; to read the other fields, name them too; {SKIP}"
         if len(row) > self._width:

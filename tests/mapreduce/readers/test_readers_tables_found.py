@@ -249,3 +249,15 @@ def test_rare_delimiters_are_named_too(tmp_path: Path, delimiter: str) -> None:
     path.write_text("a,b\n1,2\n".replace(",", delimiter))
     assert f"read with Csv(delimiter={delimiter!r})" in refusal(path, Csv())
     assert read(path, Csv(delimiter=delimiter)) == [{"a": "1", "b": "2"}]
+
+
+@pytest.mark.parametrize(
+    ("text", "remedy"),
+    [('"a";"b"\n"1";"2"\n', "Csv(delimiter=';')"), ('a,b\n1, "x,y"\n', "Csv(skipinitialspace=True)")],
+)
+def test_quotes_do_not_hide_the_remedy(tmp_path: Path, text: str, remedy: str) -> None:
+    assert remedy in refused(tmp_path, text, Csv())
+
+
+def test_a_short_row_of_empty_fields_is_no_bad_record(tmp_path: Path) -> None:
+    assert table(tmp_path, "a,b,c\n,\n1,2,3,\n", Csv()) == [{"a": "1", "b": "2", "c": "3"}]
