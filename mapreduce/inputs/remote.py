@@ -29,7 +29,7 @@ from mapreduce.inputs.planned import planned_split
 from mapreduce.inputs.positions import PositionedFile
 from mapreduce.inputs.read_ahead import ReadAhead
 from mapreduce.inputs.remote_encoded import decoded_copy, encoding_of
-from mapreduce.inputs.retries import is_transient, with_retries
+from mapreduce.inputs.retries import is_transient, status_of, with_retries, within
 from mapreduce.inputs.sniffing import packed_with
 from mapreduce.inputs.web import CODEC_OF_ENCODING, MAX_VERSION_CHARS, WebFile, probe
 
@@ -37,6 +37,8 @@ __all__ = ["can_be_reached", "file_system", "open_remote", "protocols_of", "vers
 
 # A peer has to answer within ten seconds whether it can read a job's inputs.
 CHECK_RETRY_LIMIT_S = 4.0
+# A firewall may drop packets, and client libraries then retry for minutes.
+CHECK_LIMIT_S = 20.0
 # Their paths do not say which host they are on.
 _NEED_HOST = ("ftp", "sftp", "ssh", "smb", "webhdfs", "webHDFS")
 # What fsspec's file systems call the detail that changes with a file's content, best first.
@@ -161,10 +163,7 @@ def _differ(version: str, other: str) -> bool:
 def _compression_of(archive: str) -> str | None:
     import fsspec
 
-    stored = (
-        open_remote(archive, archive) if is_web(archive) else fsspec.open(archive, "rb", compression=None)
-    )
-    with stored as file:
+    with open_remote(archive, archive) if is_web(archive) else fsspec.open(archive) as file:
         return packed_with(file.read(HEAD_BYTES))
 
 
@@ -367,12 +366,15 @@ class _Remote(PositionedFile):
 
 def can_be_reached(url: str) -> bool:
     """Tell quickly whether this machine can read a URL; a server that is busy can be read later."""
-    try:
+    url = links_of(url)[-1]  # opening an archive may take long
+
+    def ask() -> object:
         if is_web(url):
-            probe(url, CHECK_RETRY_LIMIT_S)
-            return True
-        system, path = with_retries(lambda: file_system(url), CHECK_RETRY_LIMIT_S)
-        return bool(with_retries(lambda: system.exists(path), CHECK_RETRY_LIMIT_S))
+            return probe(url, retry_limit_s=0.0)
+        system, path = file_system(url)
+        return system.exists(path)
+
+    try:
+        return bool(within(lambda: with_retries(ask, CHECK_RETRY_LIMIT_S), CHECK_LIMIT_S))
     except Exception as error:  # whatever a file system's client library raises
-        reason = getattr(error, "reason", error)
-        return is_transient(error) and not isinstance(reason, ConnectionRefusedError)
+        return is_transient(error) and bool(status_of(error) or status_of(error.__cause__))

@@ -27,7 +27,7 @@ from typing import Any, TypeVar
 from mapreduce.errors import JobError
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["RETRY_LIMIT_S", "is_transient", "with_retries", "within"]
+__all__ = ["RETRY_LIMIT_S", "is_transient", "status_of", "with_retries", "within"]
 
 T = TypeVar("T")
 
@@ -107,7 +107,7 @@ def is_transient(error: BaseException) -> bool:
     if isinstance(reason, BaseException):
         return is_transient(reason)
     # s3fs raises an OSError, and only its cause has the response.
-    status = _status(error) or _status(error.__cause__)
+    status = status_of(error) or status_of(error.__cause__)
     if status is not None:
         return status in _BUSY
     if isinstance(error, socket.gaierror):
@@ -128,8 +128,8 @@ def _is_refused(error: BaseException) -> bool:
     return isinstance(reason, ConnectionRefusedError) or getattr(reason, "errno", None) == errno.ECONNREFUSED
 
 
-def _status(error: BaseException | None) -> int | None:
-    """The status of an HTTP response, where an error is one."""
+def status_of(error: BaseException | None) -> int | None:
+    """Return the status of an HTTP response, where an error is one."""
     for name in ("code", "status"):
         status = getattr(error, name, None)
         if isinstance(status, int) and 100 <= status < 600:

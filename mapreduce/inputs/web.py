@@ -82,10 +82,10 @@ def probe(url: str, retry_limit_s: float = RETRY_LIMIT_S) -> WebInfo:
         with with_retries(lambda: _request(url, {"Range": "bytes=0-0"}), retry_limit_s) as response:
             headers, status = response.headers, response.status
     except urllib.error.HTTPError as error:
+        error.close()
         if error.code != 416:  # an empty file has no first byte
             raise
         headers, status = error.headers, 416
-        error.close()
     size, has_ranges = _file_bytes(status, headers), status != 200 and not _encoding(headers)
     return WebInfo(size, has_ranges, headers.get_content_type(), _version(headers, size))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import errno
 import gzip
 import io
 import os
@@ -18,7 +19,7 @@ import pytest
 
 from mapreduce import Text
 from mapreduce.errors import EnvironmentFailed, InputError
-from mapreduce.inputs import retries
+from mapreduce.inputs import remote, retries
 from mapreduce.inputs.names import shown
 from mapreduce.inputs.planning import Source, expand, plan_splits
 from mapreduce.inputs.remarks import Remarks
@@ -291,3 +292,16 @@ def test_a_range_that_begins_elsewhere_is_an_error(web: Web, monkeypatch: pytest
     monkeypatch.setattr("mapreduce.inputs.web._request", lambda url, _: _request(url, {"Range": "bytes=0-"}))
     with pytest.raises(EnvironmentFailed, match="another range"):
         lines_of(sources, 300_000)
+
+
+@pytest.mark.usefixtures("slept")
+@pytest.mark.parametrize(
+    "error",
+    [OSError(errno.ENETUNREACH, "no route"), socket.gaierror(socket.EAI_AGAIN, "no DNS"), TimeoutError()],
+)
+def test_a_server_that_never_answers_is_out_of_reach(error: OSError, monkeypatch: pytest.MonkeyPatch) -> None:
+    def connect(_url: str) -> None:
+        raise error
+
+    monkeypatch.setattr(remote, "file_system", connect)
+    assert not can_be_reached("memory://a.txt")
