@@ -27,6 +27,7 @@ from mapreduce.errors import JobError, UsageError
 from mapreduce.job import Job, identity
 from mapreduce.loading.changed_globals import reached_functions
 from mapreduce.local.warm import WarmWorkers
+from mapreduce.plan import DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S
 from mapreduce.specs.options import checked
 from mapreduce.system.machine import usable_cores
 
@@ -39,8 +40,6 @@ if TYPE_CHECKING:
 
 __all__ = ["Session", "current_session", "session"]
 
-KEEP_IN = ".ringreduce"
-KEEP_TTL_S = 7 * 86400
 MAX_REPORTS = 1_000
 # Without a session, nothing says when the last job has run.
 DEFAULT_IDLE_S = 10.0
@@ -233,8 +232,8 @@ def session(
     on: object = None,
     *,
     workers: int | None = None,
-    keep_in: str | os.PathLike[str] = KEEP_IN,
-    ttl_s: float = KEEP_TTL_S,
+    keep_in: str | os.PathLike[str] = DEFAULT_KEEP_IN,
+    ttl_s: float = DEFAULT_KEEP_TTL_S,
     pickled: bool | None = None,
     side_files: Mapping[str, FilePath] | Sequence[FilePath] | FilePath = (),
     **options: Any,
@@ -266,7 +265,7 @@ def session(
     options |= {"on": on, "workers": workers}
     checked(options)
     files = Job(identity, side_files=side_files).side_files
-    return Session(options | {"pickled": pickled, "side_files": files}, os.path.abspath(keep_in), ttl_s)
+    return Session(options | {"pickled": pickled, "side_files": files}, os.path.realpath(keep_in), ttl_s)
 
 
 def _note_once() -> str | None:
@@ -284,4 +283,4 @@ def current_session() -> Session:
 @cache
 def _default(_pid: int, on: str | None) -> Session:
     """A forked process gets a session of its own, and leaves that of its parent alone."""
-    return Session({"on": on}, KEEP_IN, KEEP_TTL_S, DEFAULT_IDLE_S)
+    return Session({"on": on}, DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S, DEFAULT_IDLE_S)

@@ -40,7 +40,7 @@ class Checker:
     def __init__(self, store: Store, code: Code | None, params: Mapping[str, Any]) -> None:
         self._store = store
         self._params = u.short_digest(u.plain_params(params))
-        self._module_path = list(code.sys_path if code else map(os.path.abspath, sys.path))
+        self._module_path = list(code.sys_path if code else map(os.path.realpath, sys.path))
         self._root = self._module_path[0] if code and code.sys_path else os.getcwd()
         if code and code.file:
             self._module_path.insert(0, os.path.dirname(code.file))

@@ -89,7 +89,7 @@ class KeptDirectory:
     is_remote = False
 
     def __init__(self, path: str | os.PathLike[str], ttl_s: float) -> None:
-        self._root = os.path.join(os.path.abspath(path), f"kept-{FORMAT}")
+        self._root = os.path.join(os.path.realpath(path), f"kept-{FORMAT}")
         self._ttl_s = ttl_s
         self._temporary: WorkDirectory | None = None
         self._checked: dict[str, tuple[int, ...]] = {}  # the parts that this process has read whole
@@ -103,11 +103,9 @@ class KeptDirectory:
         """See `mapreduce.kept.parts.Store`."""
         found: dict[str, list[Part]] = {}
         for key, stem, fields in self._stored(step, ".task", wanted):
-            content, size_bytes, records, cuts, tally, record = fields
+            content, size_bytes, records, cuts, tally, used = fields
             path = f"{stem}.{content}.part"
-            part = Part(
-                bytes.fromhex(content), size_bytes, records, tuple(cuts), tally, _opened(record), path
-            )
+            part = Part(bytes.fromhex(content), size_bytes, records, tuple(cuts), tally, _opened(used), path)
             found.setdefault(key, []).append(part)
         return found
 

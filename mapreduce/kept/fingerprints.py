@@ -23,7 +23,7 @@ import types
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple
 
-from mapreduce.kept.named_files import MAX_PATH_CHARS, MAX_QUERY_CHARS
+from mapreduce.kept.named_files import MAX_PATH_CHARS, MAX_QUERY_CHARS, strings_in
 from mapreduce.kept.parts import digest
 from mapreduce.loading.changed_globals import changed_globals
 from mapreduce.loading.installed import Installation
@@ -140,9 +140,10 @@ class _Walk(Digests):
 
     def plain(self, values: Collection[Any]) -> None:
         self.texts.update(self._wanted.intersection(values))
-        if len(self.paths) < MAX_PATHS and str in set(map(type, values)):
+        if len(self.paths) < MAX_PATHS and (kinds := {str, bytes}.intersection(map(type, values))):
+            decoded = strings_in(values, 0, MAX_QUERY_CHARS) if bytes in kinds else values
+            texts = filter(_may_be_query, decoded)
             # Most strings of a large table are words, which would leave no room.
-            texts = filter(_may_be_query, values)
             self.paths |= dict.fromkeys(texts if len(values) <= 100 else filter(_may_be_path, texts))
 
     def data(self, value: Any) -> None:

@@ -24,22 +24,24 @@ MAX_DEPTH = 3
 MAX_FOLDERS = 256
 _CONTAINERS = (dict, frozenset, list, set, tuple)
 _QUOTED = re.compile(r"""['"]([^'"\n]+)(?=['"])""")  # as in SQL
-_UNQUOTED = re.compile(r"(?i)\b(?:from|join)\s+(\w+\.[\w.]+)")
+_UNQUOTED = re.compile(r"(?i)(?:\b(?:describe|from|join|pivot|summarize|table|unpivot)\s|,)\s*(\w+\.[\w.]+)")
 _PATTERN = re.compile(r"/[^/]*[*?{%].*")
 
 # `*.csv`, and in SQL also `'d/*.csv'`, `'d/a*'` and the `'d/` with which an f-string begins. Outside SQL,
 # `d/*.csv` counts as its folder, and `**/*.csv` not at all: it mostly follows a folder that is named
 # elsewhere. The bound is for `fnmatch`, which takes quadratic time.
-_WILDCARDS = r"[\w./~=-]*[*?[][\w./*?[\]=-]{0,255}\.\??\w[\w*?]*|[\w./~=-]*\w\.?\*(?=')"
-_GLOB = re.compile(rf"""(?:^(?!.*/)|^(?=\w[^/]*[*?]|\w.*\[)|['"])({_WILDCARDS})|['"]([\w./~-]*\w/[\w.-]*)$""")
+_WILDCARDS = r"[\w./~=-]*[*?[][\w./*?[\]=-]{0,255}\.\??\w[\w*?]*|[\w./~=-]*[\w=-]\.?\*(?='|$)"
+_GLOB = rf"""(?:^(?!.*/)|^(?=\w[^/]*[*?]|\w.*\[)|['"])({_WILDCARDS})|['"]([\w./~-]*\w/[\w.-]*)$"""
+# A space or a comma may end a pattern, or be part of it.
+_GLOBS = re.compile(_GLOB), re.compile(_GLOB.replace(r"[\w.", r"[\w ,()+&@#."))
 
 
 def strings_in(values: Iterable[Any], depth: int = MAX_DEPTH, chars: int = MAX_PATH_CHARS) -> Iterator[str]:
     """Yield the strings and paths of up to `chars` characters among some values and in their first fields."""
     for value in values:
-        if isinstance(value, str | os.PathLike):
-            if len(text := os.fsdecode(value)) <= chars:
-                yield text
+        if isinstance(value, (str, bytes, os.PathLike)):
+            if len(os.fspath(value)) <= chars:
+                yield os.fsdecode(value)
         elif depth and type(value) not in (int, float):
             fields = value if isinstance(value, _CONTAINERS) else getattr(value, "__dict__", None)
             if fields is None and hasattr(value, "__slots__"):
@@ -49,12 +51,15 @@ def strings_in(values: Iterable[Any], depth: int = MAX_DEPTH, chars: int = MAX_P
                 yield from strings_in(islice(inner, MAX_FIELDS), depth - 1, chars)
 
 
-def matched_files(strings: Iterable[str], limit: int) -> Iterator[str]:
+def matched_files(strings: Collection[str], limit: int) -> Iterator[str]:
     """Yield what patterns in some strings match, up to `limit` for each.
 
     Also yield the folders in which a new name could add a match; only these end with a slash.
     """
-    for pattern in {_at_home(it or f"{start}*") for text in strings for it, start in _GLOB.findall(text)}:
+    # The working directory is never watched whole, so `./*.csv` must count as `*.csv`.
+    near = [os.path.relpath(it) for it in strings if it.startswith((".", "/")) and has_magic(it)]
+    matches = (match for text in (*strings, *near) for one in _GLOBS for match in one.findall(text))
+    for pattern in {_at_home(it or f"{start}*") for it, start in matches if len(it) <= MAX_PATH_CHARS}:
         yield from (found := list(islice(iglob(pattern, recursive=True), limit)))
         while found and has_magic(pattern):
             pattern = os.path.dirname(pattern)

@@ -5,10 +5,10 @@ Shell: looks at the user's code and side files.
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Callable
 
+from mapreduce.inputs.local_files import absolute
 from mapreduce.job import Job
 from mapreduce.kept.files import Watched
 from mapreduce.kept.fingerprints import Fingerprint, fingerprint
@@ -87,7 +87,7 @@ class Recipes:
 
     def _side_file(self, path: str) -> str:
         try:
-            return self.watched.identity(os.path.abspath(path))
+            return self.watched.identity(absolute(path))
         except OSError:  # it is on the ring, or whoever reads it for the job reports the error
             return ""
 

@@ -49,6 +49,7 @@ from traceback import walk_stack
 from types import CodeType
 from typing import Any
 
+from mapreduce.inputs.local_files import absolute
 from mapreduce.job import Job
 from mapreduce.kept import uses as u
 from mapreduce.kept.files import signature_of
@@ -208,7 +209,7 @@ class Recorder:
             else:
                 read = [file.path for file in order.split.files or (order.split,)]
             covered = (setup.work_dir, getattr(order, "out_path", ""), *setup.side_files.values(), *read)
-            self._covered = tuple({os.path.abspath(path) + os.sep for path in covered if path})
+            self._covered = tuple({_absolute(path) + os.sep for path in covered if path})
             self._item_files, self._items, self._work_dir = {}, set(), setup.work_dir
             self._is_launched = any(name.startswith(LAUNCH_KEEP) for name in job.kept_names)
 
@@ -250,7 +251,7 @@ class Recorder:
 
     def _on_open(self, path: Any, mode: str | None, flags: int) -> None:
         if "x" in (mode or "") and not isinstance(path, int):
-            self._missed.add(os.path.abspath(os.fsdecode(path)))
+            self._missed.add(_absolute(path))
         if flags & (os.O_TRUNC | os.O_EXCL):
             self._on_write(path)
         elif flags & os.O_WRONLY:
@@ -265,7 +266,7 @@ class Recorder:
             self._on_path(u.FILE, path, is_read=True)
 
     def _on_write(self, path: Any, *, replaces: bool = True) -> None:
-        if not isinstance(path, int) and not self._written.get(path := os.path.abspath(os.fsdecode(path))):
+        if not isinstance(path, int) and not self._written.get(path := _absolute(path)):
             if not os.path.isdir(path) and not (path + os.sep).startswith(self._covered):
                 self._written[path] = replaces
                 self._missed.update([path] if os.path.dirname(path) in self._listed else ())
@@ -282,7 +283,7 @@ class Recorder:
         if isinstance(path, int):
             return
         name = os.fsdecode(path or ".")
-        known = self._files.get(key := (kind, os.path.abspath(name)))
+        known = self._files.get(key := (kind, _absolute(name)))
         if known is not None and known.stamp == u.ABSENT and os.path.exists(name):  # it has waited for it
             del self._files[key]
         elif known is not None and (known.is_read or not is_read):
@@ -300,7 +301,7 @@ class Recorder:
     def _on_link(self, source: Any) -> None:
         """What is read through a link that the task has made would pass for its own output."""
         self._on_path(u.TREE if os.path.isdir(source) else u.FILE, source)
-        key = u.FILE, os.path.abspath(source)
+        key = u.FILE, _absolute(source)
         if known := self._files.get(key) or self._item_files.get(key):
             known.stamp = u.ABSENT  # a hard link changes it, but not the state
 
@@ -318,7 +319,7 @@ class Recorder:
 
     def _on_compile(self, source: Any, path: Any) -> None:
         if isinstance(source, bytes | str) and isinstance(path, str) and path.endswith(".py"):
-            path = os.path.abspath(path)
+            path = _absolute(path)
             if _is_own(path) and os.path.isfile(path) and not path.startswith(self._covered):
                 self._sources.setdefault(path, source)
 
@@ -356,7 +357,7 @@ class Recorder:
         with hooks.unheard():
             for name in named_files(set(strings_in(values)), [""]):
                 if not is_lasting:
-                    self._items.add(path := os.path.abspath(name))
+                    self._items.add(path := _absolute(name))
                     self._item_files |= self._in_item_folders.get(path, {})  # which may be in memory now
                 if os.path.isdir(name):
                     self._note_folder(name)
@@ -373,7 +374,7 @@ class Recorder:
         self._others[kind, name] = Use(kind, name, state, stamp=state if self._is_on_peer else None)
 
     def _note(self, kind: str, name: str, *, is_read: bool = False) -> None:
-        path = os.path.abspath(name)
+        path = _absolute(name)
         above = list(_upwards(path))
         is_output = any(map(self._written.get, above)) or (path in self._written and not is_read)
         if not is_read and path not in self._written and not os.path.lexists(path):
@@ -396,7 +397,9 @@ class Recorder:
             self._doubt(f"a worker reads more than {len(files):,} files")
         else:
             stamp = u.stamp_of(kind, path)
-            use = Use(kind, path, u.state_of(kind, path))
+            # In `link/..`, the link may get another target.
+            whole = path if path == os.path.abspath(name) else os.path.join(current_directory(), name)
+            use = Use(kind, whole, u.state_of(kind, path))
             if use.state == u.SPECIAL:  # a pipe or a device is a service
                 return
             root = self._code.sys_path[0] if self._code and self._code.sys_path else self._home or os.sep
@@ -417,7 +420,7 @@ class Recorder:
 
     def _note_folder(self, name: str) -> None:
         """Watch a folder whole, unless it is the project, or something shows which of its files matter."""
-        inside = os.path.join(os.path.abspath(name), "")
+        inside = os.path.join(_absolute(name), "")
         used = (path for files in (self._files, self._item_files) for kind, path in files if kind == u.FILE)
         known = [self._home + os.sep, os.path.expanduser("~/"), *self._sources, *self._covered]
         known += [*self._written, *self._items, *used]
@@ -518,7 +521,7 @@ class Recorder:
             if os.path.isdir(name):
                 self._note_folder(name)
             elif not name.endswith(".py"):
-                is_known = (key := (u.FILE, os.path.abspath(name))) in self._files
+                is_known = (key := (u.FILE, _absolute(name))) in self._files
                 self._note(u.FILE, name)
                 if not is_known and key in self._files and signature_of(name)[3] > self._began_ns:
                     self._files[key].stamp = "it may have been read before it changed"
@@ -526,6 +529,12 @@ class Recorder:
 
 class _NoBytecode(OSError):
     """Makes the import system read the source."""
+
+
+def _absolute(path: Any) -> str:
+    """Resolve links only if `link/..` needs it: paths are compared with folders that may lie behind one."""
+    plain = os.path.abspath(name := os.fsdecode(path))
+    return absolute(name) if ".." in name and os.path.realpath(name) != os.path.realpath(plain) else plain
 
 
 def _upwards(path: str) -> Iterable[str]:
@@ -540,7 +549,7 @@ def _is_read_as_code(path: str) -> bool:
         return path.endswith((".py", ".pyc"))
     callers = {frame.f_globals.get("__name__") for frame, _ in walk_stack(sys._getframe())}
     modules = (names_of(name).get("__file__") for name in list(sys.modules))
-    return not _READING_SOURCE.isdisjoint(callers) or os.path.abspath(path) in modules
+    return not _READING_SOURCE.isdisjoint(callers) or _absolute(path) in modules
 
 
 def _is_own(path: str) -> bool:
@@ -563,7 +572,7 @@ def _own_modules() -> dict[str, str]:
     """Return the source file of each of the user's modules that was imported from one."""
     names = [name for name in list(sys.modules) if name != MAIN and is_users_module(name)]
     files = {one: names_of(one).get("__file__") for one in names if sys.modules[one] is not carried_module()}
-    found = {name: os.path.abspath(file) for name, file in files.items() if file and file.endswith(".py")}
+    found = {name: _absolute(file) for name, file in files.items() if file and file.endswith(".py")}
     return {name: path for name, path in found.items() if _is_own(path)}  # `mrjob` is one of ours
 
 

@@ -149,6 +149,8 @@ class Source:
             elif isinstance(one, ast.Constant) and isinstance(one.value, str) and id(one) not in looked_into:
                 strings.add(one.value)
                 names.update(set(_WORD.findall(one.value)) - self._ours)  # "job" would name all steps
+            elif isinstance(one, ast.Constant) and isinstance(one.value, bytes):
+                strings.add(one.value.decode(errors="surrogateescape"))
             elif isinstance(one, ast.alias | ast.ImportFrom):
                 names.update(_WORD.findall(one.name if isinstance(one, ast.alias) else one.module or ""))
             elif isinstance(one, ast.Name | ast.Attribute):

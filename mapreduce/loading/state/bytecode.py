@@ -90,8 +90,8 @@ def uses_of(code: CodeType) -> Uses:
             return f"({','.join(map(described, constant))})"
         if isinstance(constant, frozenset):
             return f"{{{','.join(sorted(map(described, constant)))}}}"
-        if isinstance(constant, str):
-            texts.add(constant)
+        if isinstance(constant, str | bytes):  # `ctypes` takes paths as bytes
+            texts.add(constant if isinstance(constant, str) else constant.decode(errors="surrogateescape"))
         return hex(constant) if type(constant) is int else ascii(constant)  # decimal digits are limited
 
     # By value, since a docstring moves the other constants.

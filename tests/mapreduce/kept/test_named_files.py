@@ -24,7 +24,7 @@ class Slotted:
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     os.makedirs("d/x")
-    for name in ("a.csv", "d/x/a.csv"):
+    for name in ("a.csv", "d/x/a.csv", "sales (1).txt"):
         Path(name).write_text("1")
 
 
@@ -47,6 +47,13 @@ def check_runs_again(rows: rr.Dataset[Any], changed: str, **params: str) -> None
         pytest.param(f"SELECT {'1, ' * 500} FROM 'a.csv'", "a.csv", id="long"),
         ("SELECT '' FROM 'a.csv'", "a.csv"),
         ("SELECT * FROM a.csv", "a.csv"),
+        ("SELECT * FROM b.csv AS b, a.csv", "a.csv"),
+        ("SUMMARIZE a.csv", "a.csv"),
+        ("FROM 'sales *.txt'", "sales (1).txt"),
+        ("* (?).txt", "sales (2).txt"),
+        ("./*.csv", "a.csv"),
+        ("sales*", "sales (1).txt"),
+        (b"a.csv", "a.csv"),
         ("FROM '?.csv'", "b.csv"),
         ("FROM '[ab].csv'", "a.csv"),
         ("FROM read_csv('a*')", "a.csv"),
@@ -59,13 +66,33 @@ def check_runs_again(rows: rr.Dataset[Any], changed: str, **params: str) -> None
         ("FROM 'd/**/*.csv'", "d/y/a.csv"),
     ],
 )
-def test_sql_names_files(text: str, changed: str) -> None:
+def test_sql_names_files(text: str | bytes, changed: str) -> None:
     check_runs_again(rr.items([1]).map(lambda _: text), changed)
 
 
-@pytest.mark.parametrize("item", ["FROM 'a.csv'", Slotted("a.csv"), {"a.csv"}])
+@pytest.mark.parametrize("item", ["FROM 'a.csv'", Slotted("a.csv"), {"a.csv"}, b"a.csv"])
 def test_an_item_names_files(item: object) -> None:
     check_runs_again(rr.items([item]).map(bool), "a.csv")
+
+
+def test_a_bytes_constant_names_a_file() -> None:
+    check_runs_again(rr.items([1]).map(lambda _: b"a.csv"), "a.csv")
+
+
+def test_a_path_goes_up_from_the_target_of_a_link() -> None:
+    os.symlink("d/x", "link")
+    Path("d/a.csv").write_text("3")
+    check_runs_again(rr.items([Path.cwd() / "link/../a.csv"]).map(Path.read_text), "d/a.csv")
+
+
+def test_side_files_and_the_store_go_up_from_the_target_of_a_link() -> None:
+    os.symlink("d/x", "link")
+    rows = rr.items(["side"]).map(lambda name: Path(rr.task.side_file(name)).read_text())
+    for text in "34":
+        Path("d/a.csv").write_text(text)
+        with rr.session(inline=True, side_files={"side": "link/../a.csv"}, keep_in="link/../store"):
+            assert rows.keep("n").collect() == [text]
+    assert os.path.isdir("d/store")
 
 
 def test_the_sql_file_of_an_item_names_files() -> None:
