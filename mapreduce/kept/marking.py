@@ -42,15 +42,18 @@ def marked(job: Job, options: JobOptions) -> Job:
         JobDefinitionError: the option is no name.
     """
     steps = dict(job.steps)
+    for name, step in steps.items():
+        # Only a session needs the random ids, with which a repeated submission would be another job.
+        if step.keep and step.keep.id and options.get("kept") is None:
+            steps[name] = replace(step, keep=replace(step.keep, id=name))
     if options["keep"] is not None:
         if options["limit"]:
             raise UsageError("--keep cannot be combined with --limit: a part of the input is never kept")
         keep, _, version = options["keep"].partition("@")
         for name, step in steps.items():
             if step.keep is None or step.keep.name is None:
-                steps[name] = replace(
-                    step, keep=replace(step.keep or Keep(), name=keep, version=version or None)
-                )
+                given = replace(step.keep or Keep(), name=keep, version=version or None)
+                steps[name] = replace(step, keep=given)
     if isinstance(options["records"], Iterable) and iter(options["records"]) is options["records"]:
         options["records"] = list(options["records"])  # they are read twice
     for name in reversed(execution_order(steps)):

@@ -198,6 +198,7 @@ class Reuse(Struct, frozen=True, kw_only=True, array_like=True):
         tally: see `mapreduce.protocol.tallies`.
         has_names: the job has asked for reuse, so its report says how much there was.
         input_bytes: of the whole job.
+        input_digest: of the names and sizes of all its input files, and of its items; "" from release 0.3.
     """
 
     tally: Counters = field(default_factory=dict)
@@ -205,6 +206,7 @@ class Reuse(Struct, frozen=True, kw_only=True, array_like=True):
     input_bytes: UInt = 0
     output_bytes: UInt = 0
     output_records: UInt = 0
+    input_digest: Text = ""
 
 
 class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):

@@ -65,18 +65,13 @@ def are_alike(one: JobSpec, other: JobSpec) -> bool:
     """Return whether two specs describe the same job, wherever its inputs and its code lie."""
     one, other = _without_places(one), _without_places(other)
     first, second = one.plan.reuse, other.plan.reuse
-    if first and second and first.input_bytes == second.input_bytes and not _read_other_files(one, other):
+    if first and second and first.input_bytes == second.input_bytes:
+        if first.input_digest and second.input_digest and first.input_digest != second.input_digest:
+            return False
         # The later plan reuses what the earlier one has computed, and lacks the items of those tasks.
         items = other.items if len(other.items) == len(one.items) else one.items
         other = replace(other, plan=replace(one.plan, out_format=other.plan.out_format), items=items)
     return one == other
-
-
-def _read_other_files(one: JobSpec, other: JobSpec) -> bool:
-    """Compare the tasks that both jobs run. A reused one has a blank split, or none."""
-    splits = {step.name: step.splits for step in one.plan.steps}
-    pairs = (zip(splits.get(step.name, ()), step.splits, strict=False) for step in other.plan.steps)
-    return any(first.name and second.name and first != second for step in pairs for first, second in step)
 
 
 def _without_places(spec: JobSpec) -> JobSpec:

@@ -32,7 +32,8 @@ from mapreduce.protocol.record import JobStatus, StageKind
 from mapreduce.protocol.stages import StageGraph
 from mapreduce.protocol.tallies import BAD_RECORDS, summed
 from mapreduce.specs.options import SubmitOptions, with_defaults
-from mapreduce.specs.spec import InputSplit, JobPlan, JobSpec, KeptPart, Reuse, StepPlan
+from mapreduce.specs.spec import InputSplit, JobSpec, KeptPart, Reuse, StepPlan
+from mapreduce.specs.step_inputs import is_from_memory
 from mapreduce.system.plain_text import size_text
 from p2p.client.connection import Client
 from p2p.client.jobs import JobHandle
@@ -67,8 +68,6 @@ class SwarmReuse:
     """
 
     planned: ReusePlan
-    _plan: JobPlan
-    _brings: str
 
     def __init__(
         self,
@@ -95,6 +94,7 @@ class SwarmReuse:
             self._kept.restore(self._store)
         splits = {step.name: list(map(_split_of, step.splits)) for step in spec.plan.steps}
         files = sorted((name, zlib.crc32(content)) for name, content in spec.code.files.items())
+        self._inputs = digest([(it.name, it.size_bytes, is_from_memory(it) and it.version) for it in sources])
         awaited: set[tuple[str, int]] = set()
         while True:  # ends: it waits for each stage of the other jobs once
             with self._store.lock:
@@ -147,11 +147,11 @@ class SwarmReuse:
             if step.name in places
         ]
         last = plan.steps[steps[-1].name]
-        tally = summed(plan.reused.values())
         reuse = Reuse(
-            tally=tally,
+            tally=summed(plan.reused.values()),
             has_names=plan.has_names,
             input_bytes=sum(split.size_bytes for step in plan.every.values() for split in step.splits),
+            input_digest=self._inputs,
             output_bytes=sum(part.size_bytes for part in last.parts.values()),
             output_records=sum(part.records for part in last.parts.values()),
         )

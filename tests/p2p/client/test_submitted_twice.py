@@ -65,15 +65,17 @@ def test_a_job_is_the_same_when_its_inputs_were_put_on_the_ring_meanwhile() -> N
 
 
 def test_jobs_that_keep_steps_differ_by_their_inputs_but_not_by_what_they_reuse() -> None:
-    def keeping(name: str, input_bytes: int = 7) -> JobSpec:
-        spec = spec_of(name, name)
-        return replace(spec, plan=replace(spec.plan, reuse=Reuse(input_bytes=input_bytes)))
+    def keeping(name: str, digest: str, input_bytes: int = 7) -> JobSpec:
+        spec, reuse = spec_of(name, name), Reuse(input_bytes=input_bytes, input_digest=digest)
+        return replace(spec, plan=replace(spec.plan, reuse=reuse))
 
-    reused = ""  # the split of a reused task is blank
-    assert are_alike(keeping("a"), keeping("a"))
-    assert are_alike(keeping("a"), keeping(reused))
-    assert not are_alike(keeping("a"), keeping("b"))
-    assert not are_alike(keeping("a"), keeping(reused, input_bytes=8))
+    first, reused = keeping("a", "of a"), ""  # the split of a reused task is blank
+    assert are_alike(first, keeping(reused, "of a"))
+    assert not are_alike(first, keeping("b", "of b"))
+    assert not are_alike(first, keeping(reused, "of b"))
+    of_release_3 = ""
+    assert are_alike(first, keeping(reused, of_release_3))
+    assert not are_alike(first, keeping(reused, of_release_3, input_bytes=8))
 
 
 def test_a_job_is_the_same_from_another_directory() -> None:
