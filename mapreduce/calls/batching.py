@@ -61,7 +61,7 @@ GROWTH = 16  # a batch has at most so many calls for each that was measured
 GATHER_S = 0.005  # for each job that runs on a cluster, the next one waits so long for more calls
 COUNT_SLOTS_EVERY_S = 10.0
 IN_BATCH, OWN_TASK, OWN_JOB = range(3)
-_OF_A_NEW_CALL = "the input ", "it was not kept"  # how the planner explains other arguments
+_OF_A_NEW_CALL = "the input ", "it was not kept", "mapper "  # other arguments, or another function
 _OF_PROGRESS = re.compile(r"sending.* [\d.]+ (B|.iB)|waiting for peers: .*")
 
 _of_process: WeakSet[Batcher] = WeakSet()

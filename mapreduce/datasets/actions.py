@@ -92,7 +92,7 @@ class Groundwork:
         try:
             for node in needing_jobs(self._session, self._ends):
                 if isinstance(node, Deferred):
-                    self.resolved[node] = node.resolve(self._session, self._lease)
+                    self.resolved[node] = node.resolve(self._session, self._lease, self._pickled)
                     continue
                 if reads_right_itself(node):
                     continue
@@ -292,7 +292,7 @@ def table(session: Session, node: Node) -> Any:
         return pa.table(result.to_arrow())
 
 
-def take(session: Session, node: Node, count: int) -> list[Any]:
+def take(session: Session, node: Node, count: int, *, pickled: bool = False) -> list[Any]:
     """See `Dataset.take`. Without a shuffle, each job reads twice as many splits as the one before it."""
     found: list[Any] = []
     if not count:
@@ -302,7 +302,7 @@ def take(session: Session, node: Node, count: int) -> list[Any]:
         return compiler.first_rows(flows[0], count - len(found))
 
     first = _first_node(node)
-    with Groundwork(session, [node]) as work:
+    with Groundwork(session, [node], pickled=pickled) as work:
         window = Window(0, 1) if isinstance(first, Read) and not _reads_stdin([first]) else None
         while len(found) < count:
             rights = dict(work.rights)
@@ -317,7 +317,7 @@ def take(session: Session, node: Node, count: int) -> list[Any]:
                 window = Window(0, 1)
                 continue
             with result:
-                found += islice(_rows(result, flow, session.pickled), count - len(found))
+                found += islice(_rows(result, flow, pickled or session.pickled), count - len(found))
             if window is None or window.stop >= window.total:
                 break
             window = Window(window.stop, 2 * window.stop + 1)

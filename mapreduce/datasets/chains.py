@@ -40,7 +40,7 @@ from mapreduce.values.kinds import OtherRow
 from mapreduce.values.pickled import pickle_of
 from mapreduce.values.sizes import chunks
 
-__all__ = ["Chain", "Gives", "PicklingReducer", "Stage", "TableChain", "pairs_of_block"]
+__all__ = ["Chain", "Gives", "PicklingReducer", "Stage", "TableChain", "pairs_of_block", "without_path"]
 
 # Of `map_batches` without a size. Large rows make a batch smaller.
 BATCH_ROWS = 4096
@@ -122,12 +122,7 @@ def _filtered(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -
 
 
 def _collections(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Iterable[Any]]:
-    for row in rows:
-        try:
-            result = function(row)
-        except Exception as error:
-            error.add_note(f"in {call.place}")
-            raise
+    for result in _mapped(call, function, rows):
         yield result if type(result) is list else _checked_rows(call, result)
 
 
@@ -173,8 +168,7 @@ class Chain:
             rows = _with_paths_restored(records)
         elif self.reads or self.unwraps:
             rows = rows_among_pairs(records, self.unwraps)
-            if self.reads and (part := vars(task).pop("input_path", None)):
-                task._part_path = partial(_with_warning, part)
+            rows = without_path(rows) if self.reads else rows
         for stage in self.stages:
             if stage.call.method == "map_batches" and stage is not self.stages[0]:
                 # A function may change a row and yield it again, while the batch still holds it.
@@ -250,6 +244,13 @@ def _place_of_pair(name: str, pairs: list[Pair], index: int) -> str:
     key, value = pairs[index]
     row = value.row if type(value) is OtherRow else value if key is None else (key, value)
     return f"{name}, row {short_repr(row)}"
+
+
+def without_path(rows: Iterator[Any]) -> Iterator[Any]:
+    """Pass on rows whose file is no longer known, and have `task.input_path` warn."""
+    if part := vars(task).pop("input_path", None):
+        task._part_path = partial(_with_warning, part)
+    return rows
 
 
 def _with_warning(part: str) -> str:

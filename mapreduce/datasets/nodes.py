@@ -107,11 +107,12 @@ class Deferred(Node):
     Attributes:
         source: what those jobs read.
         resolve: runs them, and returns a node with the rows. What it keeps lasts as long as the lease.
+            The flag allows rows of any class.
         label: the verb.
     """
 
     source: Node
-    resolve: Callable[[Session, Lease], Node]
+    resolve: Callable[[Session, Lease, bool], Node]
     label: str
 
 

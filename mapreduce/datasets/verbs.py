@@ -14,7 +14,7 @@ from typing import Any
 
 from mapreduce.datasets import actions
 from mapreduce.datasets import verb_functions as of_tasks
-from mapreduce.datasets.chains import Stage
+from mapreduce.datasets.chains import Stage, without_path
 from mapreduce.datasets.compiling import csv_readers
 from mapreduce.datasets.functions import Call, Definition, caller
 from mapreduce.datasets.nodes import Deferred, Either, Form, Grouped, Joined, Lease, Mapped, Node, kept
@@ -37,9 +37,8 @@ def own(parent: Node, method: str, function: Callable[..., Any], label: str, on_
 def _users(parent: Node, method: str, function: Callable[..., Any], given: Call) -> Mapped:
     """Apply one of our functions that calls the user's."""
     call = Call(method, function, where=given.where, label=str(given))
-    return Mapped(
-        parents=(parent,), definitions=(Definition(given.function, given.place),), stage=Stage(call)
-    )
+    definition = Definition(given.function, given.place)
+    return Mapped(parents=(parent,), definitions=(definition,), stage=Stage(call))
 
 
 def _shuffled(parent: Node, label: str, **settings: Any) -> Grouped:
@@ -121,12 +120,13 @@ def limited(parent: Node, count: int) -> Node:
     if count > MAX_TAKEN_ROWS or not actions.is_maps_of_files(parent):
         return in_one_job
 
-    def resolve(session: Session, _: Lease) -> Node:
-        rows = actions.take(session, own(parent, "fold", tables.passed, label, tables.padded), count or 1)
-        if not rows:  # tables without rows have columns too
-            return in_one_job
+    def resolve(session: Session, _: Lease, pickled: bool) -> Node:
+        padded = own(parent, "fold", tables.passed, label, tables.padded)
+        if not (rows := actions.take(session, padded, count or 1, pickled=pickled)):
+            return in_one_job  # tables without rows have columns too
         if not (type(rows[0]) is dict and of_tasks.PACKED in rows[0]):
-            return own(items_node(rows[:count], None), "fold", tables.passed, label)
+            taken = own(items_node(rows[:count], None), "fold", without_path, label)
+            return own(taken, "fold", tables.passed, label)
         pieces = tables.reducer(None, (row for row in rows if row[of_tasks.PACKED]))
         return own(items_node([piece for _, piece in pieces], 1), "map_tables", tables.unpacked, label)
 
@@ -139,9 +139,9 @@ def sampled(parent: Node, fraction: float, seed: int) -> Node:
     together = own(parent, "map", of_tasks.under_one_key, label)
     in_one_job = _shuffled(together, "sample", reducer=choice.reducer, partitions=1)
 
-    def resolve(session: Session, lease: Lease) -> Node:
+    def resolve(session: Session, lease: Lease, pickled: bool) -> Node:
         stored = kept(own(parent, "fold", of_tasks.labelled, label), lease)
-        last = dict(actions.rows(session, own(stored, "fold", of_tasks.task_lengths, label)))
+        last = dict(actions.rows(session, own(stored, "fold", of_tasks.task_lengths, label), pickled=pickled))
         starts = accumulate((at + 1 for at in last.values()), initial=0)
         return own(stored, "fold", replace(choice, starts=tuple(zip(last, starts, strict=False))), label)
 

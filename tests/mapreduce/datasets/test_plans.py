@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import ringreduce as rr
 
 from mapreduce.columns.checks import has_typed_rows
+from mapreduce.kept.marking import marked
+from mapreduce.specs.options import checked
 
 pa = pytest.importorskip("pyarrow")
 pq = pytest.importorskip("pyarrow.parquet")
@@ -20,6 +23,12 @@ def parquet(name: str, **columns: Any) -> str:
     Path(name).parent.mkdir(exist_ok=True)
     pq.write_table(pa.table(columns), name)
     return name
+
+
+@pytest.mark.parametrize("name", [None, "rows"])
+def test_a_job_that_keeps_rows_is_the_same_each_time_it_is_built(name: str | None) -> None:
+    first, second = (marked(rr.read("in").keep(name).job(), checked({})) for _ in range(2))
+    assert first.steps == second.steps
 
 
 @both_joins
@@ -235,3 +244,18 @@ def test_csv_rows_forgive_a_spelling_wherever_a_step_ends() -> None:
         assert same.map(lambda row: row.get("home_city")).collect() == ["Oslo"]
     assert some.map(lambda row: row.get("home_city"), max_attempts=2).collect() == ["Oslo"]
     assert rows.map(dict).keep().map(lambda row: row.get("home_city")).collect() == [None]
+
+
+def test_collect_allows_pickles_in_the_earlier_jobs_of_limit_and_sample() -> None:
+    rows = rr.items([1]).map(lambda n: SimpleNamespace(n=n))
+    with rr.session(inline=True, pickled=False):
+        for some in (rows.limit(1), rows.sample(1)):
+            assert some.collect(pickled=True) == [SimpleNamespace(n=1)]
+
+
+def test_asking_for_the_path_after_an_early_limit_warns(monkeypatch: pytest.MonkeyPatch) -> None:
+    warnings: list[str] = []
+    monkeypatch.setattr("mapreduce.datasets.chains.warn", warnings.append)
+    Path("in").write_text("a\n")
+    rr.read("in").limit(1).map(lambda _: rr.task.input_path).collect()
+    assert "not the row's file" in "".join(warnings)
