@@ -207,6 +207,7 @@ def test_zones_are_used_as_evenly_as_their_sizes_allow_and_repeats_are_named(
         assert named == [f"too few zones for {n} owners: {repeated} used more than once"] * bool(repeated)
 
 
+@pytest.mark.slow
 @given(peer_lists)
 def test_fewer_owners_are_the_beginning_of_more_owners(peers: list[RingPeer]) -> None:
     ring = Ring.of(peers)

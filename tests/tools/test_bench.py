@@ -88,6 +88,7 @@ def test_a_folder_without_words_is_refused(tmp_path: Path) -> None:
         read_books(str(tmp_path))
 
 
+@pytest.mark.slow
 def test_the_standard_library_serves_where_there_are_no_books() -> None:
     assert sum(len(line.split()) for book in read_books("") for line in book) > 100_000
 

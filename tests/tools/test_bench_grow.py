@@ -50,6 +50,7 @@ def test_the_slope_is_what_one_more_costs() -> None:
     assert slope([(5, 1.0)]) == 0.0
 
 
+@pytest.mark.slow
 def test_the_command_measures_the_curves_that_are_asked_for_and_writes_them(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

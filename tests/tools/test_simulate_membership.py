@@ -261,6 +261,7 @@ def test_the_command_says_what_happened_and_how_fast(capsys: pytest.CaptureFixtu
     assert "0 of 3 seeds broke a promise" in output
 
 
+@pytest.mark.slow
 def test_a_failing_seed_is_named_with_the_command_that_replays_it(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -309,6 +310,7 @@ def test_bad_usage_ends_with_code_2_and_a_line_that_says_what(
     assert arguments[-1].lstrip("-") in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_an_interrupted_run_reports_what_it_has_and_ends_with_130(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

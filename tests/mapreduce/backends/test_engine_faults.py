@@ -156,6 +156,7 @@ def test_a_call_that_the_engine_gives_up_costs_one_attempt(place: Place, threads
     assert (dict(outcome.pairs), outcome.report["failed_attempts"]) == (COUNTS, 1)
 
 
+@pytest.mark.slow
 def test_short_tasks_share_calls(place: Place, threads: Threads, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(executor, "TARGET_CALL_S", 1e6)
     monkeypatch.setattr(worker, "MAX_CALL_S", 1e6)

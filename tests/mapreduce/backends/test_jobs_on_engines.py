@@ -89,6 +89,7 @@ job = Job(mapper, side_files={{"stop": {side!r}}})
     assert all(Path(path).parent != place.root / "job" for path in paths)
 
 
+@pytest.mark.slow
 def test_failed_attempts_are_retried_and_not_counted(on: Any, place: Place) -> None:
     def mapper(line: str) -> Any:
         task.counters["lines"] += 1

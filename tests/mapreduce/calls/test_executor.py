@@ -63,6 +63,7 @@ def test_many_calls_give_their_results_in_order(executor: rr.Executor) -> None:
     assert list(executor.map(pow, [])) == []
 
 
+@pytest.mark.slow
 def test_arguments_and_closed_values_are_copied_at_submit(executor: rr.Executor) -> None:
     row, found = {"n": 0}, []
     for row["n"] in range(3):
@@ -79,6 +80,7 @@ def test_arguments_share_objects_but_calls_do_not(executor: rr.Executor) -> None
     assert set(executor.map(grow, [large] * 3, [[large]] * 3)) == {(True, len(large) + 1)}
 
 
+@pytest.mark.slow
 def test_an_exception_keeps_its_class_and_traceback_and_is_not_retried(
     executor: rr.Executor, tmp_path: Path
 ) -> None:
@@ -137,6 +139,7 @@ def test_an_exception_keeps_the_fields_outside_its_dict(executor: rr.Executor) -
     assert "lock" in arrived(lambda: SystemExit(threading.Lock())).code
 
 
+@pytest.mark.slow
 def test_what_cannot_be_pickled_fails_only_its_call(executor: rr.Executor) -> None:
     found = executor.submit(str, threading.Lock()), executor.submit(threading.Lock), executor.submit(abs, -1)
     assert [type(one.exception()) for one in found] == [TypeError, rr.BadValue, type(None)]
@@ -247,6 +250,7 @@ def test_equal_large_arguments_are_stored_once_and_removed_with_their_calls(tmp_
     large.close()
 
 
+@pytest.mark.slow
 def test_calls_see_the_globals_of_their_submission_and_of_the_initializer(tmp_path: Path) -> None:
     (tmp_path / "settings.py").write_text("RATE = 0\ndef rate(): return RATE\n")
     script = """

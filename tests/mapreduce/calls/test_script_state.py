@@ -127,6 +127,7 @@ SHARED.shm.unlink()
 """)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setup", "first", "is_told"),
     [
@@ -147,6 +148,7 @@ with rr.Executor(1, initializer={first}) as pool:
     assert ("warning: the program logs to a file" in said) if is_told else not said
 
 
+@pytest.mark.slow
 def test_a_reducer_of_copyreg_applies_to_results(run):
     run("""
 import copyreg
@@ -174,6 +176,7 @@ assert [one.result() for one in found] == [0, 1, 2, 3]
 """)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", [0, 1])
 def test_a_change_that_a_long_burst_may_have_missed_is_a_warning(run, value):
     said = run(f"""

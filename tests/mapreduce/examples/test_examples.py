@@ -429,6 +429,7 @@ def test_every_example_is_listed_and_every_listed_example_has_a_job_and_its_comm
         assert f"\nringreduce run {name} " in (module.__doc__ or "")
 
 
+@pytest.mark.slow
 def test_pagerank_keeps_a_quoted_name_with_a_tab_whole(tmp_path: Path) -> None:
     (path := tmp_path / "edges").write_text('"a\tb"\t"c\td"\n')
     assert sorted(node for node, _ in run(pagerank.job(rounds=1), [path])) == ["a\tb", "c\td"]

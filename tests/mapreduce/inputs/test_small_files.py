@@ -133,6 +133,7 @@ def test_an_error_names_its_file(tmp_path: Path) -> None:
     assert place == "3.txt, line 1 (byte 0)"
 
 
+@pytest.mark.slow
 def test_a_job_over_many_files_equals_that_over_one(tmp_path: Path) -> None:
     for number in range(600):
         (tmp_path / "many" / str(number % 7)).mkdir(parents=True, exist_ok=True)

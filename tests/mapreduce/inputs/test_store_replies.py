@@ -110,6 +110,7 @@ def test_keys_are_matched_literally(bucket: Store, pattern: str, keys: str) -> N
     assert read(splits_of(f"s3://bkt/{pattern}")) == keys.split()
 
 
+@pytest.mark.slow
 def test_a_temporary_directory_is_not_taken_for_a_pattern(bucket: Store) -> None:
     bucket.objects = {"bkt/t[m]p/run/manifest": b"x", "bkt/tmp/run/other": b"x"}
     file_system("s3://bkt")[0].invalidate_cache()

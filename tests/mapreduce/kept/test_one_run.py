@@ -82,6 +82,7 @@ def test_reduce_tasks_are_reused_if_the_maps_give_the_same_rows_again(tmp_path: 
     assert reuse["reused_tasks"] == 3
 
 
+@pytest.mark.slow
 def test_a_lost_part_takes_the_later_parts_with_it_that_were_made_from_it(tmp_path: Path) -> None:
     def halves(*remainders: int) -> list[int]:
         with rr.session(inline=True, keep_in=tmp_path, on_message=print):

@@ -58,6 +58,7 @@ def run(job: rr.Job = COUNT, **options: Any) -> tuple[int, int]:
         return result.report()["reuse"]["reused_tasks"], result.report()["reuse"]["tasks"]
 
 
+@pytest.mark.slow
 def test_a_new_file_costs_its_own_map_task_and_the_reduce_task(logs: Path) -> None:
     assert [run(), run()] == [(0, 9), (9, 9)]
     (logs / "00-first.log").write_text("new\n")
@@ -152,6 +153,7 @@ def test_the_store_stays_within_its_bound_and_spares_a_name_in_use() -> None:
     assert (store.remove("new"), store.names()) == (True, [])
 
 
+@pytest.mark.slow
 def test_a_dataset_parses_only_the_new_file_in_each_kept_step(logs: Path) -> None:
     def reused() -> tuple[int, str]:
         with rr.session(inline=True, on_message=print) as session:

@@ -417,6 +417,7 @@ def test_what_a_killed_run_started_ends_and_the_next_run_sweeps_its_files(place:
     place.run(Job(ones(), totals()), place.lines("b"))  # the fixture sees that nothing is left
 
 
+@pytest.mark.slow
 def test_a_run_leaves_the_files_of_another_that_lives(place: Place) -> None:
     process = start(place)
     (others,) = place.temp.glob("*/run-*")

@@ -53,6 +53,7 @@ def test_its_tasks_go_to_others_at_once_only_if_the_step_allows_second_attempts(
     assert (swarm.done() == 3) == backups
 
 
+@pytest.mark.slow
 def test_slots_stay_busy_while_a_silent_leader_is_replaced() -> None:
     swarm = FakeSwarm(4)
     swarm.task_s = 0.5

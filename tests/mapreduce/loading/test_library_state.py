@@ -240,6 +240,7 @@ rr.items([1]).map(lambda x: (hasattr(conf, "OPTION"), conf.f(), "a" in globals()
     assert [name for name in ("deletes conf.OPTION", "conf.f ", "globals()") if name not in said] == []
 
 
+@pytest.mark.slow
 def test_a_library_function_that_removes_a_file_changes_no_state(told):
     source = """
 import sys
@@ -264,6 +265,7 @@ table, (note, count) = Table(), made()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "named"),
     [
@@ -344,6 +346,7 @@ assert "how many small files share a task has changed" in " ".join(said), said
 """)
 
 
+@pytest.mark.slow
 def test_dialects_of_csv_travel(told):
     source = """
 import csv, sys

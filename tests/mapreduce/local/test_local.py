@@ -168,6 +168,7 @@ def test_a_standard_input_that_is_closed_is_told(place: Place, monkeypatch: pyte
         assert str(error) == "-: standard input is closed; pipe something into it, or name a file"
 
 
+@pytest.mark.slow
 def test_a_line_is_read_once_wherever_the_splits_fall(place: Place) -> None:
     path = place.write("ends.txt", b"one\r\ntwo\rthree\n\n\r\nfour")
     expected = ["one", "two", "three", "", "", "four"]

@@ -159,6 +159,7 @@ def test_steps_form_a_graph(place: Place) -> None:
         assert sorted(odd) == [91, 93, 95, 97, 99]
 
 
+@pytest.mark.slow
 def test_one_job_follows_another_and_gives_what_two_runs_give(place: Place) -> None:
     count = Job(words(), totals(), name="count")
     by_length = Job(lambda word, count: [(len(word), count)], totals(), reader=Pairs(), name="lengths")

@@ -80,6 +80,7 @@ def test_records_of_a_mapper_of_pairs_are_pairs(place: Place, job: Job) -> None:
     assert place.run(job, records=[("a", 1), ("b", 2)], inline=True).pairs == [("a", 1), ("b", 2)]
 
 
+@pytest.mark.slow
 def test_many_records_keep_their_order_in_several_files(place: Place) -> None:
     done = place.run(Job(same), records=range(5_000), split_bytes=1_000)
     assert [record for record, _ in done.pairs] == list(range(5_000))

@@ -105,6 +105,7 @@ def test_undecodable_bytes_do_not_change_where_lines_end(
     check(path, Text(encoding, errors), split_bytes, batch_bytes, expected)
 
 
+@pytest.mark.slow
 @in_a_folder()
 @given(texts, sizes, sizes)
 def test_raw_batches_are_the_file_itself(

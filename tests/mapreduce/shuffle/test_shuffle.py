@@ -35,6 +35,7 @@ from tests.mapreduce.map_task import (
 )
 
 
+@pytest.mark.slow
 @given(pairs_of_numbers, memories, st.integers(1, 4), value_orders)
 def test_a_task_gives_the_same_groups_however_it_spills(
     pairs: list[Pair], memory: Memory, partitions: int, value_order: ValueOrder

@@ -256,6 +256,7 @@ def test_the_last_that_a_dying_child_printed_is_kept(place: Place) -> None:
         assert died.output.splitlines()[-20:] == [f"line {number}" for number in range(980, 1000)]
 
 
+@pytest.mark.slow
 def test_a_task_that_overruns_its_time_is_ended_and_the_next_has_its_own(place: Place) -> None:
     def mapper(line: str) -> Any:
         if line == "slow":

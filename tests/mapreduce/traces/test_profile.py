@@ -77,6 +77,7 @@ def test_the_line_table_is_read_as_python_reads_it() -> None:
             assert line is None or line_at(code.co_linetable, code.co_firstlineno, start) == line
 
 
+@pytest.mark.slow
 def test_stacks_that_do_not_fit_lose_their_callers_before_their_line_and_never_their_time() -> None:
     times, found = StackTimes(), StackTimes()
     for number in range(3_000):

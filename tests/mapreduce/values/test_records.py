@@ -87,6 +87,7 @@ def test_a_group_serves_again_after_an_unusual_key() -> None:
     assert taken(groups) == {exactly("a"): [3, 4]}
 
 
+@pytest.mark.slow
 @given(st.lists(keys))
 def test_a_pile_keeps_every_pair_as_it_came(some: list[Any]) -> None:
     pile = Pile()
@@ -230,6 +231,7 @@ def test_keys_sort_by_type_rank_then_value(some: list[Any]) -> None:
     assert list(map(exactly, some)) == list(map(exactly, expected))
 
 
+@pytest.mark.slow
 @given(keys, keys)
 def test_order_keys_are_equal_only_for_one_key(left: Any, right: Any) -> None:
     assert (order_key(left) == order_key(right)) is (exactly(left) == exactly(right))
@@ -272,6 +274,7 @@ def test_distinct_keys_sort_with_their_rows(some: list[Any]) -> None:
     ]
 
 
+@pytest.mark.slow
 @given(st.one_of(many_of_one_kind, st.lists(keys)), st.lists(keys, max_size=5))
 def test_sorted_keys_are_cut_behind_those_that_are_not_above_a_border(
     some: list[Any], borders: list[Any]

@@ -310,6 +310,7 @@ def test_whatever_is_asked_promises_only_grow_and_are_saved_before_they_are_said
         before = vote
 
 
+@pytest.mark.slow
 @given(st.lists(requests, max_size=20))
 def test_a_restarted_acceptor_is_the_one_that_stopped(asked: list[Request]) -> None:
     disk = Disk()

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import statistics
 
+import pytest
+
 from membership.swim.awareness import Awareness
 from membership.swim.config import LAN
 from membership.swim.effects import MemberDied, MemberRefuted, MemberSuspected, SelfRefuted, Send
@@ -172,6 +174,7 @@ def test_false_deaths_from_short_overload_are_mostly_rescued_by_refutation() -> 
     assert cluster.agreed()
 
 
+@pytest.mark.slow
 def test_a_sick_member_does_not_have_healthy_ones_declared_dead() -> None:
     """The headline of the paper: slow members no longer cause false positives about healthy ones."""
     cluster = Cluster(12, seed=5)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -65,6 +66,7 @@ def believed(beliefs: dict[int, tuple[int, Status]]) -> list[Member]:
     return [record(n, incarnation=i, status=status) for n, (i, status) in sorted(beliefs.items())]
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(beliefs, beliefs)
 def test_one_exchange_makes_two_peers_see_the_same_ring(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -38,6 +39,7 @@ def changed(base: MemberTable, steps: list[tuple[int, object]]) -> tuple[Members
     return table, model
 
 
+@pytest.mark.slow
 @given(st.integers(0, 7), changes)
 def test_a_table_over_a_base_holds_what_a_plain_dictionary_would(
     count: int, steps: list[tuple[int, object]]

@@ -37,6 +37,7 @@ def test_peers_share_the_machine_and_say_so_one_by_one(
     assert {"1 of 2 peers are ready", "2 of 2 peers are ready"} <= set(told)
 
 
+@pytest.mark.slow
 def test_a_start_that_nobody_wants_any_more_ends(tmp_path: Path) -> None:
     with LocalPeers(options=["--keys", str(tmp_path / "keys")], quiet=True) as local:
         local.start(200, wanted=lambda: not local._started)

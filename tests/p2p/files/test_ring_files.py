@@ -424,6 +424,7 @@ def test_a_block_that_was_dropped_after_its_upload_is_asked_for_again(swarm: Mem
     assert asker.ask(node, chunk).copies == 1
 
 
+@pytest.mark.slow
 def test_a_file_that_has_lost_its_name_stays_as_long_as_a_job_reads_it(swarm: MemorySwarm) -> None:
     nodes = swarm.start("a", "b")
     put(swarm, "x", content(100))

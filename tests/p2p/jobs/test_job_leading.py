@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from mapreduce.protocol.messages import Dissolve
 from mapreduce.protocol.record import JobStatus
 from p2p.messages import inquiries as iq
@@ -12,6 +14,7 @@ from p2p.messages.keys import JOB_KEY
 from tests.p2p.peer.test_peer_engine import JOB, Leading
 
 
+@pytest.mark.slow
 def test_a_leader_whose_change_its_register_does_not_take_leads_no_more(tmp_path: Path) -> None:
     """Else its heartbeats would keep all others from leading a job that nobody leads."""
     peer = Leading(tmp_path)

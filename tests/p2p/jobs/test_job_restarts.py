@@ -144,6 +144,7 @@ def test_keepers_that_come_back_after_all_serve_the_lost_generation_no_more(swar
     assert_goes_on(swarm)
 
 
+@pytest.mark.slow
 def test_an_old_majority_that_was_only_cut_off_gives_way_when_it_is_back(swarm: MemorySwarm) -> None:
     """The operator was wrong: until the two sides meet, both run the job."""
     group = begin(swarm)

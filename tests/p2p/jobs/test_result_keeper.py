@@ -170,6 +170,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[object]:
     return said
 
 
+@pytest.mark.slow
 def test_after_a_holders_death_there_are_r_copies_again_and_the_next_one_may_die(swarm: Ended) -> None:
     swarm.run(SETTLED_S)
     for lost in ("a", "b", "d"):  # two of the record's group of three, and both first holders of three parts
@@ -247,6 +248,7 @@ def keepers(swarm: Ended) -> list[Node]:
     return [node for node in swarm.nodes.values() if JOB_KEY + JOB in node.engine.parts.registers.acceptor]
 
 
+@pytest.mark.slow
 def test_who_leaves_waits_until_those_who_shall_keep_its_record_are_born(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -264,6 +266,7 @@ def test_who_leaves_waits_until_those_who_shall_keep_its_record_are_born(
     swarm.close()
 
 
+@pytest.mark.slow
 def test_who_is_born_by_an_accept_learns_of_the_end_and_looks_after_the_result(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -358,6 +361,7 @@ def test_who_keeps_a_record_and_its_spec_believes_nobody_who_says_that_its_time_
     swarm.close()
 
 
+@pytest.mark.slow
 def test_who_keeps_a_record_without_its_spec_asks_until_it_comes_and_forgets_nothing_before(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

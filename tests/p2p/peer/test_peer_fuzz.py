@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -25,6 +26,7 @@ WIRE = wire_format()
 MESSAGES = messages(KINDS)
 
 
+@pytest.mark.slow
 @settings(max_examples=200, suppress_health_check=[HealthCheck.too_slow], deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(IDS), MESSAGES, st.sampled_from([0.0, 0.1, 3.0])), max_size=20))
 def test_whatever_a_member_says_a_peer_goes_on(said: list[tuple[str, Any, float]]) -> None:

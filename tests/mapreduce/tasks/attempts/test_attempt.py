@@ -201,6 +201,7 @@ def test_a_part_is_reported_with_the_digest_of_its_bytes(
     assert done.digest == xxh3_128_digest(content)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("out_format", ["text", None])
 def test_room_is_left_before_an_output_that_has_a_file_of_its_own(
     tmp_path: Path, out_format: str | None
