@@ -150,19 +150,13 @@ _APPENDED_UTF_16 = re.compile(rb"(?s)[^\0]*(\n(\xff\xfe)?([\t -~]\0)+|[\t\r -~]{
 _MIDLINE = re.compile(rb"([\t\n\r\x1b -\xff]+?)(?:\xff\xfe)?[\t\r -~]\0(?:[^\0]\0)+.?", re.DOTALL)
 # In UTF-16, each letter of some Indian scripts has the byte of a tab or a line end.
 _WIDE = re.compile(rb"([^\0][\t\n\r\x1b\x7f])+[^\0]\0|([\t\n\r\x1b\x7f][^\0])+\0")
-_MIXED = Refused(
-    "a mix of UTF-8 and UTF-16",
-    "Windows PowerShell's >> appends UTF-16; if all characters are ASCII, use "
-    r"LC_ALL=C tr -d '\000\376\377' < {name} | ringreduce run JOB -",
-)
 
 
-def sniff(head: bytes, declared: str = "") -> Content | None:
+def sniff(head: bytes) -> Content | None:
     """Tell what begins with these bytes; None for text in the reader's own encoding, or nothing known.
 
     Args:
         head: the first 4 KiB of a file, or all of it.
-        declared: the reader's own codec.
     """
     for magics, content in _SIGNATURES.items():
         if head.startswith(magics, _OFFSETS.get(magics, 0)) and _fits(magics, head):
@@ -173,16 +167,19 @@ def sniff(head: bytes, declared: str = "") -> Content | None:
         return Packed("zlib")
     if _is_tar(head):
         return Refused("a tar archive", "", "tar")
-    if b"\r\0\n\0" in head and (_APPENDED_UTF_16.match(head) or _changes_midline(head, declared)):
-        return _MIXED
+    if b"\r\0\n\0" in head and _APPENDED_UTF_16.match(head):
+        return Refused(
+            "a mix of UTF-8 and UTF-16",
+            "Windows PowerShell's >> appends UTF-16; if all characters are ASCII, use "
+            r"LC_ALL=C tr -d '\000\376\377' < {name} | ringreduce run JOB -",
+        )
     codec = "utf-8" if head.startswith(codecs.BOM_UTF8) else _unmarked_codec(head)
     return Encoded(codec) if codec else None
 
 
 def packed_with(head: bytes) -> str | None:
     """Return the codec that a file is compressed with, by its first bytes."""
-    found = sniff(head)
-    return found.codec if isinstance(found, Packed) else None
+    return found.codec if isinstance(found := sniff(head), Packed) else None
 
 
 def refused_by_name(name: str) -> Refused | None:
@@ -236,9 +233,9 @@ def _is_tar(head: bytes) -> bool:
     return stored == sum(block[:148]) + sum(block[156:]) + 8 * 0x20
 
 
-def _changes_midline(head: bytes, declared: str) -> bool:
-    """Tell whether UTF-8 text is followed by Latin-1 characters in UTF-16."""
-    found = None if declared.startswith("utf-16") or _WIDE.match(head) else _MIDLINE.fullmatch(head)
+def seems_mixed(head: bytes) -> bool:
+    """Tell whether this looks like an unfinished line of UTF-8, followed by Latin-1 characters in UTF-16."""
+    found = None if b"\r\0\n\0" not in head or _WIDE.match(head) else _MIDLINE.fullmatch(head)
     return found is not None and "\ufffd" not in found[1].decode(errors="replace")
 
 

@@ -17,6 +17,7 @@ from mapreduce.errors import InputError
 from mapreduce.inputs.compression import HEAD_BYTES, READ_BYTES, decompressed
 from mapreduce.inputs.failures import reading
 from mapreduce.inputs.names import PIECES, codec_of, is_url, shown
+from mapreduce.system.warning_lines import warn
 
 if TYPE_CHECKING:
     from mapreduce.inputs.sniffing import Refused
@@ -126,9 +127,11 @@ def open_text(path: str, name: str | None = None, declared: str = "", binary: by
             if is_plain_text(head) or (binary and head.startswith(binary)):
                 return TextFile(file, None, layer > 0)
             # Imported late, since most inputs are plain text.
-            from mapreduce.inputs.sniffing import Packed, Refused, refused_by_name, sniff
+            from mapreduce.inputs.sniffing import Packed, Refused, refused_by_name, seems_mixed, sniff
 
-            found = sniff(head, declared)
+            found = sniff(head)
+            if not isinstance(found, Refused) and not declared.startswith("utf-16") and seems_mixed(head):
+                warn(f"{shown(name)} seems to mix UTF-8 and UTF-16, which garbles it; save it in one of them")
             if found is None and not layer and not may_be_text(head):
                 # Either damaged, which reading will report, or in a format without a signature.
                 found = Packed(named) if named else refused_by_name(name)

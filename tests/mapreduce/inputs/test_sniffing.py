@@ -15,7 +15,6 @@ import pytest
 import zstandard
 
 from mapreduce import Text
-from mapreduce.errors import InputError
 from mapreduce.inputs.compression import HEAD_BYTES
 from mapreduce.inputs.sniffing import Encoded, Packed, Refused, sniff
 from mapreduce.inputs.streams import is_plain_text
@@ -163,10 +162,15 @@ def test_utf_16_appended_to_marked_utf_8_is_refused() -> None:
 
 @pytest.mark.parametrize("first", ["a", "hello", "a\nb\nc", "one\r\ntwo", "Grüße", "\ufeffhello"])
 @pytest.mark.parametrize("mark", ["", "\ufeff"])
-def test_utf_16_after_an_unfinished_line_is_refused(tmp_path: Path, first: str, mark: str) -> None:
+def test_utf_16_after_an_unfinished_line_is_reported(tmp_path, capsys, first, mark) -> None:
     (tmp_path / "log").write_bytes(first.encode() + f"{mark}second\r\n".encode("utf-16-le"))
-    with pytest.raises(InputError, match="a mix of UTF-8 and UTF-16"):
-        read(tmp_path / "log", Text())
+    read(tmp_path / "log", Text(errors="replace"))
+    assert "seems to mix UTF-8 and UTF-16" in capsys.readouterr().err
+
+
+def test_utf_16_whose_first_word_looks_like_ascii_is_read(tmp_path: Path) -> None:
+    (tmp_path / "log").write_bytes("上海 one two\r\nthree\r\n".encode("utf-16-le"))
+    assert read(tmp_path / "log", Text()) == ["上海 one two", "three"]
 
 
 def test_declared_utf_16_may_begin_like_ascii(tmp_path: Path) -> None:
