@@ -412,7 +412,8 @@ class JobEnvironment(Struct, frozen=True, kw_only=True, array_like=True):
         variables: of `--env`, packed. They are secrets.
         zone, zone_rules: the submitter's TZ, and the file that it names; "": the peer's own.
         packages: the digest of the locked packages; "": there are none.
-        block, pins, system: their PEP 723 block, its lock, and `sys.platform` where it was locked.
+        block, pins, system: their PEP 723 block, its lock, and `sys.platform` where it was locked,
+            with the processor if the block names `platform_machine`.
         unserved: platforms for which the submitter cannot get them; PLATFORM/DIGEST for one of `installed`.
         imports: the submitter's version of each module that the job imports and does not bring.
         installed: the packages that it imports beyond its block, with their requirements.
