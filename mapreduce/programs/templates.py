@@ -72,6 +72,9 @@ def script_of(command: str, variables: Mapping[str, str]) -> str:
     Raises:
         BadValue: its name cannot be put safely where a placeholder stands.
     """
+    # In arithmetic, bash expands the subscript in a value such as `a[$(id)]`, however that was quoted.
+    if re.search(r"(?s)\[.*(\$[({]|`).*\]", variables["EACH_PATH"]):
+        raise BadValue("bash could run what stands between the brackets of this name; rename the file")
     opened = [("(", 0, 0)]  # each with the starts of its present simple command and word
     escaped_at, is_lost = -1, False
 
@@ -83,9 +86,7 @@ def script_of(command: str, variables: Mapping[str, str]) -> str:
                 return variables[name]
             form = _form(command, command_at, word_at, at)
             if form is None or is_lost or at == escaped_at or _UNFOLLOWED.search(command, 0, at):
-                raise BadValue(
-                    f"this name cannot be quoted where {text} stands; use the variable {name} there"
-                )
+                raise BadValue(f"this name cannot be quoted where {text} stands; use the variable {name}")
             name += form
             return f"'\"${name}\"'" if inside == "'" else f'${{{name}+"${name}"}}'
         end = token.end()

@@ -99,6 +99,17 @@ def test_where_quotes_are_not_followed_a_plain_name_is_text_and_another_fails(co
         script_of(command, variables_for(ODD, ""))
 
 
+@pytest.mark.parametrize("name", ["a[$(id)]", "a[`id`]", "a[\n${x@P}]", "a[$(id)]/1"])
+@pytest.mark.parametrize("command", ["echo $(( {} + 1 ))", "n={}; [[ n -gt 1 ]]", "let EACH_PATH"])
+def test_a_name_that_bash_would_run_as_a_number_fails(command: str, name: str) -> None:
+    with pytest.raises(BadValue, match="rename"):
+        script_of(command, variables_for(name, ""))
+
+
+def test_a_name_with_harmless_brackets_is_accepted() -> None:
+    assert "EACH_PATH" in script_of("cat {}", variables_for("Ke$ha [live, $5] (it`s new).mp3", ""))
+
+
 def test_what_a_command_names_is_found_through_quotes_patterns_and_functions(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
