@@ -56,7 +56,8 @@ def places_of(top: str) -> list[str]:
     except (ImportError, ValueError):
         return []
     if spec is not None and spec.origin and spec.has_location:
-        return [os.path.dirname(spec.origin) if spec.submodule_search_locations is not None else spec.origin]
+        # The file's name decides: `six` gives itself search locations, and lies among all other packages.
+        return [os.path.dirname(spec.origin) if "/__init__." in spec.origin else spec.origin]
     return list((spec and spec.submodule_search_locations) or ())
 
 
