@@ -46,6 +46,7 @@ from typing import Protocol
 
 from mapreduce.protocol.effects import DropJob
 from mapreduce.protocol.record import JobRecord
+from mapreduce.protocol.stages import StageGraph
 from mapreduce.specs.spec import MAX_TTL_S
 from mapreduce.system.failpoints import failpoint
 from mapreduce.worker.worker import Worker
@@ -73,7 +74,6 @@ SPEC_AGAIN_S = 30.0
 LISTENS_S = 3.0
 MAX_EXPIRING = 256
 REMOVAL_S = 3.0  # lets the end of a job that has only just ended be announced and traced
-KEPT_STAGES = 2  # of an ended job: the spec's and the result's
 
 
 class Remains(Protocol):
@@ -142,7 +142,8 @@ class JobLifetimes:
             self.record_arrived(job, now)
         # Outputs of other stages remain if this peer missed the announcement of the end, or crashed.
         stages = {stage for stage, _ in self._store.held(job)}
-        if not self._records.stored_number(job) or len(stages) > KEPT_STAGES:
+        plan = self._table.plan(job) if self._records.stored_number(job) else None
+        if plan is None or stages - {SPEC_STAGE, StageGraph(plan).result_stage}:
             self._worker.on_stored(job, now)  # the worker asks whether the job is over
 
     def record_arrived(self, job: str, now: float) -> None:
@@ -164,8 +165,7 @@ class JobLifetimes:
     def _keep_final(self, record: JobRecord, now: float) -> None:
         """Keep the record of an ended job for its time to live."""
         job = record.job
-        end = self.own_end(job) or self._end_of(job, record.ended_at_s)
-        if end is not None:
+        if (end := self.own_end(job) or self._end_of(job, record.ended_at_s)) is not None:
             self._without_spec.pop(job, None)
             self._expiry[job] = end
         else:

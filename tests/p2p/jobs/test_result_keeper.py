@@ -529,3 +529,16 @@ def test_who_holds_parts_is_told_without_a_new_ring_for_each(
         guessed = swarm.nodes["a"].engine.parts.results.holders(JOB, part, [NodeId("e")])
         assert swarm.holders(part) <= set(guessed)
     assert made == []
+
+
+@pytest.mark.parametrize("kept", [{SPEC_STAGE}, {SPEC_STAGE, STAGE}], ids=["no part", "parts"])
+def test_who_restarts_with_the_final_record_drops_other_outputs(swarm: Ended, kept: set[int]) -> None:
+    parts = swarm.nodes["a"].engine.parts
+    assert swarm.run(SETTLED_S, lambda: bool(parts.finals.records.stored_number(JOB)))
+    parts.store.drop_job(JOB, kept)
+    parts.store.put(JOB, STAGE + 1, 0, 99, b"left behind")
+    swarm.crash("a")
+    store = swarm.add("a", [swarm.nodes["b"].peer.swim.me.address]).engine.parts.store
+    assert store.holds(JOB, STAGE + 1, 99)
+    assert swarm.run(SETTLED_S, lambda: not store.holds(JOB, STAGE + 1, 99))
+    assert swarm.result_through(swarm.nodes["a"]) == PARTS
