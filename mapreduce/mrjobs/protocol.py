@@ -157,7 +157,8 @@ class BytesValueProtocol(_Value):
         return value
 
     def _dumps(self, value: Any) -> bytes:
-        return b"".join([value])  # `bytes` would turn a number into that many zeros
+        # `bytes` would turn a number into that many zeros; `join` refuses it.
+        return b"".join([value]) if hasattr(value, "__index__") else bytes(value)
 
 
 class TextProtocol(BytesProtocol):

@@ -169,3 +169,7 @@ class Configured(MRJob):
 def test_properties_of_the_job_beat_those_of_a_file_but_not_those_of_options(tmp_path: Path) -> None:
     (path := tmp_path / "conf").write_text('{"runners": {"inline": {"jobconf": {"a": "file", "b": "file"}}}}')
     assert run(Configured(["-c", str(path), "-D", "c=option"]), b"x")[0] == b'1\t["file", "job", "option"]\n'
+
+
+def test_a_list_of_byte_values_is_written_as_bytes() -> None:
+    assert BytesValueProtocol().write(None, [104, 105]) == b"hi"
