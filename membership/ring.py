@@ -23,9 +23,9 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections import Counter
-from collections.abc import Iterable, Iterator
-from itertools import chain
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator
+from itertools import chain, count
 
 from membership.errors import EmptyRing
 from membership.ring_types import (
@@ -81,6 +81,13 @@ class Ring:
         if not self._slot_of:
             raise EmptyRing(f"nobody owns {key!r}: the ring has no peers")
         return tuple([self.peers[slot].id for slot in self._owner_slots(key_position(key), n)])
+
+    def apart(self, nodes: Iterable[NodeId], beside: Collection[NodeId]) -> list[NodeId]:
+        """The ``nodes`` that are not in ``beside``: those of its least used zones first, else in order."""
+        turns: defaultdict[str, Iterator[int]] = defaultdict(count)
+        present = filter(self.__contains__, dict.fromkeys(chain(beside, nodes)))
+        turn = {node: next(turns[zone_of(self.peer(node))]) for node in present}
+        return sorted((node for node in turn if node not in beside), key=turn.__getitem__)
 
     def share(self, peer_id: NodeId) -> float:
         """The fraction of the key space that ``peer_id`` owns first; ``KeyError`` where it is not here."""

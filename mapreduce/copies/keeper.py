@@ -149,7 +149,7 @@ class Keeper:
 
     def output_places(self, row: Row, runner: NodeId) -> Row:
         """The places of a part that a node has computed; its worker finds the same."""
-        return output_places(row, runner, self._graph.plan.replicas, runner_holds=runner in row or not row)
+        return output_places(row, runner, self._graph.plan.replicas)
 
     def inventory(self, node: NodeId, groups: Sequence[HeldGroup]) -> None:
         """Record a node's inventory; only outputs of winners count."""

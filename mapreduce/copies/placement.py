@@ -9,14 +9,13 @@ partition is stored.
 
 A row consists of the ring owner of the key (job, step, row) and the next R-1 peers, with bounded loads and in
 distinct zones if possible. When a place dies or drains, the next peer in the row's preference list is
-appended, so a survivor that holds everything moves to the front. A live place is never displaced: a returning
-peer does not get its position back, and its data serves as an extra copy.
+appended, by the same rule for zones, so a survivor that holds everything moves to the front. A live place is
+never displaced: a returning peer does not get its position back, and its data serves as an extra copy.
 
 A *silent* place (`membership.view.View.silent`) gets a stand-in by the same rule, so commits and copies
 do not wait for its verdict. It gets its position back if it refutes, so a pause leaves the load even.
 
-The places of a part are the peer that computed it and the first peers of its row, R in total
-(`output_places`).
+The places of a part are those of its row (`output_places`).
 """
 
 from __future__ import annotations
@@ -153,19 +152,15 @@ def repair_rows(
         staying = tuple([node for node in row if node in ring])
         if len(staying) < min(replicas, len(ring)):
             preferred = ring.owners(_key(job, step, number), replicas + len(staying))
-            staying += tuple([node for node in preferred if node not in staying][: replicas - len(staying)])
+            staying += tuple(ring.apart(preferred, staying)[: replicas - len(staying)])
         # Without a replacement, a full or draining peer is better than none.
         repaired.append(staying or tuple([node for node in row if node in present]))
     return Rows(tuple(repaired))
 
 
-def output_places(row: Row, runner: NodeId, replicas: int, *, runner_holds: bool) -> Row:
-    """Return the places of a part: the peer that computed it, and the first others of its row.
-
-    Args:
-        runner_holds: False for a runner that is about to leave or has no room.
-    """
-    if not runner_holds:
+def output_places(row: Row, runner: NodeId, replicas: int) -> Row:
+    """Return the places of a part. The peer that computed it comes first if it is one, or if nobody is."""
+    if row and runner not in row:
         return row
     return (runner, *[node for node in row if node != runner][: replicas - 1])
 

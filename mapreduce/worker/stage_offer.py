@@ -118,6 +118,4 @@ class StageOffer:
             return {}
         if self.has_shuffle:
             return self._duties or None
-        row = self.rows.of(held.task)
-        places = output_places(row, self._me, self._plan.replicas, runner_holds=self._me in row or not row)
-        return dict.fromkeys(places, WHOLE)
+        return dict.fromkeys(output_places(self.rows.of(held.task), self._me, self._plan.replicas), WHOLE)

@@ -55,15 +55,16 @@ def acceptor_of(member: Member) -> AcceptorId | None:
     return AcceptorId(member.id, disk) if disk else None
 
 
-def acceptors(job: str, view: View) -> list[AcceptorId]:
-    """Return all acceptors of members that are here, in the order of the job's owners on the ring."""
+def acceptors(job: str, view: View, keepers: Collection[AcceptorId] = ()) -> list[AcceptorId]:
+    """Return the acceptors that are here: `keepers` first, then the job's owners, spread over the zones."""
     ring = holders_ring(view)
     if not len(ring):
         return []
     by_id = {member.id: member for member in view.ring_members}
     owners = ring.owners(f"job/{job}", len(ring))
-    found = (acceptor_of(by_id[node]) for node in owners if node in by_id)
-    return [acceptor for acceptor in found if acceptor is not None]
+    found = {node: one for node in owners if node in by_id and (one := acceptor_of(by_id[node]))}
+    staying = [node for node in found if found[node] in keepers]
+    return [found[node] for node in staying + ring.apart(found, staying)]
 
 
 def first_group(
@@ -84,11 +85,11 @@ def next_members(
     job: str, group: Group, replicas: int, view: View, voters: Collection[NodeId] = ()
 ) -> tuple[AcceptorId, ...] | None:
     """Return the next group for one of a job's registers; None to keep the current one."""
-    alive = acceptors(job, view)
+    alive = acceptors(job, view, group.members)
     chosen = next_group(group.members, alive, 2 * replicas - 1)
     is_pair = len(alive) == 2 and forms_pairs(view, replicas, voters)
     if chosen is None and is_pair and not _misses_one(group, view):
-        chosen = tuple(sorted(alive, key=lambda acceptor: acceptor not in group.members))
+        chosen = tuple(alive)
     is_whole_pair = len(group.members) == 2 and all(is_present(member, view) for member in group.members)
     if is_whole_pair and len(alive) == 1:
         chosen = tuple(alive)  # the other's disk is nearly full, and the pair would stop with its votes

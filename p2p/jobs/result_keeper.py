@@ -485,7 +485,8 @@ class ResultKeeper(JobPart):
             if not holders:
                 continue  # its holder may return, which starts another check
             owners = self._owners(part_key(job, part), len(holders) + len(silent) + wanted)
-            for node in [node for node in owners if node not in (*holders, *silent)][:lacking]:
+            heard = [node for node in owners if node not in silent]
+            for node in self._blocks.ring.apart(heard, holders)[:lacking]:
                 order = r.SendKept(number=check.number, job=job, stage=stage, attempt=attempt, to=node)
                 check.orders[attempt, node] = (holders[0], order)
             if len(check.orders) >= MAX_SENDING:

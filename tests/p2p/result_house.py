@@ -48,6 +48,7 @@ class HouseRing:
 
     def __init__(self, members: list[Member]) -> None:
         self._ring = Ring.of(members)
+        self.apart = self._ring.apart
         self._names = sorted(member.id for member in members)
 
     def __len__(self) -> int:

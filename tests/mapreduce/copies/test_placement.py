@@ -58,11 +58,11 @@ def test_a_full_peer_stays_the_place_where_there_is_no_other() -> None:
     assert mended.rows == ((NODES[1],),)
 
 
-def test_a_part_lies_where_it_was_computed_and_at_the_first_others_of_its_row() -> None:
+def test_a_part_lies_in_its_row_and_first_where_it_was_computed() -> None:
     a, b, c, d, _ = NODES
-    assert output_places((a, b, c), d, 3, runner_holds=True) == (d, a, b)
-    assert output_places((a, b, c), b, 3, runner_holds=True) == (b, a, c)
-    assert output_places((a, b, c), d, 3, runner_holds=False) == (a, b, c)
+    assert output_places((), d, 3) == (d,)
+    assert output_places((a, b, c), b, 3) == (b, a, c)
+    assert output_places((a, b, c), d, 3) == (a, b, c)
 
 
 def test_a_stage_with_more_items_than_rows_uses_them_in_turn() -> None:
@@ -106,3 +106,9 @@ def test_where_nobody_takes_copies_a_place_that_is_gone_is_none() -> None:
     rows = Rows(((NODES[0], NODES[1]),))
     mended = repair_rows("job", 0, rows, 2, ring_of(), frozenset(NODES[:1]))
     assert mended.rows == ((NODES[0],),)
+
+
+def test_a_replacement_avoids_the_zones_of_the_survivors() -> None:
+    ring = Ring.of([RingPeer(node, 1.0, zone) for node, zone in zip(NODES, "xxyyz", strict=True)])
+    mended = repair_rows("job", 0, Rows(((NODES[0],),) * 32), 3, ring, frozenset(NODES))
+    assert all({ring.peer(node).zone for node in row} == set("xyz") for row in mended.rows)

@@ -6,6 +6,7 @@ from itertools import product
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from mapreduce.copies.placement import FULL
 from mapreduce.protocol.generations import LEAST_LEAP, is_another_generation
@@ -151,3 +152,12 @@ def test_one_member_of_a_winning_pair_merges_and_it_is_one_that_the_loser_misses
 def test_a_partner_that_returns_with_another_disk_is_absent(disk: str) -> None:
     view = View.of([member("a"), member("b", **{DISK_META: disk})])
     assert is_present(B, view) == (disk == B.disk)
+
+
+def test_a_new_keeper_avoids_the_zones_of_the_survivors() -> None:
+    view = View.of([replace(member(name), zone=zone) for name, zone in zip("abdef", "xyxyz", strict=True)])
+    for job in "0123456789":
+        assert [
+            one.node
+            for one in next_members(job, Group(key=job, place=Place(0, 0), members=(A, B, C)), 2, view)
+        ] == ["a", "b", "f"]
