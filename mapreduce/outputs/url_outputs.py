@@ -154,8 +154,11 @@ class UrlStorage:
         """See `Storage.remove`."""
 
         def remove(name: str) -> None:
-            with suppress(FileNotFoundError):
+            try:
                 self._system.rm_file(self._path(name))
+            except Exception as error:  # FTP answers 550 for a missing right too
+                if not (isinstance(error, FileNotFoundError) or re.match("550 .*No such file", str(error))):
+                    raise
 
         self._each(remove, names)
 

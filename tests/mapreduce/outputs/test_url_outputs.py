@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ftplib
 import os
 import sys
 from collections.abc import Iterator
@@ -164,3 +165,20 @@ def test_a_job_that_fails_leaves_nothing_there(store: Any) -> None:
     with pytest.raises(Exception, match="cannot be"):
         job.run(lines=["a"], inline=True, output=URL)
     assert not store.store
+
+
+def test_overwrite_tells_a_missing_file_on_ftp_from_a_missing_right(
+    store: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def delete(self: Any, path: str) -> None:
+        if self.store.pop(path, None) is None:
+            raise ftplib.error_perm(reply)
+
+    monkeypatch.setattr(MemoryFileSystem, "rm_file", delete)
+    reply = "550 No such file or directory."
+    write(place := UrlDirectory(URL, overwrite=True))
+    place.finish()
+    assert store.exists(f"{URL}/_SUCCESS")
+    reply = "550 Not enough privileges."
+    with pytest.raises(OutputError, match=reply):
+        UrlDirectory(URL, overwrite=True).prepare()
