@@ -85,6 +85,8 @@ class Watch:
         The bar of a job that `flows` ends at its first part, since the program may print from then on.
         """
         given = self._options
+        reads = [path for step in job.steps.values() for path in getattr(step.inputs, "paths", ())]
+        check_reports(given.get("report"), given.get("bad_records"), reads)
         options: dict[str, Any] = {"on_message": self.tell, "name": self.next_name()}
         self._jobs += 1
         if self._has_page:

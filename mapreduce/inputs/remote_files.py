@@ -188,7 +188,7 @@ def _files_of_matches(
     if not hidden and not is_hidden(last):  # archives from macOS are full of metadata files
         matches = [info for info in matches if not is_bookkeeping(_base_name(info["name"]))]
     files = {info["name"]: info for info in matches if not _is_directory(info)}
-    if last == "**" and files:  # it has matched the files of every directory itself
+    if files and f"/{pattern}".endswith(("/**", "/**/*")):  # those match the files themselves
         return files
     outer = None
     for directory in sorted(map(_prefix_of, filter(_is_directory, matches))):

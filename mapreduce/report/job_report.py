@@ -89,6 +89,7 @@ def check_report(
 def check_reports(report: FilePath | None, bad_records: FilePath | None, reads: Sequence[str]) -> None:
     """`check_report` for a command's two options; `reads` are its job argument and its inputs."""
     reads = [*reads, *(job.rpartition(":")[0] for job in reads[:1])]  # FILE:NAME
+    reads += [read.rpartition("::")[2].removeprefix("file://") for read in reads]  # archives and local URLs
     if report is not None:
         check_report(os.fspath(report), reads=reads)
     if bad_records is not None:

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from mapreduce import Job
+from mapreduce import Job, OutputError, read, session
 
 LINES = Job(mapper=lambda line: [(line, 1)])
 MEMBERS = {f"d/{number * 7 % 40:02d}": b"%02d" % (number * 7 % 40) for number in range(40)}
@@ -68,3 +68,22 @@ def test_without_space_for_a_copy_the_archive_is_read_in_place(
 def test_the_metadata_files_of_macos_are_not_input(tmp_path: Path) -> None:
     members = {"d/a": b"text", "__MACOSX/d/._a": b"\0\5\x16\7\xff", "d/.DS_Store": b"\xff"}
     assert lines_of(archive_url(tmp_path / "a", "zip", members)) == [b"text"]
+
+
+@pytest.mark.parametrize("option", ["report", "bad_records"])
+@pytest.mark.parametrize("prefix", ["", "file://", "zip://**::"])
+def test_a_report_does_not_replace_an_input(tmp_path: Path, option: str, prefix: str) -> None:
+    archive_url(path := tmp_path / "a.zip", "zip", {"a": b"a"})
+    options: dict[str, Any] = {"inline": True, option: path}
+    with pytest.raises(OutputError, match="the job reads that file"):
+        LINES.run(f"{prefix}{path}", **options)
+    with session(**options), pytest.raises(OutputError, match="the job reads that file"):
+        read(f"{prefix}{path}").collect()
+    assert zipfile.is_zipfile(path)
+
+
+def test_members_that_are_read_are_not_reported_as_skipped(tmp_path: Path) -> None:
+    url = archive_url(tmp_path / "a.zip", "zip", {".d/a": b"a"}).replace("**", "**/*")
+    with LINES.run(url, inline=True) as result:
+        assert list(result) == [("a", 1)]
+        assert not result.report().get("inputs_left_out")
