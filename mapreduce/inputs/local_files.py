@@ -76,11 +76,11 @@ def local_files(path: str, prefix: str, hidden: bool, remarks: Remarks) -> list[
         raise InputError(f"{shown(prefix + path)}: a path cannot contain a zero byte") from None
     except OSError as error:
         if isinstance(error, FileNotFoundError) and has_magic(path) and not os.path.lexists(path):
-            return _globbed(path, prefix, hidden, remarks)
+            return _note_unfinished(_globbed(path, prefix, hidden, remarks), prefix, remarks)
         raise _not_there(path, prefix, error) from None
     if stat.S_ISDIR(found.st_mode):
         if files := _walked(path, prefix, hidden, remarks):
-            return [_readable(file, prefix, remarks) for file in files]
+            return _note_unfinished([_readable(file, prefix, remarks) for file in files], prefix, remarks)
         raise NoFiles(
             f'{shown(prefix + path)}: the directory has no files to read (names that begin with "." or '
             '"_" need --hidden or hidden=True)'
@@ -100,6 +100,14 @@ def absolute(path: str) -> str:
 def has_magic(path: str) -> bool:
     """Tell whether a path may be a glob."""
     return any(character in path for character in "*?[")
+
+
+def _note_unfinished(files: list[LocalFile], prefix: str, remarks: Remarks) -> list[LocalFile]:
+    """Remark on the directories that a job has not finished writing; return the files."""
+    for folder in {file.path[: file.path.rfind("/") + 1] or "./" for file in files}:
+        if os.path.exists(f"{folder}_temporary") and not os.path.exists(f"{folder}_SUCCESS"):
+            remarks.add(Remark.UNFINISHED, shown(prefix + folder))
+    return files
 
 
 def _readable(found: LocalFile, prefix: str, remarks: Remarks) -> LocalFile:

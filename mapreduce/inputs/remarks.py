@@ -8,6 +8,7 @@ from enum import Enum
 
 from mapreduce.errors import InputError
 from mapreduce.inputs.names import shown
+from mapreduce.system.warning_lines import warn
 
 __all__ = ["Remark", "Remarks", "is_bookkeeping", "is_hidden", "is_table_log"]
 
@@ -47,6 +48,10 @@ class Remark(Enum):
     PAGE = (
         "{} is read as a web page; append * to read the files that it lists",
         "{n:,} web pages are read, such as {}; append * to read the files that they list",
+    )
+    UNFINISHED = (
+        "{} may lack parts: it has _temporary but no _SUCCESS, so its job still runs or was killed",
+        "{n:,} directories, such as {}, may lack parts: they have _temporary but no _SUCCESS",
     )
 
 
@@ -92,7 +97,7 @@ class Remarks:
 
 
 def refuse_half_published(names: Collection[str]) -> None:
-    """Raise `InputError` if these files include an output of which only some parts are visible."""
+    """Raise `InputError` if these files include a half-replaced output, and warn of an unfinished one."""
     for name in names:
         directory, _, last = name.rpartition("/")
         if last == JOURNAL and f"{directory}/_SUCCESS" not in names:
@@ -100,6 +105,8 @@ def refuse_half_published(names: Collection[str]) -> None:
                 f"{shown(directory)}: is incomplete: a job is publishing it, or was killed meanwhile; wait, "
                 "or repeat that job with --overwrite or overwrite=True"
             )
+        if last == "_temporary" and f"{directory}/_SUCCESS" not in names:
+            warn(Remark.UNFINISHED.value[0].format(shown(directory)))
 
 
 def is_hidden(name: str) -> bool:
