@@ -54,7 +54,7 @@ class Lock:
     Attributes:
         requirements, constraints: the block's.
         built: where they were installed; None if this installation has them.
-        pins: NAME==VERSION of each; one that came from a URL or a path has a digest behind its version.
+        pins: NAME==VERSION of each; a digest follows if it was edited, or came from a URL or a path.
         digest: of the requirements and the packages' content; "" if there is nothing to send.
     """
 
@@ -176,7 +176,8 @@ def lock(block: str) -> Lock:
         needed = distributions.closure(requirements, [built.packages], leaves=ENGINE)
     sent = _sent(needed).values()
     contents = [one.recorded_digest if one.record else "" for one in sent]
-    pins = [f"{one.name}=={one.declared_version}{one.origin and f' {one.recorded_digest}'}" for one in sent]
+    own = [one for one in sent if one.origin or (one.record and one.digest != one.recorded_digest)]
+    pins = [f"{one.name}=={one.declared_version}" + (f" {one.digest}" if one in own else "") for one in sent]
     is_sent = pins or any(one.marker for one in requirements)
     digest = _digest([PYTHON, *map(str, requirements + constraints), *pins, *contents]) if is_sent else ""
     return Lock(requirements, built, tuple(pins), digest, constraints)

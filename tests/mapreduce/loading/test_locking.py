@@ -149,3 +149,17 @@ def test_our_versions_do_not_serve_a_processor_that_needs_more(monkeypatch: pyte
     monkeypatch.setattr("mapreduce.loading.versions.own_platform", lambda: "linux-s390x-glibc-2.28")
     assert environments.is_installed_here(plain)
     assert not environments.is_installed_here(marked)
+
+
+def test_an_edited_package_is_sent_anew_also_to_peers_with_its_version(
+    index: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_wheel(index, "patched", "1")
+    locks = []
+    for name, source in ("before", "SAYS = '1'\n"), ("after", "SAYS = 'edited'\n"):
+        shutil.unpack_archive(index / "patched-1-py3-none-any.whl", tmp_path / name, "zip")
+        (tmp_path / name / "patched/__init__.py").write_text(source)
+        monkeypatch.syspath_prepend(tmp_path / name)
+        locks.append(lock.__wrapped__('dependencies = ["patched"]'))
+    assert locks[0].digest != locks[1].digest
+    assert locks[0].pins == ("patched==1",) != locks[1].pins
