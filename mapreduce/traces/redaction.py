@@ -58,12 +58,15 @@ class Mask:
 
     def error(self, error: BaseException) -> None:
         """Hide the values in an error's text, notes and details."""
-        error.args = tuple([self.text(one) if isinstance(one, str) else one for one in error.args])
-        for name in (*vars(error), "code", "filename", "filename2", "msg", "strerror"):
-            if isinstance(value := getattr(error, name, None), str) and self.text(value) != value:
-                setattr(error, name, self.text(value))
-            elif name == "__notes__":
-                error.__notes__[:] = map(self.text, error.__notes__)
+        for name in (*vars(error), "args", "code", "filename", "filename2", "msg", "strerror"):
+            if (hidden := self._within(value := getattr(error, name, None))) is not value and hidden != value:
+                setattr(error, name, hidden)
+
+    def _within(self, value: Any, levels: int = 8) -> Any:
+        if type(value) in (dict, list, tuple) and levels and self._pieces:
+            items = value.items() if type(value) is dict else value
+            return type(value)(self._within(one, levels - 1) for one in items)
+        return self.text(value) if isinstance(value, str) else value
 
 
 def redacted(parts: Parts, values: Iterable[Any]) -> Parts:

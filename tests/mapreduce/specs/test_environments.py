@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
 
 import msgpack
@@ -71,3 +72,10 @@ def test_a_value_is_hidden_in_the_figures_of_a_running_task() -> None:
 def test_bad_records_stay_exact() -> None:
     done = masked(TaskDone(0, 1, left_out=['{"record": "fast"}']), Mask(["fast"]))
     assert done.left_out == ['{"record": "fast"}']
+
+
+def test_a_value_is_hidden_in_the_lists_and_dicts_of_an_error() -> None:
+    error = subprocess.CalledProcessError(1, ["login", "hunter22"], output={"key": ("hunter22", 1)})  # type: ignore[arg-type]
+    Mask(["hunter22"]).error(error)
+    assert (error.cmd, error.output) == (["login", "***"], {"key": ("***", 1)})
+    assert "hunter22" not in f"{error} {error!r}"
