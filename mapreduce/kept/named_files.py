@@ -28,9 +28,9 @@ _UNQUOTED = re.compile(r"(?i)(?:\b(?:describe|from|join|pivot|summarize|table|un
 _PATTERN = re.compile(r"/[^/]*[*?{%].*")
 
 # `*.csv`, and in SQL also `'d/*.csv'`, `'d/a*'` and the `'d/` with which an f-string begins. Outside SQL,
-# `d/*.csv` counts as its folder, and `**/*.csv` not at all: it mostly follows a folder that is named
-# elsewhere. The bound is for `fnmatch`, which takes quadratic time.
-_WILDCARDS = r"[\w./~=-]*[*?[][\w./*?[\]=-]{0,255}\.\??\w[\w*?]*|[\w./~=-]*[\w=-]\.?\*(?='|$)"
+# `d/*.csv` and `**/*.csv` are left to `mapreduce.kept.recording`, which knows the task's inputs.
+# The bound is for `fnmatch`, which takes quadratic time.
+_WILDCARDS = r"[\w./~=-]*[*?[][\w./*?[\]=-]{0,255}\.\??\w[\w*?]*|[\w./~=-]*[\w=-][./]?\*(?='|$)"
 _GLOB = rf"""(?:^(?!.*/)|^(?=\w[^/]*[*?]|\w.*\[)|['"])({_WILDCARDS})|['"]([\w./~-]*\w/[\w.-]*)$"""
 # A space or a comma may end a pattern, or be part of it.
 _GLOBS = re.compile(_GLOB), re.compile(_GLOB.replace(r"[\w.", r"[\w ,()+&@#."))

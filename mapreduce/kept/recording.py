@@ -85,6 +85,7 @@ MAX_ITEM_FILES = 50_000
 MAX_NAMING_BYTES = 16 << 10
 _NAMING = (".sql", ".json", ".yaml", ".yml", ".toml", ".ini", ".cfg")
 _FILE_NAME = re.compile(r"(?<![\w./~*-])(?=([\w./~*=-]{1,1024}\.[A-Za-z]\w*))")  # also after each "="
+_FOLDER_PATTERN = re.compile(r"([^*?]*/|(?=\*.*/))[^/*?]*[*?].*")
 _READING_SOURCE = frozenset({"inspect", "linecache", "tokenize"})
 _FOR_THE_USER = hooks.USER, hooks.LIBRARY, hooks.UNSURE
 _PASSING_ON = "", "os", "posixpath", "collections.abc"
@@ -513,7 +514,7 @@ class Recorder:
         self._strings.update(fingerprint(values, ()).paths if values else ())
         self._strings |= {*self._heard, *map(os.environ.__getitem__, self._strings.intersection(os.environ))}
         bases = ["", *sorted({os.path.dirname(path) for path in self._sources})]
-        matched = set(matched_files(self._strings, MAX_PROCESS_FILES + 1))
+        matched = {*matched_files(self._strings, MAX_PROCESS_FILES + 1), *self._matched_in_folders()}
         for folder in {os.path.dirname(one) for one in matched if "__pycache__" not in one}:
             self._note(u.LISTING, folder or ".")
         matched = {one for one in matched if not one.endswith("/")}
@@ -525,6 +526,16 @@ class Recorder:
                 self._note(u.FILE, name)
                 if not is_known and key in self._files and signature_of(name)[3] > self._began_ns:
                     self._files[key].stamp = "it may have been read before it changed"
+
+    def _matched_in_folders(self) -> Iterator[str]:
+        """Yield what strings like `d/*.csv` match, unless they describe the job's inputs or outputs."""
+        own = {*self._items, *self._written, *map(os.path.dirname, self._covered)}
+        for pattern in filter(None, map(_FOLDER_PATTERN.fullmatch, self._strings)):
+            # These follow another folder: the end of an f-string, and the argument of `Path.glob`.
+            if pattern[1] not in {"/", *_OF_A_MACHINE} and (pattern[1] or not self._listed):
+                found = list(matched_files([f"'{pattern[0]}'"], MAX_PROCESS_FILES + 1))
+                files = (_absolute(one) for one in found if not one.endswith("/"))
+                yield from found if all(map(own.isdisjoint, map(_upwards, files))) else ()
 
 
 class _NoBytecode(OSError):

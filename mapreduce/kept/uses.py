@@ -134,6 +134,7 @@ def state_of(kind: str, name: str, variables: Mapping[str, str] = os.environ) ->
             return short_digest([(it.st_size, it.st_mode, it.st_mtime_ns, it.st_ctime_ns) for it in statuses])
         if kind == LISTING:
             entries = (one for one in os.scandir(name) if one.name not in _NOT_CONTENT)
+            entries = (one for one in entries if ".ringreduce-" not in one.name)  # a staged output
             return short_digest(sorted(one.name + os.sep * one.is_dir() for one in entries))
         if not stat.S_ISDIR(mode):
             return content_of(name)[:16] if stat.S_ISREG(mode) else SPECIAL

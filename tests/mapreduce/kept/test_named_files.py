@@ -70,6 +70,32 @@ def test_sql_names_files(text: str | bytes, changed: str) -> None:
     check_runs_again(rr.items([1]).map(lambda _: text), changed)
 
 
+@pytest.mark.parametrize("changed", ["d/x/a.csv", "d/x/b.csv"])
+@pytest.mark.parametrize("pattern", ["d/x/*.csv", "d/x/*", "{}/d/*/*.csv", "**/*.csv", "./**/*.csv"])
+def test_a_pattern_counts_beside_a_file_that_python_opens(pattern: str, changed: str) -> None:
+    pattern = pattern.format(Path.cwd())
+    Path("d/x/notes").write_text("1")
+    check_runs_again(rr.items([1]).map(lambda _: (pattern, Path("d/x/notes").read_text())), changed)
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        rr.read("d/x/a.csv").map(lambda _: "d/*/*.csv"),
+        rr.items(["d/x"]).map(lambda _: "**/*.csv"),
+        rr.items([1]).map(lambda _: "/**/*.csv"),
+        rr.items([1]).map(lambda _: len(list(Path("d/x").glob("**/*.csv")))),
+    ],
+)
+def test_a_pattern_for_inputs_or_for_another_folder_adds_no_files(rows: rr.Dataset[Any]) -> None:
+    os.mkdir("d/y")
+    for run in range(2):
+        Path("d/y/a.csv").write_text(str(run))
+        with rr.session(inline=True) as session:
+            rows.keep("n").collect()
+            assert session.reports[-1]["reuse"]["reused_tasks"] == run
+
+
 @pytest.mark.parametrize("item", ["FROM 'a.csv'", Slotted("a.csv"), {"a.csv"}, b"a.csv"])
 def test_an_item_names_files(item: object) -> None:
     check_runs_again(rr.items([item]).map(bool), "a.csv")
@@ -133,3 +159,10 @@ def test_links_in_a_circle_do_not_make_a_folder_too_large_to_watch() -> None:
     for name in ("up", "back"):
         os.symlink("..", f"d/x/{name}")
     assert state_of(TREE, "d") != TOO_LARGE
+
+
+def test_replacing_an_output_is_no_change_of_the_folder_that_holds_it() -> None:
+    for _ in range(3):
+        with rr.session(inline=True) as session:
+            rr.items([1]).map(lambda _: "**/*.csv").keep("n").write("out", overwrite=True)
+    assert session.reports[-1]["reuse"]["reused_tasks"] == 1
