@@ -123,6 +123,7 @@ _HOLDERS = (CellType, MethodType, OrderedDict, defaultdict, dict, list, partial,
 MAX_REGISTRY_DEPTH = 6
 _WITHOUT_RESULT = re.compile(r"seed|threads|verbos|printoptions|progress|^register_dialect")
 
+_Code = tuple[CodeType, Mapping[str, Any]]  # with the names that it sees
 _sent: set[tuple[str, str]] = set()
 
 
@@ -136,6 +137,7 @@ def changed_settings(
     used = _ALWAYS.union(_tops(libraries)) - {"logging"}
     used |= set() if _ASKS_FOR_LEVEL.isdisjoint(names) else {"logging"}
     used |= set() if used.isdisjoint(("csv", "pandas")) else {"_csv"}
+    used |= set() if used.isdisjoint(("pandas", "scipy", "sklearn")) else {"numpy"}
     changed = {}
     for module, (present, default, _) in _SETTINGS.items():
         if module in used and module in sys.modules:
@@ -173,7 +175,8 @@ def assigned_in_libraries(found: Reach) -> dict[Place, Any]:
     in_job = {code for function in found.functions for code in nested(function.__code__)}
     _warn_of_registered(found, installed := used.difference(sys.stdlib_module_names))
     values, lacks_log = {}, _lacks_log_file(found)
-    for code, names in chain(_program(found, with_locals=bool(cached)), _packages(found, installed)):
+    program = _with_helpers(list(_program(found, with_locals=bool(cached))), in_job)
+    for code, names in chain(program, _packages(found, installed)):
         is_own = is_users_module(names["__name__"])
         who = "the program" if is_own else f"the program's import of {names['__name__']}"
         if is_own and lacks_log and _opens_log(code) and not _is_imported_by(found, names["__name__"]):
@@ -182,7 +185,8 @@ def assigned_in_libraries(found: Reach) -> dict[Place, Any]:
                 "logging in a module which the job imports"
             )
         for how, path in changes_of(code) if code not in in_job else ():
-            module, rest, value = held_at(path, names)
+            is_local_import = path[0] not in names and (path[0], 0, ()) in uses_of(code).imports
+            module, rest, value = held_at(path, sys.modules if is_local_import else names)
             top = module.partition(".")[0]
             if not is_own and top not in installed:
                 continue
@@ -319,7 +323,7 @@ def _sets(library: str, path: Path, value: Any) -> bool:
     return bool(is_setter) and library not in _SETTINGS and not _WITHOUT_RESULT.search(name)
 
 
-def _program(found: Reach, *, with_locals: bool) -> Iterator[tuple[CodeType, Mapping[str, Any]]]:
+def _program(found: Reach, *, with_locals: bool) -> Iterator[_Code]:
     """Yield the user's code that is running, a notebook's cells, and the top level of further modules."""
     frame: FrameType | None
     for frame in sys._current_frames().values():
@@ -335,7 +339,19 @@ def _program(found: Reach, *, with_locals: bool) -> Iterator[tuple[CodeType, Map
             yield code, names_of(name)
 
 
-def _packages(found: Reach, libraries: frozenset[str]) -> list[tuple[CodeType, Mapping[str, Any]]]:
+def _with_helpers(program: list[_Code], in_job: set[CodeType]) -> list[_Code]:
+    """Add the user's functions that the program names, directly or not, unless the job reaches them."""
+    seen = in_job | {code for code, _ in program}
+    for code, names in program:
+        for *_, value in (held_at(path, names) for path in uses_of(code).paths):
+            if type(value) is FunctionType and value.__code__ not in seen:
+                seen.add(value.__code__)
+                if is_users_module(str(value.__globals__.get("__name__"))):
+                    program.append((value.__code__, value.__globals__))
+    return program
+
+
+def _packages(found: Reach, libraries: frozenset[str]) -> list[_Code]:
     """Return the top level of installed modules that name these libraries, if only the program needs them."""
     naming = _naming(libraries, _imports_of_program(found), len(sys.modules)) if libraries else {}
     there = _libraries_there(found) if naming else set()

@@ -405,3 +405,28 @@ for RATE in (1, 2):
 RATE = 3
 assert (Row.__module__, Row().scaled()) == ("__main__", 3)
 """)
+
+
+@pytest.mark.slow
+def test_an_assignment_in_a_library_travels_from_a_helper_and_after_a_local_import(told):
+    source = """
+import helper
+def f(x):
+    import string
+    return string.digits, string.octdigits
+def main():
+    import string
+    string.digits = "local"
+    helper.set_up()
+    check(f)
+main()
+"""
+    helper = "import string\ndef set_up(): inner()\ndef inner(): string.octdigits = 'helper'"
+    assert not told(source, helper=helper)
+
+
+def test_numpys_options_travel_with_jobs_that_name_only_pandas():
+    from mapreduce.loading.state.library_state import changed_settings
+
+    with pytest.importorskip("numpy").printoptions(precision=2):
+        assert changed_settings(["pandas"])["numpy", "precision"] == 2
