@@ -17,6 +17,7 @@ from contextlib import contextmanager, suppress
 
 from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
+from mapreduce.inputs.streams import first_bytes
 
 __all__ = ["OUTPUT", "TEMPORARY", "task_directory", "unpack"]
 
@@ -80,7 +81,9 @@ def _fill(shared: str, files: Iterable[str], archives: Mapping[str, str]) -> Non
 
 
 def _copy_or_link(source: str, path: str) -> None:
-    if os.path.getsize(source) > MAX_COPIED_BYTES:
+    is_large = os.path.getsize(source) > MAX_COPIED_BYTES
+    # Peers store files without execute permission, so a link to a binary program would not start.
+    if is_large and (os.access(source, os.X_OK) or not first_bytes(source).startswith(b"\x7fELF")):
         os.symlink(os.path.realpath(source), path)
         return
     shutil.copyfile(source, path)

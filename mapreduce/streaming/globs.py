@@ -35,7 +35,7 @@ def inputs_of(path: str, *, hidden: bool = False) -> list[str]:
     Raises:
         InputError: only hidden names match, or a server cannot be listed.
     """
-    path = path.removeprefix("file://")
+    path = re.sub("^file:(//|(?=/))", "", path)
     if os.path.exists(path):
         return [path]
     patterns = [one if is_web(one) else _translated(one) for one in _alternatives(path)]

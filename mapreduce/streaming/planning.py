@@ -185,7 +185,7 @@ def plan_job(
     return StreamingPlan(
         job=Job(steps={"main": step}, name=label, side_files=job_files.side_files, max_attempts=attempts),
         inputs=inputs,
-        output=output.removeprefix("file://") if output is not None else None,
+        output=re.sub("^file:(//|(?=/))", "", output) if output is not None else None,
         compress=_compression(properties),
         split_bytes=split_bytes,
         without_effect=properties.unused(),
@@ -292,9 +292,8 @@ def _framed_step(form: str, programs: tuple[Program | None, ...], setup: TaskSet
     reduce_task: Any = FramedReduceTask(form, reducer, setup, is_last=True)
     if not reduces:
         return Step(mapper=FramedMapTask(form, mapper, setup, is_last=True))
-    return Step(
-        mapper=FramedMapTask(form, mapper, setup, combiner=combiner), reducer=reduce_task, partitions=reduces
-    )
+    map_task = FramedMapTask(form, mapper, setup, combiner=combiner)
+    return Step(mapper=map_task, reducer=reduce_task, partitions=reduces)
 
 
 def _paths(texts: list[str]) -> list[str]:
@@ -416,7 +415,7 @@ def _input_format(texts: Mapping[str, str], properties: _Properties) -> str:
 
 
 def _xml_reader(text: str, properties: _Properties) -> BetweenMarks:
-    name, *given = text.split(",")
+    name, *given = re.split(r",(?!\d*\})", text)  # not within a pattern's {1,2}
     settings = {key: properties.text(f"stream.recordreader.{key}") for key in ("begin", "end", "slowmatch")}
     settings |= dict(setting.partition("=")[::2] for setting in given)
     begin, end = settings["begin"].encode(), settings["end"].encode()

@@ -13,7 +13,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import Iterable
-from itertools import count
+from itertools import combinations, count
 from urllib.parse import unquote, urlsplit
 
 from mapreduce.errors import UsageError
@@ -58,12 +58,15 @@ class JobFiles:
         self._downloads = downloads
         self._downloaded: dict[str, str] = {}  # by URL
         self._names: dict[str, str] = {}  # by real path
-        for text in files:
-            self._add(*self._locate(text))
-        for text in archives:
-            path, name = self._locate(text)
+        plain, packed = list(map(self._locate, files)), list(map(self._locate, archives))
+        for path, name in plain:
+            self._add(path, name)
+        for path, name in packed:
             self._register(path, f"{name} (archive)")
             self.archives[f"{name} (archive)"] = name
+        for (path, name), (other, other_name) in combinations(plain + packed, 2):
+            if name == other_name and not os.path.samefile(path, other):
+                warn(f"{path} and {other} are merged as {name} for the tasks; rename one with PATH#NAME")
 
     def add(self, text: str) -> str:
         """Add a file, under another path if its name is taken; return its path in a task's directory."""

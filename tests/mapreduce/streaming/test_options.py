@@ -10,6 +10,7 @@ import fsspec
 import pytest
 
 from mapreduce.errors import InputError, UsageError
+from mapreduce.streaming.inputs import BetweenPatterns
 from mapreduce.streaming.options import CommandLine, parse
 from mapreduce.streaming.planning import StreamingPlan, plan_job
 from mapreduce.streaming.properties import as_environment
@@ -141,3 +142,15 @@ def test_files_behind_urls_are_downloaded_as_they_are_stored(tmp_path: Path) -> 
     assert {name: Path(files[name]).read_bytes() for name in files} == {"words.gz": packed, "other": packed}
     with pytest.raises(InputError, match=f"{url}: no such file"):
         plan_job(command_line, remote=False, downloads=str(tmp_path))
+
+
+@pytest.mark.parametrize("prefix", ["file:", "file://"])
+def test_a_file_url_may_have_one_slash_as_hadoop_prints_it(prefix: str) -> None:
+    plan = plan_job(parse(["-input", f"{prefix}/in", "-output", f"{prefix}/out"]), remote=False)
+    assert (plan.inputs, plan.output) == (["/in"], "/out")
+
+
+def test_the_comma_of_a_repetition_does_not_end_a_mark() -> None:
+    marks = "StreamXmlRecord,begin=<a{1,2}>,end=</a{1,}>,slowmatch=true"
+    plan = plan_job(parse(["-input", "in", "-inputreader", marks]), remote=False)
+    assert plan.job.steps["main"].reader == BetweenPatterns(b"<a{1,2}>", b"</a{1,}>")
