@@ -56,6 +56,7 @@ from mapreduce.outputs.staging import StagedPart, Staging
 from mapreduce.plan import Split
 from mapreduce.readers import bad_records
 from mapreduce.specs.bundling import bundle
+from mapreduce.specs.options import RunOptions
 from mapreduce.system.machine import current_directory
 from mapreduce.tasks.child_output import Printed
 from mapreduce.tasks.orders import (
@@ -111,12 +112,8 @@ class Slot:
 class ClusterExecutor:
     """Runs orders on Dask, Ray or Spark, within a `connected` block.
 
-    Args:
-        on: see `mapreduce.backends.backend.resolve`.
-        workers: tasks at a time; None follows the cluster's cores.
-        memory_bytes: limit of each task; None takes a fair share of the tightest host.
-        temp_dir: a directory or URL that all workers see.
-        inline: must be False.
+    By default, `workers` follows the cluster's cores, and `memory_bytes` is a fair share of the tightest
+    host. `temp_dir` is a directory or URL that all workers see.
 
     Attributes:
         name: "dask", "ray" or "spark".
@@ -126,23 +123,15 @@ class ClusterExecutor:
         UsageError: the job or the options need something that these engines lack.
     """
 
-    def __init__(
-        self,
-        on: object,
-        job: Job,
-        *,
-        workers: int | None,
-        memory_bytes: int | None,
-        temp_dir: str | os.PathLike[str] | None,
-        inline: bool,
-    ) -> None:
-        if inline:
+    def __init__(self, job: Job, options: RunOptions) -> None:
+        if options["inline"]:
             raise UsageError("--inline runs tasks in this process and cannot be combined with --on")
         refuse_locks(job)
-        self.name, self._target = resolve(on)
+        self.name, self._target = resolve(options["on"])
         self._job = job
-        self._workers = workers
-        self._memory_bytes = memory_bytes or 0
+        self._workers = options["workers"]
+        self._memory_bytes = options["memory_bytes"] or 0
+        temp_dir = options["temp_dir"]
         self._url = temp_dir if isinstance(temp_dir, str) and is_url(temp_dir) else None
         self.local_temp_dir = None if self._url else temp_dir
         self.children: list[Slot] = []

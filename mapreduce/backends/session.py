@@ -15,12 +15,11 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from operator import itemgetter
-from typing import Any
 
 from mapreduce.backends.messages import HEARTBEAT, Call, Manifest
 from mapreduce.backends.needs import own_devices
@@ -29,7 +28,7 @@ from mapreduce.backends.store import Store, UrlStore, open_store, unique_name
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.inputs.names import shown
 from mapreduce.loading.code import Code
-from mapreduce.loading.pickles import opened
+from mapreduce.loading.pickles import Deferred, opened
 from mapreduce.loading.side_directories import unpack_directory
 from mapreduce.needs import GPU, MEMORY, device_variables
 from mapreduce.readers import bad_records
@@ -195,7 +194,7 @@ class Session:
     def _load(self, digest: str, directory: str, task_timeout_s: float | None) -> Load:
         # A setup may hold objects of the user's classes, so only the child can open it and fill in the paths.
         relocate = partial(replace, work_dir=directory, side_files=self._side_files)
-        setup = pickle.dumps(_Deferred(relocate, _Deferred(opened, self.store.blob(digest))))
+        setup = pickle.dumps(Deferred(relocate, Deferred(opened, self.store.blob(digest))))
         timeout_s = task_timeout_s or self.manifest.task_timeout_s
         return Load(self._code, setup, directory, timeout_s, self.manifest.is_fresh)
 
@@ -209,17 +208,6 @@ class Session:
                 elif heartbeat is None:  # missing twice: some services remove a file to overwrite it
                     break
         self.end()
-
-
-@dataclass(frozen=True, slots=True)
-class _Deferred:
-    """Unpickles as `function(argument)`."""
-
-    function: Callable[[Any], Any]
-    argument: Any
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return self.function, (self.argument,)
 
 
 def _fetch_side_file(store: Store, stored: str, target: str) -> None:
@@ -238,7 +226,7 @@ def _packed(code: Code, directory: str) -> bytes:
     if not (os.path.isdir(directory) and os.access(directory, os.X_OK)):
         return packed_code(code)
     # The worker cannot change its own directory: other people's tasks share it.
-    return packed_code(code, _Deferred(itemgetter(1), (_Deferred(os.chdir, directory), code)))
+    return packed_code(code, Deferred(itemgetter(1), (Deferred(os.chdir, directory), code)))
 
 
 def _new_directory(parent: str) -> str:

@@ -45,7 +45,7 @@ from mapreduce.loading.state.bytecode import uses_of
 from mapreduce.loading.state.digests import digest_of
 from mapreduce.loading.state.generators import shared_reduction
 from mapreduce.loading.state.library_state import assigned_in_libraries, changed_settings
-from mapreduce.loading.state.reach import PLAIN, Walk, module_of
+from mapreduce.loading.state.reach import PLAIN, Walk, closed_values, module_of
 from mapreduce.loading.state.shared_memory import is_guarding, is_shared_array, read_only_reduction
 from mapreduce.readers.given import Records
 from mapreduce.system.warning_lines import warn
@@ -213,10 +213,7 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
                 self._index(id(kind), kind)
             return NotImplemented
         index = self._index((id(value.__code__), id(value.__globals__)), running.blank_copy(value))
-        cells = {}
-        for number, cell in enumerate(value.__closure__ or ()):
-            with suppress(ValueError):  # not yet assigned
-                cells[number] = cell.cell_contents
+        cells = {value.__code__.co_freevars.index(name): held for name, held in closed_values(value).items()}
         state = {name: getattr(value, name) for name in _ATTRIBUTES}, cells
         return running.new_function, (index,), state, None, None, running.fill_function
 

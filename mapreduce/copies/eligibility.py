@@ -49,7 +49,6 @@ __all__ = [
     "HAS_META",
     "JOB_RULES",
     "MAX_HAS_CHARS",
-    "STAGE_RULES",
     "Eligibility",
     "earlier_releases",
     "has_meta",

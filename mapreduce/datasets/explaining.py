@@ -14,11 +14,10 @@ from mapreduce.datasets.nodes import Deferred, Form, Node
 from mapreduce.datasets.reading import items_node
 from mapreduce.datasets.sessions import Session
 from mapreduce.inputs.names import without_secrets
-from mapreduce.inputs.planning import SPLIT_SLOP, expand
-from mapreduce.inputs.remarks import Remarks
+from mapreduce.inputs.planning import SPLIT_SLOP
 from mapreduce.job import Job, Step
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, default_partitions
-from mapreduce.specs.step_inputs import OwnInputs, all_sources, splits_of
+from mapreduce.specs.step_inputs import OwnInputs, sources_to_plan, splits_of
 from mapreduce.system.plain_text import size_text
 
 __all__ = ["explain"]
@@ -73,15 +72,7 @@ def _input_of(session: Session, job: Job, step: Step) -> str:
     if any(path == "-" or path.startswith(("ring:", "peers:")) for path in own.paths):
         return f"reads {shown}"  # only the job can list these
     alone = replace(job, steps={"first": step}, side_files={})
-    sources = all_sources(
-        alone,
-        [],
-        (),
-        expand=lambda paths: expand(paths, hidden=bool(session.options.get("hidden"))),
-        directory=str,
-        remarks=Remarks(),
-        warn=lambda _: None,
-    )
+    sources = sources_to_plan(alone, (), "", hidden=bool(session.options.get("hidden")))
     split_bytes = session.options.get("split_bytes") or DEFAULT_SPLIT_BYTES
     splits = splits_of(alone, step, sources, split_bytes)
     size_bytes = sum(split.size_bytes for split in splits)

@@ -7,7 +7,6 @@ from typing import Final
 
 __all__ = [
     "BUCKETS",
-    "CODECS",
     "PEERS",
     "PIECES",
     "codec_of",
@@ -18,6 +17,7 @@ __all__ = [
     "is_web",
     "links_of",
     "one_line",
+    "ring_name",
     "shown",
     "without_secrets",
 ]
@@ -49,6 +49,11 @@ def is_url(path: str) -> bool:
 def is_ring(path: object) -> bool:
     """Tell whether an output names files on the ring."""
     return isinstance(path, str) and path.startswith("ring:")
+
+
+def ring_name(given: str) -> str:
+    """Return a file's name on the ring, which may be written as jobs write it: ring:NAME."""
+    return given.removeprefix("ring:")
 
 
 def is_on_peers(given: str) -> bool:

@@ -23,11 +23,9 @@ if TYPE_CHECKING:
     from mapreduce.inputs.sniffing import Refused
 
 __all__ = [
-    "TextFile",
     "can_be_entered",
     "first_bytes",
     "is_plain_text",
-    "may_be_text",
     "open_source",
     "open_stored",
     "open_text",

@@ -80,7 +80,6 @@ __all__ = [
     "repack",
     "replace_job",
     "unpack",
-    "unpacked_value",
 ]
 
 JOB_MODULE = "__ringreduce_job__"
@@ -467,11 +466,6 @@ def packed_value(value: Any, met: list[Any] | None = None, named: Mapping[int, A
     from mapreduce.loading.by_value import pickled_by_value
 
     return pickled_by_value(value, _process.job_module, met, named)
-
-
-def unpacked_value(data: bytes) -> Any:
-    """Open what `packed_value` made, in a process that runs the job's code anyway."""
-    return opened(data)
 
 
 def unpack(code: Code) -> Job:

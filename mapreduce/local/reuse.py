@@ -14,8 +14,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import Any
 
-from mapreduce.inputs.planning import Source, expand
-from mapreduce.inputs.remarks import Remarks
+from mapreduce.inputs.planning import Source
 from mapreduce.job import Job, Step
 from mapreduce.kept import uses
 from mapreduce.kept.directory import linked
@@ -32,7 +31,7 @@ from mapreduce.protocol.tallies import BAD_RECORDS, TASKS, Tally, counters_of, s
 from mapreduce.report.job_report import reuse_text
 from mapreduce.specs.configuring import configured
 from mapreduce.specs.options import RunOptions, output_style
-from mapreduce.specs.step_inputs import all_sources
+from mapreduce.specs.step_inputs import sources_to_plan
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.work_directory import WorkDirectory
 from mapreduce.tasks.orders import Order, ReduceOrder, StepSetup, TaskDone
@@ -69,15 +68,7 @@ def plan_only(job: Job, inputs: Sequence[str], options: RunOptions) -> ReusePlan
     job, code = configured(job, options)
     kept = KeptJob(job, None if options["inline"] else code or pack(job), inputs, options)
     with WorkDirectory() as work:
-        sources = all_sources(
-            job,
-            expand(inputs, hidden=options["hidden"]),
-            inputs,
-            expand=lambda paths: expand(paths, hidden=options["hidden"]),
-            directory=lambda: work,
-            remarks=Remarks(),
-            warn=lambda _: None,
-        )
+        sources = sources_to_plan(job, inputs, work, hidden=options["hidden"])
         return kept.plan(sources, kept.session.directory, "")
 
 

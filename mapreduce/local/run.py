@@ -96,14 +96,7 @@ def _cluster(job: Job, options: RunOptions) -> ClusterExecutor | None:
         return None
     from mapreduce.backends.executor import ClusterExecutor
 
-    return ClusterExecutor(
-        options["on"],
-        job,
-        workers=options["workers"],
-        memory_bytes=options["memory_bytes"],
-        temp_dir=options["temp_dir"],
-        inline=options["inline"],
-    )
+    return ClusterExecutor(job, options)
 
 
 def _resources(workers: int | None, memory_bytes: int | None) -> tuple[int, int]:
@@ -141,7 +134,7 @@ def _work_directory(parent: str | os.PathLike[str] | None) -> Iterator[WorkDirec
     except BaseException as error:
         work.remove()
         if isinstance(error, _CallbackFailed):
-            raise error.error from None
+            raise error.args[0] from None
         if isinstance(error, OSError):
             raise EnvironmentFailed(describe_os_error(error)) from error
         raise
@@ -163,14 +156,7 @@ def _run_in(
     if options["lines"] is not None or options["records"] is not None:
         from mapreduce.readers.given import from_memory
 
-        job, sources = from_memory(
-            job,
-            work.path,
-            options["lines"],
-            options["records"],
-            options["split_bytes"],
-            here=options["inline"],
-        )
+        job, sources = from_memory(job, work.path, options, here=options["inline"])
     if not options["inline"] and (options["code"] is None or options["records"] is not None):
         options["code"] = pack(job, records=options["records"])
     options["code"] = options["code"] and options["code"].with_variables(options["env"])
@@ -249,11 +235,7 @@ def _with_critical_path(report: dict[str, Any]) -> dict[str, Any]:
 
 
 class _CallbackFailed(Exception):
-    """A function that the caller gave us has raised an OSError."""
-
-    def __init__(self, error: OSError) -> None:
-        super().__init__(error)
-        self.error = error
+    """A function that the caller gave us has raised an OSError, which is the only argument."""
 
 
 def _wrap_callback_errors(callback: Callable[[_T], object]) -> Callable[[_T], None]:

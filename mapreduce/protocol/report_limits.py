@@ -17,7 +17,6 @@ from mapreduce.protocol.outcome import Failure
 from mapreduce.specs.spec import MAX_TASKS
 
 __all__ = [
-    "MAX_DETAILS_CHARS",
     "MAX_DONE_IN_MESSAGE",
     "MAX_MESSAGE_CHARS",
     "exceeded_limit",

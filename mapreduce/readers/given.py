@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
 from itertools import chain, islice
-from typing import Any, BinaryIO, ClassVar
+from typing import TYPE_CHECKING, Any, BinaryIO, ClassVar
 
 from xxhash import xxh3_64_intdigest, xxh3_128
 
@@ -25,11 +25,15 @@ from mapreduce.inputs.planning import SMALL_FILE_TASKS, Source
 from mapreduce.inputs.streams import open_source
 from mapreduce.job import Job, batch_kind
 from mapreduce.job_checks import takes_pairs
-from mapreduce.loading.code import MAIN, packed_value, unpacked_value
+from mapreduce.loading.code import MAIN, packed_value
+from mapreduce.loading.pickles import opened
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
 from mapreduce.readers.batches import FromStart, ListBatch
 from mapreduce.stored_by_name import stored_by_name
 from mapreduce.values.sizes import next_chunk
+
+if TYPE_CHECKING:
+    from mapreduce.specs.options import JobOptions
 
 __all__ = ["Records", "from_memory", "stable_starts", "written_items"]
 
@@ -47,22 +51,14 @@ watchers: list[Callable[..., None]] = []
 
 
 def from_memory(
-    job: Job,
-    directory: str,
-    lines: Iterable[str] | None,
-    records: Iterable[Any] | None,
-    split_bytes: int,
-    *,
-    here: bool = False,
+    job: Job, directory: str, options: JobOptions, *, here: bool = False
 ) -> tuple[Job, list[Source]]:
     """Write input from memory to files.
 
     Args:
         job: that is to read it.
         directory: for the files.
-        lines: lines of text, with or without line ends, or one text.
-        records: what the job's mappers shall get.
-        split_bytes: about how much one file of records holds.
+        options: with `lines` or `records`; one file of records holds about `split_bytes`.
         here: the records are opened in this very process.
 
     Returns:
@@ -72,6 +68,7 @@ def from_memory(
         InputError: one of the records cannot be pickled.
         TypeError: lines are no text, or records nothing to iterate over.
     """
+    lines, records, split_bytes = options["lines"], options["records"], options["split_bytes"]
     if lines is not None:
         return job, [_written_lines(lines, os.path.join(directory, "lines"), _encoding_of(job))]
     if not isinstance(records, Iterable) or isinstance(records, str | bytes | Mapping):
@@ -211,7 +208,7 @@ class Records(FromStart):
                 def locate(index: int, first: int = first) -> str:
                     return f"record {first + index + 1:,}"
 
-                records = unpacked_value(file.read(length))
+                records = opened(file.read(length))
                 for watcher in watchers:
                     watcher(records)
                 yield ListBatch(split.name, length, records, locate)

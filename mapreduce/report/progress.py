@@ -20,8 +20,6 @@ from mapreduce.system.peer_names import name_of, named
 from mapreduce.system.plain_text import counted, plain, plain_lines, size_text
 
 if TYPE_CHECKING:
-    from rich.progress import TaskID
-
     from mapreduce.traces.live import Live
 
 BAR_AFTER_S = 0.3
@@ -235,8 +233,7 @@ class _Bar:
             redirect_stdout=False,
             redirect_stderr=False,
         )
-        self._stage = ""
-        self._task: TaskID | None = None
+        self._task = self._bar.add_task("", total=1.0, visible=False)
         self._bar.start()
 
     def update(self, progress: Progress, elapsed_s: float) -> None:
@@ -249,12 +246,7 @@ class _Bar:
         if len(tasks) > TASKS_SHOWN:
             self._below.append(f"and {counted(len(tasks) - TASKS_SHOWN, 'more task')}")
         stage = f"{progress.stage} {progress.step}"
-        # A bar of its own for each stage, so that none runs backwards.
-        if self._task is None or self._stage != stage:
-            if self._task is not None:
-                self._bar.remove_task(self._task)
-            self._stage = stage
-            self._task = self._bar.add_task(stage, total=1.0, facts="")
+        self._bar.update(self._task, description=stage, visible=True)
         self._bar.update(self._task, completed=progress.fraction, facts=", ".join(facts))
         self._bar.refresh()
 

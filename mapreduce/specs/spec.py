@@ -49,7 +49,6 @@ __all__ = [
     "MAX_ITEMS_BYTES",
     "MAX_PARAMS",
     "MAX_PARTITIONS",
-    "MAX_REPLICAS",
     "MAX_SIDE_BYTES",
     "MAX_SIDE_FILES",
     "MAX_STEPS",

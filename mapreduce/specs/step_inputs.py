@@ -21,12 +21,21 @@ from typing import Any, BinaryIO
 from mapreduce.columns.checks import reads_named_columns, runs_on_arrow
 from mapreduce.errors import UsageError
 from mapreduce.inputs.names import is_ring
-from mapreduce.inputs.planning import Source, paths_of, plan_splits
+from mapreduce.inputs.planning import Source, expand, paths_of, plan_splits
 from mapreduce.inputs.remarks import Remarks
 from mapreduce.job import Job, Step
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
 
-__all__ = ["Items", "OwnInputs", "Window", "all_sources", "is_from_memory", "sources_of", "splits_of"]
+__all__ = [
+    "Items",
+    "OwnInputs",
+    "Window",
+    "all_sources",
+    "is_from_memory",
+    "sources_of",
+    "sources_to_plan",
+    "splits_of",
+]
 
 # Where a step asks for it, an input is cut into at least about so many tasks.
 SPREAD_TASKS = 16
@@ -110,6 +119,14 @@ def _own(step: Step) -> OwnInputs:
 def is_from_memory(source: Source) -> bool:
     """Whether a source is a temporary file with items."""
     return isinstance(source, _OwnSource) and isinstance(source.owner, Items)
+
+
+def sources_to_plan(job: Job, inputs: Sequence[str], work: str, *, hidden: bool) -> list[Source]:
+    """Return `all_sources` without warnings, for a job that is only planned."""
+    find = partial(expand, hidden=hidden)
+    return all_sources(
+        job, find(inputs), inputs, expand=find, directory=lambda: work, remarks=Remarks(), warn=lambda _: None
+    )
 
 
 def all_sources(

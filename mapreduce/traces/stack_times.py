@@ -33,20 +33,19 @@ def hot_frame(frames: tuple[Frame, ...]) -> Frame | None:
 
 
 class StackTimes:
-    """Seconds by stack, for at most `max_stacks` stacks.
+    """Seconds by stack, for at most `MAX_STACKS` stacks.
 
     Attributes:
         times: for each stack [seconds of computing, seconds of waiting].
     """
 
-    def __init__(self, max_stacks: float = MAX_STACKS) -> None:
+    def __init__(self) -> None:
         self.times: _Times = {}
-        self._max_stacks = max_stacks
 
     def add(self, stack: Stack, busy_s: float, waiting_s: float) -> None:
         """Add time to a stack."""
         _add(self.times, stack, (busy_s, waiting_s))
-        if len(self.times) > self._max_stacks:
+        if len(self.times) > MAX_STACKS:
             self.times = _folded(self.times, len(self.times) // 4)
 
     def add_packed(self, data: bytes, rename: Callable[[str], str] = str) -> None:

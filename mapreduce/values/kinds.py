@@ -32,7 +32,6 @@ __all__ = [
     "Kind",
     "OtherRow",
     "built",
-    "in_one_order",
     "kind_of",
     "microseconds_of",
     "plain_dict",

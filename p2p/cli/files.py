@@ -16,6 +16,7 @@ import click
 
 from mapreduce.cli.console import Command, interruptible, told_if_full
 from mapreduce.errors import UsageError
+from mapreduce.inputs.names import ring_name
 from mapreduce.system.interrupts import INTERRUPTED
 from mapreduce.system.plain_text import counted
 from p2p.cli.options import (
@@ -156,14 +157,14 @@ def _spooled() -> Iterator[BinaryIO]:
 @click.option("--no-overwrite", is_flag=True, help="Refuse to replace files that exist.")
 @_quiet
 @asked_options
-def get(name: str, output: str | None, no_overwrite: bool, quiet: bool, **given: Any) -> int:
+def get(name: str, output: str | None, no_overwrite: bool, quiet: bool, **given: Any) -> None:
     """Fetch a file from the ring; with a name that ends in /, all files below it.
 
     Files of the same names are replaced, read-only ones too, unless --no-overwrite is given.  Every block is
     checked before any of it is written, and a file is replaced when all of it is here.
     """
     from p2p.cli.file_progress import FileProgress
-    from p2p.client.storing.local_files import fetch_below, place_in, refuse_existing, ring_name, whole_file
+    from p2p.client.storing.local_files import fetch_below, place_in, refuse_existing, whole_file
 
     name = ring_name(name)
     with interruptible(), _client(given) as client:
@@ -181,13 +182,12 @@ def get(name: str, output: str | None, no_overwrite: bool, quiet: bool, **given:
                 else:
                     with whole_file(target) as file:
                         client.get(entry, file.write, progress.add)
-            return 0
+            return
         rows = client.files_below(name)
         if output is None:
             raise UsageError(f"{name}: {len(rows)} files: name a directory for them with -o DIR")
         with FileProgress("get", sum(row.size_bytes for row in rows), quiet=quiet) as progress:
             fetch_below(client, name, rows, output, progress.add, overwrites=not no_overwrite)
-    return 0
 
 
 def _file(client: FileClient, name: str) -> Entry:
@@ -219,12 +219,11 @@ def _to_stdout(data: bytes, *, flushes: bool = False) -> None:
 @click.argument("prefix", metavar="[PREFIX]", default="")
 @format_option
 @asked_options
-def ls(prefix: str, format: str, **given: Any) -> int:
+def ls(prefix: str, format: str, **given: Any) -> None:
     """List the files on the ring, or those whose names begin with PREFIX.
 
     `copies` shows actual and wanted copies of the least replicated block.
     """
-    from p2p.client.storing.local_files import ring_name
     from p2p.files.history import CONFLICTS
 
     prefix = ring_name(prefix)
@@ -267,19 +266,16 @@ def ls(prefix: str, format: str, **given: Any) -> int:
             for row in rows
         ]
         print_table(table, ["size", "blocks", "copies", "name"])
-    return 0
 
 
 @click.command(cls=Command)
 @click.argument("names", metavar="NAME…", nargs=-1, required=True)
 @asked_options
-def rm(names: tuple[str, ...], **given: Any) -> int:
+def rm(names: tuple[str, ...], **given: Any) -> None:
     """Remove files from the ring; with a name that ends in /, all files below it.
 
     All names are looked up first: if one is unknown, nothing is removed.
     """
-    from p2p.client.storing.local_files import ring_name
-
     with _client(given) as client:
         given_names = list(dict.fromkeys(map(ring_name, names)))  # each is removed once
         directories = tuple([name for name in given_names if name.endswith("/")])
@@ -290,7 +286,6 @@ def rm(names: tuple[str, ...], **given: Any) -> int:
                 client.remove(name)
         for name in stored:
             client.remove_stored(name)
-    return 0
 
 
 # ---- forget-absent --------------------------------------------------------------------------------------
@@ -298,7 +293,7 @@ def rm(names: tuple[str, ...], **given: Any) -> int:
 
 @click.command("forget-absent", cls=Command)
 @asked_options
-def forget_absent(**given: Any) -> int:
+def forget_absent(**given: Any) -> None:
     """Let the peers that are in the ring serve and name files without those that are absent.
 
     Use it when 'put', 'get' or 'ls' says that too few peers are here, and the others are lost for good.  What
@@ -310,4 +305,3 @@ def forget_absent(**given: Any) -> int:
     with _client(given) as client:
         nodes = client.forget_absent()
     click.echo(f"going on without {', '.join(nodes)}" if nodes else "no peer is missed", err=True)
-    return 0

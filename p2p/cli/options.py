@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
 __all__ = [
     "DEFAULT_ADDRESS",
-    "PEER_DEFAULT_HELP",
     "Seconds",
     "Where",
     "asked_options",
@@ -42,7 +41,6 @@ __all__ = [
     "print_table",
     "ring_of_up",
     "same_swarm",
-    "some_peer",
     "split_addresses",
     "token_option",
     "via_parameter",

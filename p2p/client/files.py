@@ -23,6 +23,7 @@ import os
 import secrets
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property
 from typing import Any, BinaryIO, TypeVar
 
 import xxhash
@@ -41,7 +42,6 @@ from p2p.blocks import (
     block_count,
 )
 from p2p.bounds import MAX_NAME_CHARS
-from p2p.client.connection import DEFAULT_TIMEOUT_S
 from p2p.client.jobs import JobClient
 from p2p.client.paced import bytes_of
 from p2p.client.results import FETCH_ROUNDS, ResultGone
@@ -53,7 +53,6 @@ from p2p.messages.entries import Entry, Parting
 from p2p.messages.jobs import PartChunk, PartRow, ReadPart
 from p2p.reasons import FileReason
 from p2p.storage.segments import FILE_STAGE, WHOLE, whole_output
-from p2p.transport.keys import KeySet
 
 __all__ = ["FileClient", "FileExists", "FileLost", "FileRefused", "FileUnknown", "RingFull"]
 
@@ -103,11 +102,10 @@ class FileClient(JobClient, BlockSender):
     topics = frozenset({"jobs", "files"})
     behind_limit_s = BEHIND_LIMIT_S
 
-    def __init__(
-        self, keys: KeySet, addresses: Sequence[str], *, timeout_s: float = DEFAULT_TIMEOUT_S
-    ) -> None:
-        super().__init__(keys, addresses, timeout_s=timeout_s)
-        self._directories: set[str] = set()  # names that were looked up and are not files
+    @cached_property
+    def _directories(self) -> set[str]:
+        """Names that were looked up and are not files."""
+        return set()
 
     @classmethod
     def beside(cls, client: JobClient) -> FileClient:

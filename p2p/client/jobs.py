@@ -259,11 +259,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         differences.tell(view.notices, view.born_at_s)
         if view.state is not JobStatus.COMMITTED:
             raise _failure_of(view)
-        if view.out_format:
-            return SwarmResult(self, view)
-        from p2p.client.receiving.pair_results import PairResult
-
-        return PairResult(self, view)
+        return SwarmResult(self, view)
 
     def cancel(self) -> q.JobView | None:
         """Cancel the job and return its state; None if no leader was reached."""

@@ -272,8 +272,7 @@ def _with_news(under_way: Sequence[_Beginning]) -> list[_Beginning]:
         for one in under_way:
             for stream in one.streams:
                 selector.register(stream, selectors.EVENT_READ, one)
-        found = {id(key.data): key.data for key, _ in selector.select(POLL_S)}
-    return list(found.values())
+        return list(dict.fromkeys(key.data for key, _ in selector.select(POLL_S)))
 
 
 def how_it_ended(code: int) -> str:

@@ -76,7 +76,7 @@ class SwarmResult(Result):
         Raises:
             ResultGone: the parts are files in a format that does not keep the types of keys and values.
         """
-        if self._style.by_key:  # such parts are runs
+        if self._has_runs:
             return super().__iter__()
         if self._style.format not in ("jsonl", "msgpack"):
             raise self._only_bytes()
@@ -159,12 +159,21 @@ class SwarmResult(Result):
             print_with_one_header(self._files(), style.compress, stream)
             return
         for file in self._files():
-            self._print_part(file, stream)
+            if self._has_runs:
+                self._convert_part(file, stream, style)
+            else:
+                while block := file.read(COPIED_BYTES):
+                    stream.write(block)
         stream.flush()
 
     @property
     def _style(self) -> Style:
         return style_of(self._view.out_format or "text")
+
+    @property
+    def _has_runs(self) -> bool:
+        """Whether the parts are runs of pairs, which the client decodes."""
+        return not self._view.out_format or self._style.by_key
 
     def _only_bytes(self) -> ResultGone:
         return ResultGone(
@@ -175,7 +184,7 @@ class SwarmResult(Result):
     def _blocks(self) -> Iterator[tuple[int, bytes]]:
         from mapreduce.shuffle.run_format import read_payloads
 
-        if self._view.out_format and not self._style.by_key:
+        if not self._has_runs:
             raise self._only_bytes()
         for file in self._files():
             yield from read_payloads(file, 0, file.seek(0, os.SEEK_END))
@@ -204,14 +213,13 @@ class SwarmResult(Result):
             os.replace(f"{path}.converted", path)
 
     def _convert_part(self, file: BinaryIO, target: BinaryIO, style: Style) -> None:
-        """Compress a formatted part. A job without an `out_format` has a `PairResult`, which decodes runs."""
-        from mapreduce.outputs.part_writing import write_encoded
+        """Format a run, or compress a formatted part."""
+        from mapreduce.outputs.part_writing import write_encoded, write_part
 
-        write_encoded(iter(lambda: file.read(COPIED_BYTES), b""), style.compress, target)
-
-    def _print_part(self, file: BinaryIO, stream: BinaryIO) -> None:
-        while block := file.read(COPIED_BYTES):
-            stream.write(block)
+        if self._has_runs:
+            write_part(str(style), target, _pairs_in(file))
+        else:
+            write_encoded(iter(lambda: file.read(COPIED_BYTES), b""), style.compress, target)
 
     def _files(self) -> Iterator[BinaryIO]:
         """Yield each part that is not empty as a temporary file."""
@@ -238,6 +246,15 @@ class SwarmResult(Result):
 
     def _fetch(self, row: q.PartRow, file: BinaryIO) -> None:
         self._handle.client.write_part(self._view.job, row, file)
+
+
+def _pairs_in(file: BinaryIO) -> Iterator[Pair]:
+    """Yield the pairs of a file that holds one run, or nothing."""
+    from mapreduce.shuffle.run_format import read_blocks
+
+    if size_bytes := file.seek(0, os.SEEK_END):
+        for keys, _, values in read_blocks(file, 0, size_bytes):
+            yield from zip(keys, values, strict=True)
 
 
 def _temporary_file(size_bytes: int) -> BinaryIO:

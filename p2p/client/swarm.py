@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from mapreduce.errors import UsageError
+from mapreduce.inputs.names import ring_name
 from mapreduce.job import Job
 from mapreduce.plan import DEFAULT_REPLICAS, LAUNCH_VARIABLE
 from mapreduce.report.job_report import reuse_text
@@ -265,7 +266,7 @@ class Swarm:
             FileUnknown, FileLost: it is not there, or none of its holders is.
             UsageError: it cannot be written, or several cannot be returned.
         """
-        from p2p.client.storing.local_files import fetch_below, ring_name, whole_file
+        from p2p.client.storing.local_files import fetch_below, whole_file
 
         name = ring_name(name)
         with self._files() as client:
@@ -283,8 +284,6 @@ class Swarm:
 
     def ls(self, prefix: str = "") -> list[FileRow]:
         """Return the files of the ring whose names begin with `prefix`, sorted by name."""
-        from p2p.client.storing.local_files import ring_name
-
         with self._files() as client:
             return client.files(ring_name(prefix))
 
@@ -294,8 +293,6 @@ class Swarm:
         Raises:
             FileUnknown: there is none of that name.
         """
-        from p2p.client.storing.local_files import ring_name
-
         name = ring_name(name)
         with self._files() as client:
             if not name.endswith("/"):
@@ -330,8 +327,7 @@ class Swarm:
     def _slots(self) -> int:
         """Return how many tasks its peers run at a time."""
         with self.client() as client:
-            members = client.ask_members().members
-        return sum(one.slots for one in members if one.status.in_ring)
+            return sum(one.slots for one in client.members() if one.status.in_ring)
 
     def history(self) -> list[JobSummary]:
         """Return the finished jobs, newest first, also those whose results have expired."""

@@ -38,7 +38,6 @@ from p2p.messages.entries import Entry
 from p2p.messages.files import FileInUse
 
 __all__ = [
-    "BLOCKS_PER_SLICE",
     "SURPLUS_S",
     "UNNAMED_S",
     "Copy",

@@ -304,7 +304,6 @@ class Ring(contextlib.AbstractContextManager["Ring"]):
         if not host.is_running:
             host.call("listen", ip=host.ip, ports=host.ports)
         self._list(host.saved)
-        problem = ""
         # A package that was compiled here may need libraries that the host lacks.
         for copies_compiled in (True, False):
             bundle = packages.bundle(host.facts["platform"], copies_compiled=copies_compiled)

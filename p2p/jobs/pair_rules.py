@@ -96,7 +96,6 @@ __all__ = [
     "given_up",
     "hides_result",
     "is_present",
-    "is_ring_of_two",
     "may_replace",
     "obstacle",
     "on_meeting",

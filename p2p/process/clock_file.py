@@ -66,10 +66,9 @@ def clock_of(directory: Path, *, others_known: int) -> RingClock:
         others_known: how many other peers were known before the restart.
     """
     now, wall_s, note = time.monotonic(), time.time(), _read(directory / FILE)
-    if note is not None and note.boot and note.boot == boot_id():
+    if note.boot and note.boot == boot_id():
         return RingClock(now + note.monotonic_offset_s, now, others_known=others_known, is_sure=True)
-    ahead_s = note.wall_offset_s if note is not None else 0.0
-    return RingClock(wall_s + ahead_s, now, others_known=others_known)
+    return RingClock(wall_s + note.wall_offset_s, now, others_known=others_known)
 
 
 class ClockFile(Timer):
@@ -94,14 +93,13 @@ class ClockFile(Timer):
             return ()
         self.due_at = now + CHECK_EVERY_S
         ahead_s = self._clock.own_at(time.monotonic()) - time.time()
-        noted = self._noted or _NOTHING
         if self._clock.is_sure:
             note = _Note(FORMAT, self._boot, self._clock.offset_s, ahead_s)
-        elif not noted.monotonic_offset_s:  # an estimate must not replace what a sure clock has noted
+        elif not self._noted.monotonic_offset_s:  # an estimate must not replace what a sure clock has noted
             note = _Note(FORMAT, "", 0.0, ahead_s)
         else:
             return ()
-        if _differ(note, noted):
+        if _differ(note, self._noted):
             self._write(note)
         return ()
 
@@ -118,9 +116,9 @@ def _differ(one: _Note, other: _Note) -> bool:
     return one.boot != other.boot or max(map(abs, offsets_s)) > TOLERANCE_S
 
 
-def _read(path: Path) -> _Note | None:
+def _read(path: Path) -> _Note:
     try:
         note = decode(path.read_bytes(), type=_Note)
     except (OSError, MsgspecError, RecursionError):
-        return None
-    return note if note.format == FORMAT else None
+        return _NOTHING
+    return note if note.format == FORMAT else _NOTHING

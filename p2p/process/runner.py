@@ -106,8 +106,7 @@ def run_peer(
     keep_freed_memory()
     received: list[int] = []
     with contextlib.ExitStack() as stack:
-        wakeup = Wakeup()
-        stack.callback(wakeup.close)
+        wakeup = stack.enter_context(contextlib.closing(Wakeup()))
         stack.enter_context(stop_signals(received))
         stack.enter_context(wakeup.on_signals())
         directory = stack.enter_context(DataDirectory(config.data))

@@ -183,8 +183,7 @@ class TraceKeeper(JobPart):
         return copy
 
     def _keep(self, copy: TraceCopy) -> None:
-        self._open.pop(copy.job, None)
-        self._recent.pop(copy.job, None)
+        self.forget_job(copy.job)
         (self._recent if copy.has_ended else self._open)[copy.job] = copy
 
     def _finish(self, job: str, record: JobRecord) -> None:

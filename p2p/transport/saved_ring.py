@@ -16,7 +16,6 @@ from p2p.errors import BadConfig, NewerFormat
 from p2p.transport.key_source import KeySource
 
 __all__ = [
-    "DEFAULT_PEER",
     "SLURM_RING",
     "SavedHost",
     "SavedRing",

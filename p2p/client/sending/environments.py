@@ -19,6 +19,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -128,6 +129,7 @@ def submitted_with_packages(
         return answer
 
 
+@dataclass(eq=False, repr=False)
 class _Supply:
     """Puts archives on the ring as peers ask for them.
 
@@ -135,14 +137,12 @@ class _Supply:
         unserved: the requests that cannot be met.
     """
 
-    def __init__(
-        self,
-        client: JobClient,
-        shipment: Shipment | None,
-        tell: Callable[[str], Any],
-        on_progress: Callable[[int, int], Any] | None,
-    ) -> None:
-        self._client, self._shipment, self._tell, self._on_progress = client, shipment, tell, on_progress
+    _client: JobClient
+    _shipment: Shipment | None
+    _tell: Callable[[str], Any]
+    _on_progress: Callable[[int, int], Any] | None
+
+    def __post_init__(self) -> None:
         self._requests: Counter[str] = Counter()
         self._total_bytes = self._done_bytes = 0
         self._told_at = 0.0

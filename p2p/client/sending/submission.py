@@ -121,8 +121,7 @@ def submit_job(
         if options["lines"] is not None or records is not None:
             from mapreduce.readers.given import from_memory
 
-            directory = _new_directory(stack, options)
-            job, files = from_memory(job, directory, options["lines"], records, options["split_bytes"])
+            job, files = from_memory(job, _new_directory(stack, options), options)
         elif "-" in inputs and stdin_path is None:
             stdin_path = spool_stdin(_new_directory(stack, options))
         client.connect()
@@ -145,13 +144,7 @@ def submit_job(
                 given.plan_reuse(job, code, inputs)
             elif job.side_files:
                 given.bring_side_files(job)
-            submit = partial(
-                client.submit,
-                nonce=os.urandom(16).hex(),
-                on_move=lambda to: tell(str(to)),
-                job=job_id,
-                tell=tell,
-            )
+            submit = partial(client.submit, nonce=os.urandom(16).hex(), job=job_id, tell=tell)
             offer = partial(given.submitted, job, submit=submit)
             answer = submitted_with_packages(client, code, shipment, offer, tell, on_progress)
         except BaseException:

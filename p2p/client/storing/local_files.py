@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 from mapreduce.errors import InputError, UsageError
+from mapreduce.inputs.names import is_ring, ring_name
 from mapreduce.inputs.planning import Source, expand
 from mapreduce.inputs.remarks import Remark, Remarks, is_table_log, refuse_half_published
 from mapreduce.system.whole_files import renamed
@@ -21,23 +22,7 @@ if TYPE_CHECKING:
     from p2p.client.files import FileClient
     from p2p.messages.files import FileRow
 
-__all__ = [
-    "directory_for",
-    "fetch_below",
-    "named_sources",
-    "place_in",
-    "refuse_existing",
-    "ring_name",
-    "whole_file",
-]
-
-
-RING = "ring:"
-
-
-def ring_name(given: str) -> str:
-    """Return a file's name on the ring, which may be written as jobs write it: ring:NAME."""
-    return given.removeprefix(RING)
+__all__ = ["directory_for", "fetch_below", "named_sources", "place_in", "refuse_existing", "whole_file"]
 
 
 def named_sources(
@@ -63,7 +48,7 @@ def named_sources(
                 raise UsageError("-: standard input has no name of its own: put it alone, as one NAME")
             found.append(("-", base, 0))
             continue
-        if path.startswith(RING):
+        if is_ring(path):
             raise InputError(f"{path}: it is on the ring already")
         sources = _with_table_logs(path, hidden, remarks or Remarks())
         root = path if os.path.isdir(path) else None
@@ -77,7 +62,7 @@ def named_sources(
             found.append((source.path, target, source.size_bytes))
     seen: dict[str, str] = {}
     for path, target, _ in found:
-        reason = why_no_name(target) or ("ring: stands before a name" if target.startswith(RING) else "")
+        reason = why_no_name(target) or ("ring: stands before a name" if is_ring(target) else "")
         if reason:
             raise UsageError(f"{target!r} is not a valid file name: {reason}")
         if target in seen:
@@ -187,7 +172,9 @@ def whole_file(path: str) -> Iterator[BinaryIO]:
         UsageError: it cannot be made or written.
     """
     try:
-        mode = _mode(path)
+        mode = None
+        with contextlib.suppress(FileNotFoundError):
+            mode = os.stat(path).st_mode
         if mode is not None and not stat.S_ISREG(mode) and not stat.S_ISDIR(mode):
             with open(path, "wb") as file:
                 yield file
@@ -198,11 +185,3 @@ def whole_file(path: str) -> Iterator[BinaryIO]:
             yield file
     except OSError as error:
         raise UsageError(f"{path}: it cannot be written: {error.strerror or error}") from None
-
-
-def _mode(path: str) -> int | None:
-    """Return the mode of what a path stands for, links followed; None where nothing is."""
-    try:
-        return os.stat(path).st_mode
-    except FileNotFoundError:
-        return None

@@ -18,7 +18,6 @@ import os
 from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from functools import partial
 from queue import SimpleQueue
 from typing import Any, BinaryIO, TypeVar
 
@@ -133,12 +132,11 @@ def side_by_side(
     client: FileClient, act: Callable[[FileClient, ItemT], ResultT], items: Sequence[ItemT]
 ) -> Generator[ResultT, None, None]:
     """Yield the result of each call, in order; the first failure ends those that have not begun."""
-    if min(len(items), AT_A_TIME) < 2:
+    if (count := min(len(items), AT_A_TIME)) < 2:
         yield from (act(client, item) for item in items)
         return
     with contextlib.ExitStack() as stack:
         idle: SimpleQueue[FileClient] = SimpleQueue()
-        count = min(len(items), AT_A_TIME)
         for _ in range(count):
             idle.put(stack.enter_context(FileClient.beside(client)))
 
@@ -150,5 +148,5 @@ def side_by_side(
                 idle.put(mine)
 
         pool = ThreadPoolExecutor(count, thread_name_prefix="file")
-        stack.callback(partial(pool.shutdown, cancel_futures=True))
+        stack.callback(pool.shutdown, cancel_futures=True)
         yield from pool.map(work, items)

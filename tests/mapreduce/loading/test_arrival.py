@@ -17,7 +17,8 @@ import pytest
 
 from mapreduce import Job
 from mapreduce.loading.changed_globals import changed_globals
-from mapreduce.loading.code import pack, packed_value, unpacked_value
+from mapreduce.loading.code import pack, packed_value
+from mapreduce.loading.pickles import opened
 from mapreduce.loading.state.reach import reach
 from mapreduce.system import warning_lines
 
@@ -129,7 +130,7 @@ def test_the_generators_of_libraries_travel_by_name() -> None:
     numpy = pytest.importorskip("numpy")
     for method in (random.random, random.shuffle, numpy.random.rand):
         for carried in (method, partial(lambda: 0, method)):  # by name, and by value
-            arrived = unpacked_value(packed_value(carried))
+            arrived = opened(packed_value(carried))
             assert getattr(arrived, "args", [arrived])[0].__self__ is method.__self__
 
 
@@ -220,7 +221,7 @@ if __name__ == "__main__":
 def test_a_sentinel_of_a_module_keeps_its_identity(helper: Any) -> None:
     module = helper("class No: pass\nA = object()\nB = No()\ndef f(x, a, b): return [(a is A, b is B)]")
     for function in (module.f, lambda x, a, b: module.f(x, a, b)):  # noqa: PLW0108  # it goes by value
-        job = unpacked_value(pack(Job(partial(function, a=module.A, b=module.B))).job)
+        job = opened(pack(Job(partial(function, a=module.A, b=module.B))).job)
         assert job.steps["main"].mapper(0) == [(True, True)]
 
 
