@@ -1,4 +1,7 @@
-"""What a listing of inputs leaves out, or reads twice: counted by kind, with an example, for people."""
+"""What a listing of inputs leaves out, or reads twice: counted by kind, with an example, for people.
+
+Shell: warns of unfinished outputs.
+"""
 
 from __future__ import annotations
 
