@@ -147,7 +147,7 @@ _peer_option = options(click.option("--peer", **peer_settings("ask")), click.opt
 
 def job_timeout(*names: str) -> Callable[[F], F]:
     """Return the option that limits the wait for a job."""
-    text = "Stop waiting after this time, with exit code 4 (3 if a quorum is missing); the job continues."
+    text = "Stop waiting after this time, with exit code 4; the job continues. Without a quorum: code 3."
     return click.option(*names, type=Seconds(min=0.001), metavar="S", help=text)
 
 
