@@ -144,7 +144,13 @@ def submit_job(
                 given.plan_reuse(job, code, inputs)
             elif job.side_files:
                 given.bring_side_files(job)
-            submit = partial(client.submit, nonce=os.urandom(16).hex(), job=job_id, tell=tell)
+            submit = partial(
+                client.submit,
+                nonce=os.urandom(16).hex(),
+                on_move=lambda to: tell(str(to)),
+                job=job_id,
+                tell=tell,
+            )
             offer = partial(given.submitted, job, submit=submit)
             answer = submitted_with_packages(client, code, shipment, offer, tell, on_progress)
         except BaseException:

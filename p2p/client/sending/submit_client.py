@@ -40,7 +40,7 @@ from msgspec.structs import replace
 
 from mapreduce.errors import JobDefinitionError, UsageError
 from mapreduce.specs.spec import job_id_of
-from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Timeout
+from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
 from p2p.client.jobs import JobClient
 from p2p.client.sending.environments import PackagesNotThere
 from p2p.errors import NoPeerReached, PeerError
@@ -106,6 +106,7 @@ class SubmitClient(JobClient):
         self,
         packed: bytes,
         nonce: str | None = None,
+        on_move: Callable[[Moved], None] | None = None,
         job: str = "",
         tell: Callable[[str], Any] = lambda _line: None,
     ) -> q.Submitted:
@@ -114,8 +115,9 @@ class SubmitClient(JobClient):
         Args:
             packed: its spec, see `p2p.messages.specs.pack_spec`.
             nonce: distinguishes jobs with the same spec; default: a random one.
+            on_move: is called when the client switches to another peer.
             job: its id, 32 hexadecimal digits; default: made of the spec and the nonce.
-            tell: takes a line on a change of peer, and when peers take long to install or load the job.
+            tell: takes a line when peers take long to install or load the job.
 
         Raises:
             NoPeerReached: no peer answered, or no majority of the job's group did.
@@ -129,9 +131,11 @@ class SubmitClient(JobClient):
             if time.monotonic() > self._early_until:  # the peer may have started or died since `connect`
                 self._transport.forget(self._addresses[0])
             self._early_until = inf
-            return self._submitted(question, tell)
+            return self._submitted(question, on_move, tell)
 
-    def _submitted(self, question: q.Submit, tell: Callable[[str], Any]) -> q.Submitted:
+    def _submitted(
+        self, question: q.Submit, on_move: Callable[[Moved], None] | None, tell: Callable[[str], Any]
+    ) -> q.Submitted:
         packed = question.spec
         job = question.job or job_id_of(spec_digest(packed), question.nonce)
         deadline = time.monotonic() + SUBMIT_LIMIT_S
@@ -150,7 +154,7 @@ class SubmitClient(JobClient):
                     uploaded_to = address = self._addresses[0]  # the upload may have switched peers
                 answer = self._until_submitted(question, deadline)
                 if answer is None:
-                    self._next(address, tell, heard_at, has_answered=heard_at > began_at)
+                    self._next(address, on_move, heard_at, has_answered=heard_at > began_at)
                     continue
             except NoPeerReached as error:
                 if question.group:
@@ -228,7 +232,9 @@ class SubmitClient(JobClient):
             )
         return replace(question, spec=b"", upload=name)
 
-    def _next(self, address: str, tell: Callable[[str], Any], heard_at: float, *, has_answered: bool) -> None:
+    def _next(
+        self, address: str, on_move: Callable[[Moved], None] | None, heard_at: float, *, has_answered: bool
+    ) -> None:
         """Leave a peer for the next, or for itself if there is no other and it may only be slow.
 
         Raises:
@@ -236,13 +242,16 @@ class SubmitClient(JobClient):
         """
         is_silent = address not in self._failed or isinstance(self._failed[address], Timeout)
         try:
-            tell(str(self._moved(address)))
+            moved = self._moved(address)
         except NoPeerReached:
             patience_s = PATIENCE_S if is_silent else SILENCE_S if has_answered else 0.0
             if time.monotonic() - heard_at >= patience_s:
                 raise
             self._failed = {}
             self._let_pass(RETRY_S)
+        else:
+            if on_move is not None:
+                on_move(moved)
 
 
 def _check(answer: q.Submitted) -> None:
