@@ -105,7 +105,11 @@ def attach(job: str, peer_timeout: float, **given: Any) -> int:
     options.check(job=job)
     with interruptible(), options.where.client() as client, Reporter(quiet=options.quiet) as reporter:
         handle = JobHandle(client, client.find(job))
-        return follow_job(handle, options, reporter, label=f"job {handle.id[:ID_CHARS]}")
+        try:
+            return follow_job(handle, options, reporter, label=f"job {handle.id[:ID_CHARS]}")
+        except KeyboardInterrupt:  # while the result is fetched
+            click.echo(options.through(handle.client.addresses).way_back(handle.id), err=True)
+            raise
 
 
 @click.command(cls=Command)

@@ -148,3 +148,11 @@ def test_only_a_file_that_is_renamed_into_place_needs_a_writable_directory(tmp_p
     for options in ({"report": str(path)}, {"bad_records": str(tmp_path / "new")}):
         with pytest.raises(OutputError, match="not writable"):
             FollowOptions(where=WHERE, **options).check()
+
+
+def test_ctrl_c_while_attach_fetches_the_result_gives_a_command_to_paste(handle, monkeypatch):
+    monkeypatch.setattr(Where, "client", MagicMock())
+    monkeypatch.setattr("p2p.client.jobs.JobHandle", lambda *_: handle)
+    handle.result().write_to.side_effect = KeyboardInterrupt
+    outcome = CliRunner().invoke(cli, ["attach", JOB])
+    assert (outcome.exit_code, pasted(outcome.stderr)[:2]) == (130, ["attach", JOB])
