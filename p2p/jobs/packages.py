@@ -299,15 +299,17 @@ class JobPackages(JobPart):
 
 def _build(store: PackageStore, archive: Archive, stored: str, build: _Build) -> None:
     """Unpack an archive that lies in the peer's store. Runs in a thread, and touches only `build`."""
-    from mapreduce.loading.distributions import unzip
-
     try:
+        from mapreduce.loading.distributions import unzip
+
         with open_stored(stored, "the job's packages") as file:
             fill = partial(_keep if archive.is_parcel else unzip, file)
             built = store.build(archive.key, fill, sweeps=archive.is_block)
         build.built = built if archive.is_block else None  # each one that is held costs a descriptor
     except OSError as error:
         build.failure = describe_os_error(error)
+    except ImportError as error:
+        build.failure = f"ringreduce is not completely installed: {error}"
     except Exception:  # the archive is damaged: the store, zipfile and zlib each have their own errors
         build.is_lost = True
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -12,7 +13,7 @@ from mapreduce.copies.environment_rules import LACKS_META
 from mapreduce.loading.package_store import PackageStore
 from mapreduce.specs.package_choice import choose
 from mapreduce.specs.spec import JobEnvironment
-from p2p.jobs.packages import RETRY_S, JobPackages, State
+from p2p.jobs.packages import RETRY_S, JobPackages, State, _Build, _build
 
 WANTED: Any = SimpleNamespace(choice=choose(JobEnvironment(packages="ab" * 16)))
 
@@ -75,3 +76,11 @@ def test_a_peer_says_that_it_lacks_a_running_jobs_packages_until_it_has_them(tmp
     peer.sets.build(WANTED.choice.key, lambda _directory: None)
     peer.packages.tick(RETRY_S)
     assert (peer.swim.me.meta, peer.packages.may_work_on("one", WANTED, RETRY_S)) == ((), True)
+
+
+def test_a_broken_installation_fails_a_build_with_its_reason(tmp_path, monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "mapreduce.loading.distributions", None)
+    build = _Build(set())
+    _build(PackageStore(str(tmp_path)), WANTED.choice.packages[0], "unread", build)
+    assert "mapreduce.loading.distributions" in build.failure
+    assert not build.is_lost
