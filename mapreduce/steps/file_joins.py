@@ -59,6 +59,7 @@ def _reader_like(steps: Mapping[str, Step], key: Names) -> Any:
         sides: Any = getattr(step.reader, "sides", (step.reader,))
         for reader in sides:
             if type(reader) is readers.Parquet:
+                types |= {name: kind for name, kind in (reader.folder_types or {}).items() if name in key}
                 found.add(readers.Parquet())
             elif type(reader) in (readers.Csv, readers.JsonLines) and getattr(reader, "header", True) is True:
                 types |= {name: kind for name, kind in (reader.types or {}).items() if name in typed_key}
@@ -68,7 +69,8 @@ def _reader_like(steps: Mapping[str, Step], key: Names) -> Any:
     if len(found) != 1:
         return None
     only: Any = found.pop()
-    return replace(only, types=types) if types else only
+    option = "folder_types" if type(only) is readers.Parquet else "types"
+    return replace(only, **{option: types}) if types else only
 
 
 def divided_sources(job: Job, step: Step, sources: Sequence[Source]) -> Sequence[Source]:

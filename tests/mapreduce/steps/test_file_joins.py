@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce import Csv, Job, JobError, steps
+from mapreduce import Csv, Job, JobError, Parquet, steps
 from tests.mapreduce.columns.tables import rows
 
 
@@ -46,3 +46,13 @@ def test_a_side_that_is_no_earlier_step_is_refused() -> None:
             rows(job, "customers")
     with pytest.raises(JobError, match="give it a reader="):
         steps.count("line").then(steps.join("count", "cities", "line"))
+
+
+@pytest.mark.parametrize(("right", "key"), [("right/m=01", {}), ("right", {"m": ["01"]})])
+def test_the_file_gets_the_folder_type_of_the_key(right, key) -> None:
+    arrow, parquet = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
+    for folder, columns in (("left/m=01", {"v": [1]}), (right, {"w": [2], **key})):
+        Path(folder).mkdir(parents=True)
+        parquet.write_table(arrow.table(columns), f"{folder}/a.parquet")
+    job = steps.count("m", reader=Parquet(folder_types={"m": str})).then(steps.join("count", "right", "m"))
+    assert rows(job, ["left", "right"]) == [{"m": "01", "count": 1, "w": 2}]
