@@ -133,10 +133,11 @@ class Watch:
             if type(value) in (int, float) and name != "jobs":
                 add = max if name.startswith("peak_") else sum
                 self._total[name] = add((value, report.get(name, 0)))
+            elif name in ("counters", "inputs_left_out"):
+                counts = Counter(value)
+                counts.update(report.get(name, {}))
+                self._total[name] = dict(counts)
         if before:
-            counters = Counter(before["counters"])
-            counters.update(report["counters"])
-            self._total["counters"] = dict(counters)
             write_report(path, self._total)
 
     def _traced(self, trace: JobTrace) -> None:
