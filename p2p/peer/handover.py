@@ -9,6 +9,7 @@ from mapreduce.copies.placement import DRAINING, can_hold
 from mapreduce.system.plain_text import some_of
 from membership.view import NodeId, Status
 from p2p.core.service import LeftHere
+from p2p.files.catalogue import INPUTS
 from p2p.jobs.groups import is_needed
 from p2p.peer.parts import EngineParts
 
@@ -63,6 +64,7 @@ class Handover:
         if not running:
             only_here += [f"job {job[:12]}" for job in parts.store.jobs if self._has_result(job)]
         if only_here:
+            only_here.sort(key=lambda name: name.startswith(INPUTS))  # the list is cut short
             parts.context.warn(
                 f"leaves with the only reachable copy of {some_of(only_here)}: "
                 "keep its data, and start it again to use them"

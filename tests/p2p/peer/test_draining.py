@@ -86,6 +86,17 @@ def test_it_names_the_files_that_leave_with_it_unless_all_peers_leave(swarm: Mem
     assert any("only reachable copy of a/b:" in line for line in n1.log) == (other == "dead")
 
 
+def test_it_names_the_users_files_before_the_inputs_of_jobs(swarm: MemorySwarm) -> None:
+    n1, n2 = swarm.start("n1", "n2")
+    put(swarm, "a", content(100))
+    put(swarm, ".inputs/x", content(100), file="b" * 40)
+    swarm.crash("n2")
+    swarm.run(10.0, lambda: not n1.peer.swim.get(n2.id).status.in_ring)
+    Operator(swarm).ask(n1, ask("n1", is_forced=True))
+    assert swarm.run(30.0, lambda: n1.peer.has_left)
+    assert any("only reachable copy of a, .inputs/x:" in line for line in n1.log)
+
+
 def test_it_takes_a_peers_key(swarm: MemorySwarm) -> None:
     n1, _ = swarm.start("n1", "n2")
     answer = Asker(swarm).ask(n1, ask("n2", is_forced=True))
