@@ -14,6 +14,8 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
+import msgpack
+
 from mapreduce.context import task as context
 from mapreduce.errors import Interrupted
 from mapreduce.instances import leave_step
@@ -23,7 +25,7 @@ from mapreduce.tasks.attempts.running import Recording, run_order
 from mapreduce.tasks.attempts.task_errors import is_of_debugger
 from mapreduce.tasks.child_process import how_it_ended
 from mapreduce.tasks.fresh_globals import CopyEnded, run_in_copy
-from mapreduce.tasks.orders import Order, Report, StepSetup, TaskError, unpack_report
+from mapreduce.tasks.orders import Order, Report, StepSetup, TaskError, pack_report, unpack_report
 from mapreduce.tasks.task_files import SharedRuns
 from mapreduce.traces.sampler import stop_sampler
 
@@ -124,7 +126,9 @@ class InlineExecutor:
             return unpack_report(run())
         self._shared_runs()  # made here, it serves all copies
         try:
-            return unpack_report(run_in_copy(run))
+            packed = run_in_copy(lambda: msgpack.packb([run(), *map(pack_report, told)]))
+            told += map(unpack_report, msgpack.unpackb(packed))
+            return told.pop(0)
         except CopyEnded as ended:
             message = how_it_ended(ended.code)
             return TaskError(task=order.task, attempt=order.attempt, kind="Died", message=message)

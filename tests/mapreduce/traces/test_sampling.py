@@ -175,3 +175,14 @@ def test_copies_that_reduce_ranges_are_sampled(tmp_path: Path) -> None:
     trace = local_history.find(local_history.summaries()[0].job_id)
     assert trace is not None
     assert "only_in_a_copy" in [one.function for one in trace.profile.lines]
+
+
+def test_a_fresh_inline_task_hands_its_samples_back_from_its_fork(tmp_path: Path) -> None:
+    def mapper(_: str) -> None:
+        found = sampler()
+        assert found is not None
+        found.stacks.add(("user", ()), 100.0, 0.0)
+
+    (tmp_path / "in").write_text("a\n")
+    with Job(mapper=mapper, fresh=True).run(tmp_path / "in", inline=True) as result:
+        assert result.trace().profile.sampled_s >= 100.0
