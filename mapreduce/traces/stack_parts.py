@@ -38,8 +38,9 @@ _PARTS = {
     "streaming/": "user",
     "mrjobs/": "user",
     "datasets/": "user",
-    "tasks/attempts/": "other",
-    "tasks/ranges/": "other",
+    "tasks/": "other",
+    "values/keeping": "other",
+    "instances": "other",
 }
 # Where the engine calls installed packages of its own choice. Elsewhere such a package is the job's code.
 _CALL_LIBRARIES = ("reading", "writing")

@@ -48,6 +48,8 @@ def packed(*stacks: Stack, seconds: float = 1.0) -> bytes:
         ([CONTEXT, MAPPER, GROUPS, RUN], "user", MAPPER),
         ([HELPER, JSON, MAPPER, GROUPS, RUN], "user", HELPER),
         ([JSON, INSTALLED, GROUPS, RUN], "user", INSTALLED),
+        ([INSTALLED, (f"{OURS}/values/keeping.py", 1, "kept_pairs"), GROUPS, RUN], "user", INSTALLED),
+        ([INSTALLED, (f"{OURS}/instances.py", 1, "instance_of"), RUN], "user", INSTALLED),
         ([JSON, READER, MAPPER, GROUPS, RUN], "reading", None),
         ([INSTALLED, READER, GROUPS, RUN], "reading", None),
         ([JSON, GROUPS, RUN], "shuffle", None),
