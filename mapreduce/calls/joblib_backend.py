@@ -70,7 +70,7 @@ class RingreduceBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
             settings = None
         if settings != self._settings:
             executor = Executor(env=env, **options)
-        executor._calls.resize(None if n_jobs == -1 else count)
+        executor._calls.resize(options.get("max_workers") or (None if n_jobs == -1 else count))
         self._workers = executor
         return count
 

@@ -62,7 +62,7 @@ def completed(command: str) -> str:
     command = re.sub(r"(?<!\$)\{1(|\.|/|/\.|//)\}", r"{\1}", command)
     if not command.strip() or _OF_PARALLEL.search(command):
         raise UsageError(f"COMMAND is a shell command, whose placeholders can be {' '.join(_VARIABLES)}")
-    named = {*re.findall(rf"{_PLACEHOLDER}|EACH_(?!OUT)", command)} - {"{out}"}
+    named = {*re.findall(rf"{_PLACEHOLDER}|\bEACH_(?:PATH|NAME|STEM|FOLDER)", command)} - {"{out}"}
     return command if named else f"{command.rstrip()} {{}}"
 
 

@@ -66,3 +66,8 @@ def test_batches_that_callbacks_submit_have_the_programs_settings() -> None:
             joblib.delayed(lambda: str(decimal.Decimal(1) / 3))() for _ in range(10)
         )
     assert set(thirds) == {"0.333"}
+
+
+def test_max_workers_reaches_the_executor() -> None:
+    with joblib.parallel_config("ringreduce", max_workers=1), joblib.Parallel() as parallel:
+        assert parallel._backend._workers._calls._slots == 1

@@ -295,3 +295,9 @@ def test_a_dry_run_prints_the_commands(ringreduce: Run) -> None:
     Path("x y.txt").touch()
     done = ringreduce("each", "cp {} {out}/{/.}", "x y.txt", "-o", "out", "--dry-run")
     assert (done.stdout, Path("out").exists()) == ("cp 'x y.txt' out/'x y'\n", False)
+
+
+def test_a_word_that_only_resembles_a_variable_does_not_name_the_file() -> None:
+    for command in ("grep -c FOREACH_PATH", "grep -c EACH_ITEM"):
+        assert completed(command) == f"{command} {{}}"
+    assert completed("cat ${EACH_PATH_STEM}.txt") == "cat ${EACH_PATH_STEM}.txt"
