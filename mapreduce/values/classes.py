@@ -2,6 +2,7 @@
 
 Nothing is imported for a name that stands in data, no attribute is computed, and nothing is called: the data
 may come from a stranger.  Whoever asks checks in addition that the class is of the kind that he expects.
+Only a task imports a missing module: its own job wrote the data, perhaps after an import inside a function.
 
 A script is `__main__` in its own process and has a module of its own name in tasks, so a name that is found
 nowhere else is looked up in `__main__`, too.
@@ -12,6 +13,7 @@ Shell: looks into `sys.modules`.
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from typing import Any
 
 __all__ = ["find", "imported", "name_of"]
@@ -24,17 +26,19 @@ looked_up: set[tuple[str, str]] = set()
 
 
 def find(module: str, name: str) -> Any:
-    """Return what has a qualified name in a module that is imported, or in `__main__`; else None."""
+    """Return what has a qualified name in a module, or in `__main__`; else None."""
     for place in (module, _MAIN):
         found: Any = sys.modules.get(place)
         for part in name.split("."):
             # Not getattr: a module or a class may answer that by importing or computing something.
-            names = getattr(found, "__dict__", None)
-            found = names.get(part) if names is not None else None
+            found = getattr(found, "__dict__", {}).get(part)
         if found is not None:
             if in_task:
                 looked_up.add((module, name))
             return found
+    if in_task and module not in sys.modules:
+        with suppress(ImportError):
+            return __import__(module) and find(module, name)
     return None
 
 

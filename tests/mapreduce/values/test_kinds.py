@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from functools import cached_property, partial
+from pathlib import Path
 from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -292,6 +293,20 @@ def test_data_imports_no_module_and_calls_nothing_of_a_class(monkeypatch: pytest
     assert calls == []
     assert classes.find("antigravity", "fly") is None
     assert "antigravity" not in sys.modules
+
+
+def test_a_task_finds_a_class_that_only_an_earlier_task_imported(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    (tmp_path / "late_sizes.py").write_text("import enum\nclass Size(enum.Enum): BIG = 1")
+    monkeypatch.syspath_prepend(tmp_path)
+    packed = pack_column([__import__("late_sizes").Size.BIG])
+    del sys.modules["late_sizes"]
+    assert unpack_column(*packed) == [1]
+    monkeypatch.setattr(classes, "in_task", True)
+    assert unpack_column(*packed)[0].name == "BIG"
+    del sys.modules["late_sizes"]
+    assert classes.find("no_such_module", "Size") is None
 
 
 def test_a_factory_is_called_in_tasks_only(monkeypatch: pytest.MonkeyPatch) -> None:
