@@ -26,7 +26,7 @@ _IMPORTS_COMPUTED = re.compile(rb"import_module|__import__")
 _WORD = re.compile(rb"\w+")
 _CONFIGURES = re.compile(
     rb"environb?(\[.*\]\s*\+?=[^=]|\s*\|=|\.(update|setdefault|pop|clear))|del os\.environ|putenv|load_dotenv"
-    rb"|sys\.path\.insert|sys\.(path|modules)(\[.*\])?\s*\+?=[^=]"
+    rb"|environb?\[\r?\n|\bpath\.insert|sys\.(path|modules)(\[.*\])?\s*\+?=[^=]"
     rb"|environb? as |[=(,] *(os\.)?environb?\b(?![.\[])"  # it may be changed under another name
 )
 _CONFIGURES_IN_BYTECODE = re.compile(rb"environb?\b|putenv|load_dotenv")

@@ -315,6 +315,8 @@ def _is_constant(value: Any) -> bool:
     kind = type(value)
     if kind is type:
         return bool(value.__flags__ & _IMMUTABLE_TYPE)
+    if kind is object:  # marks keyword arguments in a cache's keys
+        return True
     return kind in PLAIN_KINDS or (kind in (tuple, frozenset) and all(map(_is_constant, value)))
 
 

@@ -19,6 +19,8 @@ from p2p.tasks.job_imports import JobImports
         ("variables = os.environ\nvariables['THREADS'] = '1'", False),
         ("from os import environ as variables", False),
         ("configure(os.environ)", False),
+        ("os.environ[\n    'THREADS'\n] = '1'", False),
+        ("from sys import path\npath.insert(0, 'lib')", False),
         ("sys.path += ['lib']", False),
     ],
 )

@@ -57,6 +57,7 @@ UNCHANGED = {
     "a new object": (CLASS, "C().add()"),
     "a cache": ("@functools.cache\ndef g(n): return n, 'a'", "return g(5)"),
     "a recursive cache": ("@functools.cache\ndef g(n): return n and g(n - 1)", "print(g(5))"),
+    "a cache with keywords": ("@functools.lru_cache(9)\ndef g(n): return n", "return g(n=5)"),
     "a bounded cache": ("@functools.lru_cache(9)\ndef g(n, m): return n", "return g(5, 6)"),
     "numpy": (NUMPY + "A = np.eye(3).T", "return np.linalg.norm(np.sqrt(np.dot(A, np.array(A))))"),
     "numpy's own generator": (NUMPY, "return np.random.default_rng(1).random()"),
