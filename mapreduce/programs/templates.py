@@ -40,6 +40,7 @@ _PLACEHOLDER = r"(?<!\$)\{(?:|\.|/|/\.|//|out)\}"
 _OF_PARALLEL = re.compile(r"(?<!\$)\{([#%]|=.*=|-?\d+(\.|/|/\.|//|=.*=)|-1)\}", re.DOTALL)
 _TOKENS = re.compile(rf"{_PLACEHOLDER}|\$\(|(?<!\S)#|\bcase(?=\s)|[<>]&|&>|>\||[\\'\"()\s;|&<>`]")
 _WORD = re.compile(r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^\s;|&<>()])*""", re.DOTALL)
+_COMMENT_OR_WORD = re.compile(r"""#[^\n]*|(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|\S)+""", re.DOTALL)
 _SUBSTITUTION = re.compile(r"\$\([^()]*\)|`[^`]*`|\\\n")
 # These match a simple command up to a word.
 _START = r"\s*((if|elif|then|else|while|until|do|!|\{)\s+)*"
@@ -63,7 +64,8 @@ def completed(command: str) -> str:
     if not command.strip() or _OF_PARALLEL.search(command):
         raise UsageError(f"COMMAND is a shell command, whose placeholders can be {' '.join(_VARIABLES)}")
     named = {*re.findall(rf"{_PLACEHOLDER}|\bEACH_(?:PATH|NAME|STEM|FOLDER)", command)} - {"{out}"}
-    return command if named else f"{command.rstrip()} {{}}"
+    end = max((one.end() for one in _COMMENT_OR_WORD.finditer(command) if one[0][0] != "#"), default=0)
+    return command if named else f"{command[: end or None]} {{}}"
 
 
 def script_of(command: str, variables: Mapping[str, str]) -> str:

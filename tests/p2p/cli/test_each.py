@@ -301,3 +301,9 @@ def test_a_word_that_only_resembles_a_variable_does_not_name_the_file() -> None:
     for command in ("grep -c FOREACH_PATH", "grep -c EACH_ITEM"):
         assert completed(command) == f"{command} {{}}"
     assert completed("cat ${EACH_PATH_STEM}.txt") == "cat ${EACH_PATH_STEM}.txt"
+
+
+def test_the_file_is_not_appended_to_a_comment() -> None:
+    assert completed("wc -c # it's bytes\n# not lines\n") == "wc -c {}"
+    for command in ("grep ' #'", 'grep " #"', "grep a#b", r"grep \ #", "# it's bytes\nwc -c"):
+        assert completed(command) == f"{command} {{}}"
