@@ -96,6 +96,7 @@ def launch(script: str, arguments: Sequence[str], **given: Any) -> int:
     sent = {*variables, *(name.split("/")[0] for name in side_files), *(one.split(".")[0] for one in imports)}
     sent |= {folder.split("/")[0] for _, folder in modules}
     unsent = {name for text in set(texts) for name in _local_things(text, script, sent, side_files)}
+    unsent |= {one for one in arguments if re.fullmatch(r"(.*=)?[.*][./*]*", one)}  # whole folders, like `.`
     if staying := sorted(unsent):
         warn(
             f"the script names {plain(some_of(staying, 5))}, which its peer may lack; send what it reads "

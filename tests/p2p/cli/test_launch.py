@@ -60,11 +60,11 @@ if __name__ == "__main__":
         Path(name).parent.mkdir(exist_ok=True)
         Path(name).write_text(text)
     Path("forgotten").mkdir()
-    begun = command("launch", "--detach", "--input", "changed", "bin/my-script.py", "data", "-o")
-    assert "the script names NOTES, forgotten, which" in begun.stderr
+    begun = command("launch", "--detach", "--input", "changed", "bin/my-script.py", "data", "-o", ".")
+    assert "the script names ., NOTES, forgotten, which" in begun.stderr
     job = begun.stdout.strip()
     done = command("attach", job, "-o", "out", "-q")
-    assert (done.returncode, done.stdout, done.stderr.splitlines()[-1]) == (7, "['data', '-o']\n", "oh")
+    assert (done.returncode, done.stdout, done.stderr.splitlines()[-1]) == (7, "['data', '-o', '.']\n", "oh")
     assert sorted(os.listdir("out")) == ["_SUCCESS", "changed", "doubled"]
     assert "".join(map(Path.read_text, sorted(Path("out/doubled").glob("part-*")))) == "xx\n"
     assert (Path("out/changed").read_text(), Path("changed").read_text()) == ("12", "1")
