@@ -48,9 +48,9 @@ def check_fields(names: Sequence[str]) -> bool:
 def record(release: str, python: str | None) -> bool:
     """Store samples of the code at hand, or of what a Python has installed; return whether that was done."""
     target = SAMPLES / release
-    variables = {**os.environ, "PYTHONPATH": "" if python else str(ROOT)}
+    variables = {**os.environ, "PYTHONPATH": "" if python else str(ROOT), "PYTHONSAFEPATH": "1"}
     python = python or sys.executable
-    asked = [python, "-P", "-c", "from membership.features import RELEASE; print(RELEASE)"]
+    asked = [python, "-c", "from membership.features import RELEASE; print(RELEASE)"]
     found = subprocess.run(asked, env=variables, capture_output=True, text=True, check=True).stdout.strip()
     if found != release:
         print(f"that code is release {found}: its data must not replace the samples of {release}")
