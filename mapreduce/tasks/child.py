@@ -65,6 +65,7 @@ from mapreduce.tasks.output_drain import OutputDrain
 from mapreduce.tasks.ranges.reducing import Cores
 from mapreduce.tasks.starting import ARROW_MODULES, BE_LOCAL_TEMPLATE, IMPORT_ARROW, LIMIT_BYTES
 from mapreduce.tasks.starting.imports import Imports
+from mapreduce.tasks.starting.libraries import generator_states
 from mapreduce.tasks.starting.memory_limit import limit_memory
 from mapreduce.tasks.task_files import SharedRuns
 from mapreduce.traces.meter import keep_status_open
@@ -157,7 +158,7 @@ def _serve(
                 assert job is not None
                 run = partial(_run, channel, job, place, message, orders, drain_output)
                 if job.fresh and can_be_copied():
-                    send(channel, _copied(place, message, run))
+                    _run_copied(channel, place, message, run)
                     continue
                 send(channel, report := run())
                 if job.fresh:  # the next order gets the globals that the job's modules have after import
@@ -166,16 +167,25 @@ def _serve(
                     return
 
 
-def _copied(place: _Place, order: Order, run: Callable[[], bytes]) -> bytes:
-    """Run an order in a copy of this process, which has loaded the job and done nothing else."""
+def _run_copied(channel: socket.socket, place: _Place, order: Order, run: Callable[[], bytes]) -> None:
+    """Run an order in a copy of this process, which has loaded the job and done nothing else.
+
+    If the copy draws random numbers, the next would draw the same. Seeding it would undo a seed in the job's
+    file, so this process begins anew.
+    """
+    states, has_drawn = generator_states(), False
     try:
         place.shared()  # made here, it serves all copies
-        return run_in_copy(run)
+        answer = run_in_copy(lambda: pickle.dumps((run(), not states <= generator_states())))
+        report, has_drawn = pickle.loads(answer)
     except CopyEnded as ended:
         end_as(ended.code)  # for the parent to see
     except OSError as error:
         kind = EnvironmentFailed.__name__
-        return pack_report(TaskError(order.task, order.attempt, kind, describe_os_error(error)))
+        report = pack_report(TaskError(order.task, order.attempt, kind, describe_os_error(error)))
+    send(channel, report)
+    if has_drawn:
+        _begin_anew(channel, place)
 
 
 def _begin_anew(channel: socket.socket, place: _Place) -> None:
