@@ -67,6 +67,7 @@ __all__ = ["RemoteOutput", "is_temporary"]
 
 JOURNAL_VERSION = 1
 SPOILED = b'{"version": 1, "spoiled": true}'
+_GIVEN_UP: set[bytes] = set()  # tokens of this process's aborted outputs, such as a ring job's trial
 
 
 class RemoteOutput(NumberedParts):
@@ -130,6 +131,8 @@ class RemoteOutput(NumberedParts):
                     found = self._storage.sizes()
                 # Parts without `_SUCCESS` are known as a killed job's only by the marker.
                 self._keeps_marker = bool(self._old_files(found)) and SUCCESS not in found
+            elif _GIVEN_UP and found == {TEMPORARY: 16} and self._storage.read(TEMPORARY) in _GIVEN_UP:
+                return  # only a token that could not be deleted
             elif SUCCESS not in found and any(map(is_temporary, found)):
                 raise self._refusal(
                     "another job writes here, or was killed while writing; use --overwrite or "
@@ -213,6 +216,7 @@ class RemoteOutput(NumberedParts):
                     self._has_changed = bool(self._visible)
                     self._withdraw_if_taken_over()
                     if not self._keeps_marker and not self._is_replacing:
+                        _GIVEN_UP.add(self._token.encode())
                         self._storage.remove([TEMPORARY])
             if self._has_folder:
                 with suppress(Exception):

@@ -236,6 +236,22 @@ def test_without_the_right_to_delete_nothing_is_staged(bucket: Any) -> None:
     assert sorted(bucket.objects) == ["bkt", "bkt/out/_SUCCESS", "bkt/out/_temporary"]
 
 
+def test_the_marker_of_a_trial_that_could_not_delete_it_admits_one_job() -> None:
+    class Keeping(UrlStorage):
+        def remove(self, names: Any) -> None:
+            for name in names:
+                raise PermissionError(name)
+
+    trial, job, second = (RemoteOutput(Keeping(URL)) for _ in range(3))
+    trial.prepare()
+    trial.abort()
+    job.prepare()
+    with pytest.raises(OutputError, match="another job writes here"):
+        second.prepare()
+    job.finish()
+    assert visible() == {"_SUCCESS": b""}
+
+
 class Interrupted(Dying):
     """Lets another job act once, after so many changes."""
 
