@@ -86,7 +86,7 @@ def _library() -> list[str]:
             name for name in below if name not in ("site-packages", "dist-packages", "test", "__pycache__")
         )
         found += [os.path.join(directory, name) for name in sorted(names) if name.endswith(".py")]
-    return [path for path in found if _is_text(path)]
+    return [path for path in found if not os.path.islink(path) and _is_text(path)]
 
 
 def _is_text(path: str) -> bool:
