@@ -30,6 +30,7 @@ from mapreduce.loading.state.bytecode import (
     CALLS,
     FILLS,
     SETTER,
+    bound_by_imports,
     changes_of,
     nested,
     uses_of,
@@ -56,8 +57,9 @@ def leaves_state(functions: Iterable[FunctionType]) -> bool:
         names = ChainMap(function.__globals__, imported)
         changes = [one for code in nested(function.__code__) for one in changes_of(code)]
         for how, path in changes:
-            is_change = path[0] in names and (how != CALLS or SETTER.fullmatch(path[-1]))
-            if is_change and (is_kept or _is_kept(held_at((*path, ""), names)[0])):
+            source, name = bound_by_imports(function.__code__).get(path[0], (MAIN, path[0]))
+            is_lasting = path[0] in names and (is_kept or _is_kept(held_at((*path, ""), names)[0]))
+            if (is_lasting or _is_kept(source)) and (how != CALLS or SETTER.fullmatch((name, *path[1:])[-1])):
                 return True
         for path in (*uses.paths, *(path for name in imported for path in product([name], uses.names))):
             home, rest, value = held_at(path, names)

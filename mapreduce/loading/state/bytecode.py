@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Sequence, Set
 from functools import lru_cache
 from inspect import CO_VARARGS, CO_VARKEYWORDS
-from itertools import dropwhile, takewhile, zip_longest
+from itertools import dropwhile, pairwise, takewhile, zip_longest
 from types import CodeType
 from typing import NamedTuple
 
@@ -118,6 +118,17 @@ def changes_of(code: CodeType) -> list[tuple[str, Path]]:
     """
     loads = _loads(_steps(code), _ATTRIBUTE_LOADS | _CALLING)
     return [(how, _changed(path, how)) for _, path, how in loads if how]
+
+
+@lru_cache(4096)
+def bound_by_imports(code: CodeType) -> dict[str, tuple[str, str]]:
+    """Return the variables that imports assign, also in nested code, with the module and the name there."""
+    bound, module = {}, ""
+    for step, then in pairwise(step for one in nested(code) for step in _steps(one)):
+        module = step.argval if step.opname == "IMPORT_NAME" else module
+        if step.opname.startswith("IMPORT_") and then.opname.startswith("STORE_"):
+            bound[then.argval[0] if isinstance(then.argval, tuple) else then.argval] = module, step.argval
+    return bound
 
 
 def chosen_by_arguments(code: CodeType) -> set[str]:

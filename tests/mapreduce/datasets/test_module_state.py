@@ -177,6 +177,22 @@ def test_a_function_that_changes_the_standard_library_leaves_state(function: Any
     assert leaves([function])
 
 
+@pytest.mark.parametrize(
+    ("body", "is_left"),
+    [
+        ("import json as j; j.option = 1", True),
+        ("import os.path as p; p.option = 1", True),
+        ("from random import random, seed as s; s(1)", True),
+        ("import not_imported_here; not_imported_here.option = 1", True),
+        ("import json as j; j.loads('1')", False),
+        ("from mapreduce import task as t; t.status = ''", False),
+    ],
+)
+def test_a_change_is_seen_behind_any_import_inside_the_function(body: str, is_left: bool) -> None:
+    exec(f"def f(): {body}", names := {})
+    assert leaves_state([names["f"]]) == is_left
+
+
 def test_a_function_that_only_uses_libraries_leaves_none() -> None:
     def uses(row: Any) -> Any:
         row.seen = json.loads(re.sub("a", os.environ["A"], row.text))
