@@ -113,7 +113,8 @@ def beginning_of(dialect: Csv, lines: Sequence[str], at_end: bool) -> Beginning 
         except csv.Error as error:
             if not at_end and dialect.multiline and "unexpected end" in str(error):
                 return None
-            _check_delimiter(lines[at].rstrip("\n"), at, lines[at + 1 : at + 2], delimiter)  # as in "a";"b"
+            behind = [line for line in lines[at + 1 :] if line.strip()][:1]
+            _check_delimiter(lines[at].rstrip("\n"), at, behind, delimiter)  # as in "a";"b"
             raise HeaderError(at, f"no header: {_explained(error)}") from None
         if any(field.strip() for field in row):
             break

@@ -254,7 +254,11 @@ def test_rare_delimiters_are_named_too(tmp_path: Path, delimiter: str) -> None:
 
 @pytest.mark.parametrize(
     ("text", "remedy"),
-    [('"a";"b"\n"1";"2"\n', "Csv(delimiter=';')"), ('a,b\n1, "x,y"\n', "Csv(skipinitialspace=True)")],
+    [
+        ('"a";"b"\n\n"1";"2"\n', "Csv(delimiter=';')"),
+        ('"a";"b"\n"1";"2"\n', "Csv(delimiter=';')"),
+        ('a,b\n1, "x,y"\n', "Csv(skipinitialspace=True)"),
+    ],
 )
 def test_quotes_do_not_hide_the_remedy(tmp_path: Path, text: str, remedy: str) -> None:
     assert remedy in refused(tmp_path, text, Csv())
