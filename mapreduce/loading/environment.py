@@ -220,4 +220,6 @@ def script_block(path: str | None) -> str:
     """Return the TOML text of a file's PEP 723 block; "" if it has none, or cannot be read."""
     source = bytes_in(path) if path is not None and os.path.isfile(path) else b""
     found = b"# /// script" in source and re.search(_BLOCK, source.decode("utf-8-sig", errors="replace"))
+    if found is None and re.search(rb"(?m)^# /// script\s*$", source):
+        warn(f"{path}: its script block is ignored; begin each line with '# ', and close it with '# ///'")
     return "\n".join(line.rstrip()[2:] for line in found[1].split("\n")[:-1]) if found else ""

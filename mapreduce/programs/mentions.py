@@ -108,9 +108,8 @@ def module_folders(script: str, imports: Iterable[str], texts: Iterable[str]) ->
         texts: its strings. If it changes `sys.path`, the folders among them join that of this process.
     """
     root = os.path.dirname(os.path.realpath(script))
-    with open(script, "rb") as file:
-        if b"sys.path" in file.read():
-            sys.path += [os.path.abspath(text) for text in texts if text.strip("./") and os.path.isdir(text)]
+    if b"sys.path" in bytes_in(script):
+        sys.path += [os.path.abspath(text) for text in texts if text.strip("./") and os.path.isdir(text)]
     found = Imports(Code(job=b"", file=None, sys_path=(root,)), root, imports).own
     homes = {top: os.path.dirname(places[0]) for top, places in found.items()}
     beside = os.path.dirname(path_for(script))

@@ -163,3 +163,10 @@ def test_an_edited_package_is_sent_anew_also_to_peers_with_its_version(
         locks.append(lock.__wrapped__('dependencies = ["patched"]'))
     assert locks[0].digest != locks[1].digest
     assert locks[0].pins == ("patched==1",) != locks[1].pins
+
+
+@pytest.mark.parametrize("rest", ["\n# a = 1\n# ///", "#a = 1\n# ///", "# a = 1"])
+def test_a_malformed_block_is_ignored_with_a_warning(tmp_path, capsys, rest) -> None:
+    (tmp_path / "job.py").write_text(f"# /// script\n{rest}\n")
+    assert script_block(str(tmp_path / "job.py")) == ""
+    assert "script block is ignored" in capsys.readouterr().err
