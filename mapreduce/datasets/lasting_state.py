@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import os
 import sys
-from collections import ChainMap
 from collections.abc import Iterable
 from inspect import getattr_static
 from itertools import product
@@ -54,10 +53,12 @@ def leaves_state(functions: Iterable[FunctionType]) -> bool:
         if is_kept and any(len(path) == 1 for path in uses.written):
             return True
         imported = {one.module: sys.modules.get(one.module) for one in uses.imports}
-        names = ChainMap(function.__globals__, imported)
+        names = imported | function.__globals__
         changes = [one for code in nested(function.__code__) for one in changes_of(code)]
         for how, path in changes:
             source, name = bound_by_imports(function.__code__).get(path[0], (MAIN, path[0]))
+            if how == FILLS and (name, *path[1:]) == (source,) and not any(map(SETTER.fullmatch, uses.names)):
+                continue  # `np.append(…)` only looks like a change of a container
             is_lasting = path[0] in names and (is_kept or _is_kept(held_at((*path, ""), names)[0]))
             if (is_lasting or _is_kept(source)) and (how != CALLS or SETTER.fullmatch((name, *path[1:])[-1])):
                 return True

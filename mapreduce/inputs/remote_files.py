@@ -331,8 +331,7 @@ def _base_name(path: str) -> str:
 
 
 def _is_hidden(name: str, root: str, remarks: Remarks) -> bool:
-    inner = name[len(root) :] if name.startswith(root) else name
-    parts = [part for part in inner.split("/") if is_hidden(part) and part != "."]
+    parts = [part for part in name.removeprefix(root).split("/") if is_hidden(part) and part != "."]
     if parts and not is_bookkeeping(parts[0]):
         remarks.add(Remark.HIDDEN, shown(name))
     return bool(parts)

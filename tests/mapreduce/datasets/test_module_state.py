@@ -184,6 +184,8 @@ def test_a_function_that_changes_the_standard_library_leaves_state(function: Any
         ("import os.path as p; p.option = 1", True),
         ("from random import random, seed as s; s(1)", True),
         ("import not_imported_here; not_imported_here.option = 1", True),
+        ("import random as r; r.seed(1)", True),
+        ("import operator as o; o.add(1, 2)", False),
         ("import json as j; j.loads('1')", False),
         ("from mapreduce import task as t; t.status = ''", False),
     ],
