@@ -155,7 +155,10 @@ def test_the_timeout_of_a_command_that_waits_is_that_of_the_job(name: str) -> No
     command = cli.get_command(context, name)
     assert command is not None
     told = {option: p.help for p in command.params if isinstance(p, click.Option) for option in p.opts}
-    assert told["--timeout"].startswith("Stop waiting after this time, with exit code 4; the job continues.")
+    assert (
+        told["--timeout"]
+        == "Stop waiting after this time, with exit code 4; the job continues. Without a quorum: code 3."
+    )
     if name == "attach":
         assert told["--wait"] == told["--timeout"]
         assert told["--peer-timeout"] == "How long to wait for each peer's answer."
