@@ -8,6 +8,7 @@ joined.  So the mask covers any stretch of `PIECE_CHARS` characters of a value, 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from functools import cache, partial
 from itertools import groupby, islice
 from typing import Any
@@ -60,7 +61,8 @@ class Mask:
         """Hide the values in an error's text, notes and details."""
         for name in (*vars(error), "args", "code", "filename", "filename2", "msg", "strerror"):
             if (hidden := self._within(value := getattr(error, name, None))) is not value and hidden != value:
-                setattr(error, name, hidden)
+                with suppress(AttributeError):  # a read-only property
+                    setattr(error, name, hidden)
 
     def _within(self, value: Any, levels: int = 8) -> Any:
         if type(value) in (dict, list, tuple) and levels and self._pieces:

@@ -79,3 +79,11 @@ def test_a_value_is_hidden_in_the_lists_and_dicts_of_an_error() -> None:
     Mask(["hunter22"]).error(error)
     assert (error.cmd, error.output) == (["login", "***"], {"key": ("***", 1)})
     assert "hunter22" not in f"{error} {error!r}"
+
+
+def test_a_read_only_detail_does_not_stop_the_masking_of_an_error() -> None:
+    class Refused(OSError):
+        code = property(lambda _: ["hunter22"])
+
+    Mask(["hunter22"]).error(error := Refused(1, "no", "hunter22"))
+    assert error.filename == "***"
