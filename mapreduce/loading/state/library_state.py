@@ -49,6 +49,7 @@ from mapreduce.loading.state.bytecode import (
     SETTER,
     Path,
     arguments_for,
+    bound_by_imports,
     changes_of,
     chosen_by_arguments,
     nested,
@@ -185,8 +186,9 @@ def assigned_in_libraries(found: Reach) -> dict[Place, Any]:
                 "logging in a module which the job imports"
             )
         for how, path in changes_of(code) if code not in in_job else ():
-            is_local_import = path[0] not in names and (path[0], 0, ()) in uses_of(code).imports
-            module, rest, value = held_at(path, sys.modules if is_local_import else names)
+            # The module and the name of a local import; both are the same for `import module`.
+            local = dict.fromkeys(() if path[0] in names else bound_by_imports(code).get(path[0], ()))
+            module, rest, value = held_at((*local, *path[1:]), sys.modules) if local else held_at(path, names)
             top = module.partition(".")[0]
             if not is_own and top not in installed:
                 continue

@@ -413,10 +413,13 @@ def test_an_assignment_in_a_library_travels_from_a_helper_and_after_a_local_impo
 import helper
 def f(x):
     import string
-    return string.digits, string.octdigits
+    return string.digits, string.octdigits, string.hexdigits, string.Template.delimiter
 def main():
-    import string
+    import string, string as alias
+    from string import Template as Form
     string.digits = "local"
+    alias.hexdigits = "alias"
+    Form.delimiter = "%"
     helper.set_up()
     check(f)
 main()
