@@ -18,7 +18,6 @@ from membership.view import MAX_WEIGHT, NodeId
 __all__ = [
     "CIRCLE",
     "MAX_WEIGHT",
-    "POINTS_PER_WEIGHT",
     "Placeable",
     "RingPeer",
     "key_position",

@@ -54,7 +54,6 @@ __all__ = [
     "FILES_AT_A_TIME",
     "FILE_KINDS",
     "FILE_PEER_KINDS",
-    "FILE_QUESTION_KINDS",
     "NAMES_AT_A_TIME",
     "PLACES_AT_A_TIME",
     "AbsentForgotten",

@@ -50,7 +50,6 @@ __all__ = [
     "COPY_BYTES",
     "FILE_STAGE",
     "HEAD_BYTES",
-    "MAX_HEADER_BYTES",
     "SPEC_STAGE",
     "WHOLE",
     "Covers",
