@@ -227,6 +227,7 @@ class _Variables:
         self._plain_tables = plain_tables
         self._digested = digested
         self._held: list[tuple[Callable[[], object], object]] = []
+        self._empty: list[object] = []  # such as the `__dict__` of most functions; they need no pickler
         self._small: list[object] = []
         self._small_content: _Content | None = None
         self._large: list[tuple[object, _Content | None]] = []
@@ -260,6 +261,9 @@ class _Variables:
         if isinstance(value, FunctionType | ModuleType | type):
             self.definitions.append(value)
             return
+        if type(value) is dict and not value:
+            self._empty.append(value)
+            return
         table = Table()
         content = self._content(value, table, LARGE_BYTES)
         if content is not None:
@@ -286,15 +290,15 @@ class _Variables:
         return any(_value_of(get) is not value for get, value in self._held)
 
     def is_small_changed(self) -> bool:
-        return self._small_content is None or self._content(self._small, Table()) != self._small_content
+        if any(self._empty) or self._small_content is None:
+            return True
+        return bool(self._small) and self._content(self._small, Table()) != self._small_content
 
     def is_large_changed(self) -> bool:
         return any(self._content(value, Table()) != content for value, content in self._large)
 
     def _content(self, value: object, table: Table, most_bytes: float = inf) -> _Content | None:
         """Return what can be compared of a value; None if it is too large, or has no pickle."""
-        if type(value) is dict and not value:
-            return _Content(b"", [])
         digest = xxh3_128()
 
         def write(data: bytes) -> None:

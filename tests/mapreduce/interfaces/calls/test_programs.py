@@ -86,6 +86,7 @@ def test_an_unchanged_program_is_not_packed_again(store, script, monkeypatch):
         "Config.__len__ = lambda self: 1",
         "helper.__code__ = (lambda default: 2).__code__",
         "helper.__defaults__[0].append(1)",
+        "helper.calls = 1",
         "wrapped.factor = 2",
         "Mode.FAST.rate = 2",
         "import sys; sys.argv.append('--fast')",
