@@ -134,15 +134,17 @@ class Calls:
             if self._dispatcher.has_unloadable_program:
                 self._dispatcher.has_unloadable_program = False
                 self.packer.forget()
+            series = self._burst.series
             try:
                 is_busy = self._dispatcher.unfinished > 0
                 if not is_busy:
                     self.packer.expire()
-                series = self._burst.series
                 if series is None or series.program is None:  # within a series, the script writes nothing
                     self._session._home.sync(is_busy=is_busy)
                 program, pickled = self.packer.prepare(values, keywords, series)
             except Exception as error:
+                if series is not None:
+                    series.last = None  # no group may follow it
                 self._check_open()  # another thread's shutdown cancels the sending of files
                 if isinstance(error, ShareFailed) and not self._dispatcher.deliveries.is_own_thread():
                     raise  # or a map would try again for each item; in a callback, nobody would see it
@@ -196,7 +198,7 @@ class Calls:
     def has_only(self, futures: Collection[object]) -> bool:
         """Whether some of these calls are unfinished, and no others."""
         held = (submission.receiver for submission in self._dispatcher._unfinished.copy().values())
-        unfinished = {one for one in held if not (isinstance(one, CallFuture) and one.done())}
+        unfinished = {one.future for one in held if not (isinstance(one, CallFuture) and one.done())}
         return bool(unfinished) and unfinished.issubset(futures)
 
     def succeed(self, earlier: Calls) -> None:

@@ -7,6 +7,7 @@ endless, or wait for its own results. A closed pool shuts its executor down when
 The feeder of a list, tuple or range submits *groups* of items. A group shares the comparison of globals and
 the function's pickle, and needs one future. Each item is still a call, so it ends, moves and counts alone.
 Other inputs run the user's code, which may change a global or the last item, so they go item by item.
+A `map` whose chunks are single items submits groups too.
 
 Shell: starts threads.
 """
@@ -57,6 +58,11 @@ class _Awaited(threading.local):
     """The calls of the blocking method that a thread is in."""
 
     futures: list[CallFuture] | None = None
+
+    def note(self, future: CallFuture) -> CallFuture:
+        if self.futures is not None:
+            self.futures.append(future)
+        return future
 
 
 class Pool:
@@ -338,9 +344,7 @@ class Pool:
                 raise
             future = self._executor._calls.unread.future("")
             future.cancel()
-        if self._awaited.futures is not None:
-            self._awaited.futures.append(future)
-        return future
+        return self._awaited.note(future)
 
     def _start_map(
         self,
@@ -363,11 +367,35 @@ class Pool:
         starts = range(0, len(items), length)
         collector = MapCollector(result, len(starts), partial(self._end, result, callback, error_callback))
         with self._executor._mapping(is_uninterrupted=True):  # the input has been read
-            for index, start in enumerate(starts):
-                chunk = items[start : start + length]
-                self._submit_chunk(function, chunk, partial(collector.add, index), is_starred=is_starred)
+            if length == 1 and not is_starred:
+                self._submit_items(function, items, collector, result)
+            else:
+                for index, start in enumerate(starts):
+                    chunk = items[start : start + length]
+                    self._submit_chunk(function, chunk, partial(collector.add, index), is_starred=is_starred)
         result._list_in(self._cache)
         return result
+
+    def _submit_items(
+        self,
+        function: Callable[[Any], T],
+        items: Sequence[Any],
+        collector: MapCollector,
+        result: AsyncResult[list[T]],
+    ) -> None:
+        """The first item of a group is an ordinary call. The others of all groups share one future."""
+        shared: CallFuture | None = None
+        count = 0
+        while count < len(items):
+            with self._executor._replacing:
+                first = self._submit_chunk(function, items[count : count + 1], partial(collector.add, count))
+                count += 1
+                if shared is None:
+                    shared = self._awaited.note(first.sibling())
+                    shared.add_done_callback(lambda cancelled: result._end(ending_of(cancelled)))
+                unsent = items[count : count + MAX_GROUP_ITEMS]
+                receivers = map(partial(ItemReceiver, collector.add, shared), range(count, len(items)))
+                count += self._executor._calls.submit_group(function, unsent, receivers).followers
 
     def _submit_chunk(
         self,
@@ -444,7 +472,7 @@ class Pool:
                     first = self._submit_chunk(function, unsent[:1], partial(results._add, count))
                     yield 1
                     indexes = range(count + 1, count + length)
-                    receivers = map(partial(ItemReceiver, results, first.sibling()), indexes)
+                    receivers = map(partial(ItemReceiver, results._add, first.sibling()), indexes)
                     group = calls.submit_group(function, unsent[1:], receivers)
                     yield group.followers
             count += 1 + group.followers

@@ -183,9 +183,7 @@ class IMapIterator(Generic[T]):
         return bool(self._unread) or self._queued == self._count
 
     def _add(self, index: int, ending: Ending) -> None:
-        self._add_entries(index, ending.value if ending.error is None else [ending])
-
-    def _add_entries(self, index: int, entries: Sequence[T | Ending]) -> None:
+        entries = ending.value if ending.error is None else [ending]
         with self._lock:
             was_empty = not self._unread
             self._early[index if self._is_ordered else self._arrived] = entries
@@ -221,27 +219,35 @@ class IMapIterator(Generic[T]):
 
 
 class ItemReceiver:
-    """Passes the end of an item to its `imap`. Only a failure gets a future, a sibling of `model`."""
+    """Passes the end of an item to its map. Only a failure gets a future of its own.
 
-    __slots__ = ("_index", "_model", "_results")
+    Attributes:
+        future: that of its group. It never runs, and ends only if it is cancelled.
+    """
 
-    def __init__(self, results: IMapIterator[Any], model: CallFuture, index: int) -> None:
-        self._results = results
-        self._model = model
+    __slots__ = ("_add", "_index", "future")
+
+    def __init__(self, add: Callable[[int, Ending], None], future: CallFuture, index: int) -> None:
+        self.future = future
+        self._add = add
         self._index = index
+
+    def may_start(self) -> bool:
+        """See `Receiver`."""
+        return not self.future.cancelled()
 
     def set_result(self, result: Any) -> None:
         """See `Receiver`."""
-        self._results._add_entries(self._index, (result,))
+        self._add(self._index, Ending((result,)))
 
     def set_exception(self, exception: BaseException) -> None:
         """See `Receiver`."""
-        future = self._model.sibling()
-        future.set_exception(exception)
-        self._results._add(self._index, ending_of(future))
+        failed = self.future.sibling()
+        failed.set_exception(exception)
+        self._add(self._index, ending_of(failed))
 
     def give_up(self, error: BaseException) -> None:
         """See `Receiver`."""
-        future = self._model.sibling()
-        future.give_up(error)
-        self._results._add(self._index, ending_of(future))
+        failed = self.future.sibling()
+        failed.give_up(error)
+        self._add(self._index, ending_of(failed))

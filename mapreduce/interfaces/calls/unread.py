@@ -45,7 +45,14 @@ _unanswered: set[UnreadFailures] = set()
 
 
 class Receiver(Protocol):
-    """Gets the end of one call, once. Unless it is a `CallFuture`, the call cannot be cancelled."""
+    """Gets the end of one call, once, unless the call is cancelled before it starts."""
+
+    @property
+    def future(self) -> CallFuture:
+        """The future that cancels the call. The calls of a group share one."""
+
+    def may_start(self) -> bool:
+        """Return whether the call is still wanted. It is asked each time that the call is sent."""
 
     def set_result(self, result: Any) -> None:
         """Take what the call has returned."""
@@ -80,6 +87,20 @@ class CallFuture(Future[Any]):
         error = super().exception(timeout)
         self.note_read()
         return error
+
+    @property
+    def future(self) -> CallFuture:
+        """See `Receiver`."""
+        return self
+
+    def may_start(self) -> bool:
+        """See `Receiver`. From now on, `cancel` fails."""
+        if self.running():
+            return True
+        try:
+            return self.set_running_or_notify_cancel()
+        except RuntimeError:  # the program has ended it itself
+            return False
 
     def sibling(self) -> CallFuture:
         """Return a new future, for a call of the same function that was submitted at the same time."""

@@ -274,13 +274,7 @@ class Dispatcher:
         self._owner.fail_waiting(cancelled.__contains__, CancelledError())
 
     def _may_start(self, call: Call) -> bool:
-        future = self._unfinished[call].receiver
-        if not isinstance(future, CallFuture) or future.running():
-            return True
-        try:
-            return future.set_running_or_notify_cancel()
-        except RuntimeError:  # the program has ended it itself
-            return False
+        return self._unfinished[call].receiver.may_start()
 
     def _receive(self, event: Event, now: float) -> None:
         if self._shared.objects:

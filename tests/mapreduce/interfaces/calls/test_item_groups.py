@@ -1,4 +1,4 @@
-"""The items of `imap` are submitted in groups, and each still ends as it would alone."""
+"""The items of `imap` and `map` are submitted in groups, and each still ends as it would alone."""
 
 from __future__ import annotations
 
@@ -13,14 +13,15 @@ from concurrent.futures import CancelledError
 from fractions import Fraction
 from functools import partial
 from itertools import islice
+from pathlib import Path
 from typing import Any
 
 import pytest
 import ringreduce as rr
 
 from mapreduce.errors import TaskFailed
-from mapreduce.interfaces.calls.pool import UNFINISHED_CHUNKS_PER_WORKER
-from mapreduce.interfaces.calls.pool_results import IMapIterator
+from mapreduce.interfaces.calls.pool import MAX_GROUP_ITEMS, UNFINISHED_CHUNKS_PER_WORKER
+from mapreduce.interfaces.calls.pool_results import AsyncResult, IMapIterator
 
 LIMIT_S = 60
 
@@ -104,6 +105,45 @@ def test_a_group_pickles_its_function_once_and_each_call_gets_a_copy(pool: rr.Po
 
 def test_an_item_may_bring_a_new_definition(pool: rr.Pool) -> None:
     assert list(pool.imap(operator.call, [int, lambda: 1, int, lambda: 2])) == [0, 1, 0, 2]
+    assert pool.map(operator.call, [int, lambda: 3, int, lambda: 4, int]) == [0, 3, 0, 4, 0]
+
+
+def test_a_map_of_several_groups_keeps_its_order(pool: rr.Pool) -> None:
+    items: list[object] = list(range(2 * MAX_GROUP_ITEMS + 3))
+    items[700] = bytes(300_000)
+    assert pool.map(repr, items, chunksize=1) == list(map(repr, items))
+
+
+@pytest.mark.parametrize(
+    ("bad", "error"), [(partial(int, "no number"), ValueError), (partial(abs, threading.Lock()), TypeError)]
+)
+def test_a_map_runs_all_other_items_and_raises_its_first_error(
+    pool: rr.Pool, tmp_path: Path, bad: object, error: type[Exception]
+) -> None:
+    good = [partial(os.mkdir, tmp_path / name) for name in "abc"]
+    with pytest.raises(error):
+        pool.map(operator.call, [good[0], bad, good[1], partial(divmod, 1, 0), good[2]])
+    assert sorted(os.listdir(tmp_path)) == ["a", "b", "c"]
+
+
+def test_ctrl_c_drops_the_waiting_items_of_a_map_and_spares_other_calls(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(_: object) -> None:
+        raise KeyboardInterrupt
+
+    gate = tmp_path / "gate"
+    os.mkfifo(gate)
+    with rr.Pool(1, on="local") as pool:
+        other = pool.apply_async(gate.read_text)
+        with monkeypatch.context() as patch:
+            patch.setattr(AsyncResult, "get", interrupt)
+            with pytest.raises(KeyboardInterrupt):
+                pool.map(os.mkdir, [tmp_path / name for name in "abcd"])
+        gate.write_text("open")
+        assert other.get(LIMIT_S) == "open"
+        assert pool.apply(os.listdir, [tmp_path]) == ["gate"]
+        assert not pool._cache
 
 
 def test_a_generator_may_reuse_its_item(pool: rr.Pool) -> None:
