@@ -27,9 +27,9 @@ class JobNames:
         self._id = os.urandom(4).hex()
         self._numbers = count(1)
 
-    def take(self) -> str:
-        """Return the name of a job that this thread starts now."""
-        return SessionJob(self.title, self._id, next(self._numbers)).name(_origin())
+    def take(self, origin: str = "") -> str:
+        """Return the name of a job that this thread starts now. By default, `origin` is the user's line."""
+        return SessionJob(self.title, self._id, next(self._numbers)).name(origin or _origin())
 
 
 def _program_name() -> str:

@@ -176,7 +176,7 @@ class Courier:
         no_calls = OwnInputs(items=Items([Batch(0, [], 0.0, is_retried=True)], 1))
         step = replace(program.step, inputs=no_calls)
         job = Job(steps={CARRIER_STEP: step}, side_files=self._session.side_files)
-        options["name"] = self._session._watch.names.take()
+        options["name"] = self._session._watch.names.take("a pool's calls")
         options["code"] = program.code
         options["on_bad_record"] = None  # it would pack the program again, and calls have no records
         if LAUNCH_VARIABLE in os.environ:

@@ -30,6 +30,7 @@ with rr.LocalSwarm(peers=2, slots=1) as ring:
     [ended] = until(ring.history)
     print(ended.map_tasks, ended.failed_attempts, trace().profile.lines[0].line, trace().is_complete)
     print(sum(peer.calls for peer in trace().stages[0].peers))
+    print(row.name.partition(", ")[2])
 """
 
 
@@ -38,4 +39,4 @@ with rr.LocalSwarm(peers=2, slots=1) as ring:
 def test_views_count_the_items_of_a_pool_and_name_the_running_line(tmp_path: Path) -> None:
     (tmp_path / "main.py").write_text(SCRIPT)
     printed = subprocess.check_output([sys.executable, "main.py"], cwd=tmp_path, text=True, timeout=120)
-    assert printed.splitlines() == ["1001 1 5 True", "1001"]
+    assert printed.splitlines() == ["1001 1 5 True", "1001", "a pool's calls"]
