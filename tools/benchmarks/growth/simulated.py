@@ -21,6 +21,7 @@ from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import GroupChanged, Leads, RegisterEvent
 from membership.consensus.register import AcceptorId, Group, Record, next_group
 from membership.consensus.registers import Registers
+from membership.features import said_of_us
 from membership.view import Member, NodeId, View
 from tools.benchmarks.growth.curves import Curves
 from tools.simulation.chance import child_random
@@ -174,7 +175,10 @@ class AllHere(Watch):
     def __init__(self, world: World, random: Random, tell: Callable[[Node, View], None], slots: int) -> None:
         super().__init__(world, random, tell, slots)
         session = SESSION_AT_START + 1
-        members = [Member(NodeId(n.name), n.address, slots=slots, session=session) for n in world.nodes]
+        members = [
+            Member(NodeId(node.name), node.address, slots=slots, session=session, meta=said_of_us())
+            for node in world.nodes
+        ]
         self._view = View.of(members, 1)
 
     def begin(self) -> None:
