@@ -276,11 +276,16 @@ def _always_due(interception: Interception) -> None:
         _answers(module, "is_due", True)(interception)
 
 
+def _without_origins(interception: Interception) -> None:
+    for name in ("ResultOrigin", "promised_output"):
+        _answers(direct_outputs, name, None)(interception)
+
+
 _OF_OUTPUTS = (
     Plant(
         "outputs-of-many-names",
         "each file of an output has an entry of its own",
-        _answers(direct_outputs, "_takes_whole_outputs", False),
+        _without_origins,
         "output-apart",
     ),
     Plant(
