@@ -158,9 +158,12 @@ def test_the_store_stays_within_its_bound_and_spares_a_name_in_use() -> None:
 
 @pytest.mark.slow
 def test_a_dataset_parses_only_the_new_file_in_each_kept_step(logs: Path) -> None:
+    # A step depends on each folder that the program's modules name, and other tests import one with "logs".
+    logs = logs.rename("parsed-once")
+
     def reused() -> tuple[int, str]:
         with rr.session(inline=True, on_message=print) as session:
-            rows = rr.read("logs").flat_map(words).keep("a").filter(lambda word, n: word == "a").keep("b")
+            rows = rr.read(logs).flat_map(words).keep("a").filter(lambda word, n: word == "a").keep("b")
             explained = rows.explain()
             assert rows.collect() == [("a", 1)] * 16
             return session.reports[-1]["reuse"]["reused_tasks"], explained
