@@ -227,7 +227,7 @@ class _Variables:
         self._plain_tables = plain_tables
         self._digested = digested
         self._held: list[tuple[Callable[[], object], object]] = []
-        self._empty: list[object] = []  # such as the `__dict__` of most functions; they need no pickler
+        self._empty: list[object] = []  # such as most functions' `__dict__`; alone, they need no pickler
         self._small: list[object] = []
         self._small_content: _Content | None = None
         self._large: list[tuple[object, _Content | None]] = []
@@ -284,7 +284,7 @@ class _Variables:
 
     def finish(self) -> None:
         """Digest the small values together, since starting a pickler costs more than most of them."""
-        self._small_content = self._content(self._small, Table())
+        self._small_content = self._joint_content()
 
     def is_assigned(self) -> bool:
         return any(_value_of(get) is not value for get, value in self._held)
@@ -292,10 +292,14 @@ class _Variables:
     def is_small_changed(self) -> bool:
         if any(self._empty) or self._small_content is None:
             return True
-        return bool(self._small) and self._content(self._small, Table()) != self._small_content
+        return bool(self._small) and self._joint_content() != self._small_content
 
     def is_large_changed(self) -> bool:
         return any(self._content(value, Table()) != content for value, content in self._large)
+
+    def _joint_content(self) -> _Content | None:
+        """It also shows which of the values hold one another."""
+        return self._content([self._empty, self._small], Table())
 
     def _content(self, value: object, table: Table, most_bytes: float = inf) -> _Content | None:
         """Return what can be compared of a value; None if it is too large, or has no pickle."""

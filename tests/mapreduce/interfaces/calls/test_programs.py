@@ -99,6 +99,14 @@ def test_any_change_gives_a_new_program(store, script, change):
     assert program_after_a_pause(packer, script.work).code != first.code
 
 
+def test_an_equal_dictionary_in_the_place_of_a_global_is_a_change(store, script):
+    exec("EMPTY = {}; HOLDER = [EMPTY]; same = lambda: HOLDER[0] is EMPTY", vars(script))
+    packer = Packer(store, None, ())
+    first = program_after_a_pause(packer, script.same)
+    script.HOLDER[0] = {}
+    assert program_after_a_pause(packer, script.same).code != first.code
+
+
 @pytest.mark.parametrize("max_maps", [0, 100])
 @pytest.mark.parametrize("order", ["C", "F"])
 def test_a_write_to_a_large_array_stays_in_its_call(store, monkeypatch, max_maps, order):
