@@ -165,7 +165,7 @@ class Calls:
         It may take only the first few. Whatever has stopped it shows when the next item goes to `submit`.
         """
         series = self._burst.series
-        if series is None or series.program is None or series.last is None:
+        if series is None or series.program is None or series.last is None or not self._is_open:
             return Group()
         with self._packing:
             pickles = self.packer.prepare_group(items, series)
@@ -176,7 +176,7 @@ class Calls:
             submission = Submission(receiver, name, short_arguments((item,), {}), series.program, pickled)
             calls[self._call_of(series.program, timed_as, pickled)] = submission
         with self._lock:
-            if self._is_shut or self.broken is not None:
+            if not self._is_open:
                 return Group()
             self._dispatcher.add(calls, is_followed=True)
         is_small = all(
@@ -236,6 +236,10 @@ class Calls:
             if is_direct_on_ring:  # its own values may travel inside its batch
                 call.size_bytes += sum(value.size_bytes for value in pickled.large if value.uses == 1)
         return call
+
+    @property
+    def _is_open(self) -> bool:
+        return not self._is_shut and self.broken is None
 
     def _check_open(self) -> None:
         if self.broken is not None:

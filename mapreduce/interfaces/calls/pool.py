@@ -59,10 +59,9 @@ class _Awaited(threading.local):
 
     futures: list[CallFuture] | None = None
 
-    def note(self, future: CallFuture) -> CallFuture:
+    def add(self, future: CallFuture) -> None:
         if self.futures is not None:
             self.futures.append(future)
-        return future
 
 
 class Pool:
@@ -344,7 +343,8 @@ class Pool:
                 raise
             future = self._executor._calls.unread.future("")
             future.cancel()
-        return self._awaited.note(future)
+        self._awaited.add(future)
+        return future
 
     def _start_map(
         self,
@@ -368,7 +368,7 @@ class Pool:
         collector = MapCollector(result, len(starts), partial(self._end, result, callback, error_callback))
         with self._executor._mapping(is_uninterrupted=True):  # the input has been read
             if length == 1 and not is_starred:
-                self._submit_items(function, items, collector, result)
+                self._submit_items(function, items, collector)
             else:
                 for index, start in enumerate(starts):
                     chunk = items[start : start + length]
@@ -377,24 +377,20 @@ class Pool:
         return result
 
     def _submit_items(
-        self,
-        function: Callable[[Any], T],
-        items: Sequence[Any],
-        collector: MapCollector,
-        result: AsyncResult[list[T]],
+        self, function: Callable[[Any], T], items: Sequence[Any], collector: MapCollector
     ) -> None:
-        """The first item of a group is an ordinary call. The others of all groups share one future."""
-        shared: CallFuture | None = None
+        """The first item of a group is an ordinary call. One future cancels the others of all groups."""
+        of_followers: CallFuture | None = None
         count = 0
         while count < len(items):
             with self._executor._replacing:
                 first = self._submit_chunk(function, items[count : count + 1], partial(collector.add, count))
                 count += 1
-                if shared is None:
-                    shared = self._awaited.note(first.sibling())
-                    shared.add_done_callback(lambda cancelled: result._end(ending_of(cancelled)))
+                if of_followers is None:
+                    of_followers = first.sibling()
+                    self._awaited.add(of_followers)
                 unsent = items[count : count + MAX_GROUP_ITEMS]
-                receivers = map(partial(ItemReceiver, collector.add, shared), range(count, len(items)))
+                receivers = map(partial(ItemReceiver, collector.add, of_followers), range(count, len(items)))
                 count += self._executor._calls.submit_group(function, unsent, receivers).followers
 
     def _submit_chunk(

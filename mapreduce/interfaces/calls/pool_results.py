@@ -222,7 +222,7 @@ class ItemReceiver:
     """Passes the end of an item to its map. Only a failure gets a future of its own.
 
     Attributes:
-        future: that of its group. It never runs, and ends only if it is cancelled.
+        future: shared with other items. It never runs, and ends only if it is cancelled.
     """
 
     __slots__ = ("_add", "_index", "future")
@@ -233,8 +233,11 @@ class ItemReceiver:
         self._index = index
 
     def may_start(self) -> bool:
-        """See `Receiver`."""
-        return not self.future.cancelled()
+        """See `Receiver`. A cancelled item ends here."""
+        is_cancelled = self.future.cancelled()
+        if is_cancelled:
+            self._add(self._index, ending_of(self.future))
+        return not is_cancelled
 
     def set_result(self, result: Any) -> None:
         """See `Receiver`."""

@@ -49,10 +49,10 @@ class Receiver(Protocol):
 
     @property
     def future(self) -> CallFuture:
-        """The future that cancels the call. The calls of a group share one."""
+        """The future that cancels the call. Several calls may share it."""
 
     def may_start(self) -> bool:
-        """Return whether the call is still wanted. It is asked each time that the call is sent."""
+        """Return whether the call is still wanted. It is asked before each sending, until it says no."""
 
     def set_result(self, result: Any) -> None:
         """Take what the call has returned."""

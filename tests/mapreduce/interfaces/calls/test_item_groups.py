@@ -146,6 +146,35 @@ def test_ctrl_c_drops_the_waiting_items_of_a_map_and_spares_other_calls(
         assert not pool._cache
 
 
+def test_a_terminated_pool_pickles_no_further_item() -> None:
+    pickled = []
+
+    class Item:
+        def __reduce__(self) -> tuple[Any, ...]:
+            pickled.append(self)
+            if len(pickled) == 2:
+                pool.terminate()
+            return int, ()
+
+    with rr.Pool(1, on="local") as pool, pytest.raises(CancelledError):
+        pool.map(abs, [Item() for _ in range(20)], chunksize=1)
+    assert len(pickled) == len(set(pickled))
+
+
+def test_ctrl_c_leaves_a_finished_map_as_it_is(pool: rr.Pool) -> None:
+    inner = []
+
+    def items() -> Iterator[int]:
+        inner.append(pool.map_async(abs, [-1, -2]))
+        inner[0].wait(LIMIT_S)
+        yield 1
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        pool.map(abs, items())
+    assert inner[0].get(0) == [1, 2]
+
+
 def test_a_generator_may_reuse_its_item(pool: rr.Pool) -> None:
     def growing() -> Iterator[list[int]]:
         item = []
