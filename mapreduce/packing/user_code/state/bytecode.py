@@ -20,6 +20,9 @@ from xxhash import xxh3_128_digest
 Path = tuple[str, ...]
 """A global, with the attributes that code then takes: ("os", "path", "join")."""
 
+# Each packing walks all code that the program names. If that exceeds a cache, nothing is ever found there.
+MAX_ANALYSED = 1 << 16
+
 _GLOBAL_LOADS = frozenset({"LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS"})
 _ATTRIBUTE_LOADS = frozenset({"LOAD_ATTR", "LOAD_METHOD"})
 CHANGING_METHODS = frozenset(
@@ -85,7 +88,7 @@ class _Load(NamedTuple):
         return self.path
 
 
-@lru_cache(4096)
+@lru_cache(MAX_ANALYSED)
 def uses_of(code: CodeType) -> Uses:
     """Analyse a code object."""
     steps = _steps(code)
@@ -119,7 +122,7 @@ def uses_of(code: CodeType) -> Uses:
     )
 
 
-@lru_cache(4096)
+@lru_cache(MAX_ANALYSED)
 def changes_of(code: CodeType) -> list[tuple[str, Path]]:
     """Return what code `ASSIGNS`, `DELETES`, `FILLS`, or `CALLS` for its effect. Nested code is left out.
 
@@ -128,7 +131,7 @@ def changes_of(code: CodeType) -> list[tuple[str, Path]]:
     return [(how, path) for _, how, path in changes_by_line(code)]
 
 
-@lru_cache(4096)
+@lru_cache(MAX_ANALYSED)
 def changes_by_line(code: CodeType) -> list[tuple[int, str, Path]]:
     """Return the `changes_of` some code, each after its line."""
     loads = _loads(_steps(code), _ATTRIBUTE_LOADS | _CALLING)
@@ -142,7 +145,7 @@ def line_of(step: dis.Instruction) -> int:
     return step.positions.lineno or 0
 
 
-@lru_cache(4096)
+@lru_cache(MAX_ANALYSED)
 def bound_by_imports(code: CodeType) -> dict[str, tuple[str, str]]:
     """Return the variables that imports assign, also in nested code, with the module and the name there."""
     bound = {}
