@@ -24,6 +24,7 @@ import ringreduce as rr
 
 from mapreduce.engines.kept import file_contents, uses
 from mapreduce.engines.protocol.record import StageUses
+from mapreduce.interfaces.datasets import rechecking
 from mapreduce.packing.specs.given_records import stable_starts
 from mapreduce.system.changes import digest_cache, stamps
 from tools.checks.reuse.histories import counted_tasks
@@ -35,6 +36,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path / "project")
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr(stamps, "TICK_NS", 0)
+    rechecking._lines.clear()  # while the last case's garbage lasts, its line would count as a loop
     Path("in/a").write_text("1\n")
     Path("in/b").write_text("2\n")
     Path("k").write_text("2")
