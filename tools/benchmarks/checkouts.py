@@ -38,11 +38,12 @@ found = [is_cached(source) for package in packages for source in pathlib.Path(pa
 print("cached" if all(found) else "partly cached" if any(found) else "not cached")
 """
 _ANSWER = """
-import dataclasses, json, sys
+import dataclasses, json, os, sys
 from pathlib import Path
 from tools.benchmarks.questions import Question
-from tools.benchmarks.sides import Embedded, OurSwarm
+from tools.benchmarks.sides import ENVIRONMENT, Embedded, OurSwarm
 
+ENVIRONMENT["PYTHONPATH"] = os.environ["PYTHONPATH"]
 job, options, newer_fields, inputs, out, swarm = json.loads(sys.argv[1])
 side = OurSwarm(swarm[0], swarm[1], Path(swarm[2]), **swarm[3]) if swarm else Embedded()
 question = Question(title="", kind="", asked="", job=job, options=tuple(options), **newer_fields)
@@ -74,6 +75,11 @@ class Checkout:
             pass  # git is not installed
         return self.root.name
 
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables that put its packages before those of an installed ringreduce."""
+        return {"PYTHONPATH": f"{self.root}{os.pathsep}{self.root / 'p2p' / 'public'}"}
+
     def prepare(self) -> dict[str, str]:
         """Cache its bytecode as pip would, unless PYTHONDONTWRITEBYTECODE is set, and describe it."""
         return {
@@ -83,7 +89,7 @@ class Checkout:
         }
 
     def _output(self, *command: str) -> str:
-        environment = {**os.environ, "PYTHONPATH": str(self.root)}
+        environment = {**os.environ, **self.environment}
         done = subprocess.run(
             command, cwd=self.root, env=environment, capture_output=True, text=True, check=False
         )
@@ -138,5 +144,5 @@ class InCheckout:
         newer_fields = {"on_columns": True} if question.on_columns else {}  # release 0.1.0 has no columns
         asked = json.dumps([job, question.options, newer_fields, list(inputs), out, swarm], default=str)
         command = [self.checkout.python, "-c", _ANSWER, asked]
-        measure(command, environment={"PYTHONPATH": str(root)}, directory=root, is_watched=False)
+        measure(command, environment=self.checkout.environment, directory=root, is_watched=False)
         return Run(**json.loads((out / "_run.json").read_text()))

@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from tools.benchmarks import bench
-from tools.benchmarks.checkouts import Checkout
+from tools.benchmarks.checkouts import Checkout, InCheckout
 from tools.benchmarks.command import sides_of
 from tools.benchmarks.compare import ONCE_ABOVE_S, AnswersDiffer, compare, difference_of, last_words
 from tools.benchmarks.environments import Engine, EngineMissing, interpreter_of
@@ -276,6 +276,7 @@ OTHER_SIDES = """
 from dataclasses import make_dataclass
 
 Embedded = None
+ENVIRONMENT = {}
 
 class OurSwarm:
     def __init__(self, peers, replicas, directory, is_apart=False):
@@ -303,6 +304,36 @@ def test_another_checkout_also_runs_the_peers_at_separate_addresses(
         side.name: side.answer(QUESTIONS["sort"], [], tmp_path) for side in theirs
     }
     assert ran_apart == {"swarm-2x2@other": False, "swarm-2x2-apart@other": True}
+
+
+IMPORTING_SIDES = """
+import os, subprocess, sys
+from dataclasses import make_dataclass
+
+OurSwarm = None
+ENVIRONMENT = {"PYTHONPATH": os.getcwd()}
+
+class Embedded:
+    def answer(self, question, inputs, out):
+        command = [sys.executable, "-c", "import ringreduce; print(ringreduce.__file__, end='')"]
+        imported = subprocess.check_output(command, env=os.environ | ENVIRONMENT, text=True)
+        return make_dataclass("Run", ["imported"])(imported)
+"""
+
+
+def test_another_checkout_imports_its_own_public_package(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "tools/benchmarks").mkdir(parents=True)
+    (tmp_path / "tools/__init__.py").touch()
+    (tmp_path / "tools/benchmarks/questions.py").write_text("Question = dict")
+    (tmp_path / "tools/benchmarks/sides.py").write_text(IMPORTING_SIDES)
+    public = tmp_path / "p2p/public/ringreduce/__init__.py"
+    public.parent.mkdir(parents=True)
+    public.touch()
+    monkeypatch.setattr("tools.benchmarks.checkouts.Run", lambda imported: imported)
+    side = InCheckout("other", Embedded(), Checkout(tmp_path))
+    assert side.answer(QUESTIONS["sort"], [], tmp_path) == str(public)
 
 
 def test_bytecode_is_reported_as_it_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
