@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 import ringreduce as rr
 
-from mapreduce.errors import TaskFailed
+from mapreduce.errors import JobDefinitionError, TaskFailed
 from mapreduce.interfaces.calls.pool import MAX_GROUP_ITEMS, UNFINISHED_CHUNKS_PER_WORKER
 from mapreduce.interfaces.calls.pool_results import AsyncResult, IMapIterator
 
@@ -106,6 +106,18 @@ def test_a_group_pickles_its_function_once_and_each_call_gets_a_copy(pool: rr.Po
 def test_an_item_may_bring_a_new_definition(pool: rr.Pool) -> None:
     assert list(pool.imap(operator.call, [int, lambda: 1, int, lambda: 2])) == [0, 1, 0, 2]
     assert pool.map(operator.call, [int, lambda: 3, int, lambda: 4, int]) == [0, 3, 0, 4, 0]
+
+
+def test_an_item_does_not_rely_on_the_definitions_of_one_that_was_not_sent(
+    pool: rr.Pool, tmp_path: Path
+) -> None:
+    def make_folder() -> None:
+        (tmp_path / "made").mkdir()
+
+    unsendable = eval("lambda: lock", {"lock": threading.Lock(), "__name__": "__main__"})
+    with pytest.raises(JobDefinitionError):
+        pool.map(operator.call, [int, lambda: 1, partial(print, make_folder, unsendable), make_folder])
+    assert os.listdir(tmp_path) == ["made"]
 
 
 def test_a_map_of_several_groups_keeps_its_order(pool: rr.Pool) -> None:
