@@ -43,6 +43,7 @@ from pathlib import Path
 from tools.benchmarks.questions import Question
 from tools.benchmarks.sides import ENVIRONMENT, Embedded, OurSwarm
 
+# Its commands would get only its root, and import `ringreduce` from the installed checkout.
 ENVIRONMENT["PYTHONPATH"] = os.environ["PYTHONPATH"]
 job, options, newer_fields, inputs, out, swarm = json.loads(sys.argv[1])
 side = OurSwarm(swarm[0], swarm[1], Path(swarm[2]), **swarm[3]) if swarm else Embedded()

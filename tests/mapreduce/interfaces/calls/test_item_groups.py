@@ -115,6 +115,7 @@ def test_an_item_does_not_rely_on_the_definitions_of_one_that_was_not_sent(
         (tmp_path / "made").mkdir()
 
     unsendable = eval("lambda: lock", {"lock": threading.Lock(), "__name__": "__main__"})
+    # The second item brings a new definition, so the third starts a group, whose table it extends.
     with pytest.raises(JobDefinitionError):
         pool.map(operator.call, [int, lambda: 1, partial(print, make_folder, unsendable), make_folder])
     assert os.listdir(tmp_path) == ["made"]
