@@ -439,10 +439,17 @@ class Tree:
                 return None
             if source is not None:
                 restoring.append(source)
-            if version.state == FOLDER and change.status is not None and change.status.kind == "folder":
-                version.status = change.status  # its settled content stays
+            is_folder = change.status is not None and change.status.kind == "folder"
+            # If the script has made the same folder as a task, an update may have put files into it.
+            is_clients_folder = source is not None and source.kind is EntryKind.FOLDER
+            if is_folder and (version.state == FOLDER or is_clients_folder):
+                staying = version if version.state == FOLDER else KnownVersion(None)
+                staying.status = change.status  # its settled content stays
+                self.versions[path] = staying
                 self.watcher.events.restart_trace(path)
                 continue
+            if is_folder and self._holds_version(path):
+                return None
             self.versions.pop(path, None)
             if change.status is not None:
                 self._remove_unsettled(path, change.status)
@@ -453,6 +460,10 @@ class Tree:
         self.fleeting.clear()
         self.drop_claims(frozenset())
         return restoring
+
+    def _holds_version(self, folder: str) -> bool:
+        names = os.listdir(self.location(folder))
+        return any(self.version(os.path.join(folder, name)).status is not None for name in names)
 
     def _remove_unsettled(self, path: str, status: PathStatus) -> None:
         with self.changing(path):

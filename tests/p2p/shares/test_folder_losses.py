@@ -40,6 +40,38 @@ def test_a_death_undoes_unsettled_changes_and_their_possible_writers(peer: Playe
     assert not peer.seen(s.PathDeleted)
 
 
+@pytest.mark.parametrize("is_scripts_first", [False, True])
+def test_undoing_a_new_folder_leaves_what_the_script_has_put_into_it(
+    peer: PlayedPeer, is_scripts_first: bool
+) -> None:
+    dying = peer.begin()
+    (peer.root / "out").mkdir()
+    if not is_scripts_first:
+        (peer.root / "out/deep").mkdir()
+    peer.channel.send(s.Entries((s.Entry(b"out", s.EntryKind.FOLDER, 0o750),)))
+    peer.channel.send(s.Entries((s.Entry(b"out/deep", s.EntryKind.FOLDER, 0o750),)))
+    peer.update({"out/deep/settings": b"1"})
+    (peer.root / "out/deep/half").write_bytes(b"ha")
+    peer.die(dying)
+    peer.turn()
+    assert peer.files() == {"out/deep/settings": b"1"}
+    assert [(peer.root / path).stat().st_mode & 0o777 for path in ("out", "out/deep")] == [0o750, 0o750]
+    peer.call({"out/result": b"2"})
+    assert peer.home == {"out/result": b"2"}
+    assert not peer.seen(s.PathDeleted)
+
+
+def test_the_channel_closes_if_undoing_a_folder_would_take_a_settled_file_along(peer: PlayedPeer) -> None:
+    peer.channel.send(s.Entries((s.Entry(b"out", s.EntryKind.FOLDER, 0o750),)))
+    peer.update({})
+    peer.call({"out/result": b"1"})
+    dying = peer.begin()
+    peer.update({"out": None}, harvest=0)
+    peer.die(dying)
+    peer.turn()
+    assert peer.seen(s.ShareClosed)
+
+
 def test_a_death_without_changes_disturbs_no_other_attempt(peer: PlayedPeer) -> None:
     neighbour = peer.begin()
     death = peer.die(peer.begin())

@@ -38,7 +38,7 @@ def test_a_ring_leaves_what_one_machine_leaves_or_fails(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(200, 350)))
+@pytest.mark.parametrize("seed", seeds(range(200, 350), found_bugs=[233]))
 def test_that_holds_outside_the_project_with_locks_and_appends_and_in_damaged_kept_folders_too(seed):
     program, right = generate(seed)
     with played_ring(seed) as ring:
