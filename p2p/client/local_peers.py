@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import select
 import selectors
 import signal
 import subprocess
@@ -18,7 +19,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from mapreduce.needs import DEVICES_VARIABLE, GPU
@@ -52,6 +53,7 @@ class PeerProcess:
     address: str
     id: str
     process: subprocess.Popen[bytes]
+    _parent_pid: int = field(default_factory=os.getpid, init=False, repr=False)
 
     @property
     def stdout(self) -> int:
@@ -63,6 +65,14 @@ class PeerProcess:
     def pid(self) -> int:
         """Its process id."""
         return self.process.pid
+
+    def has_ended(self) -> bool:
+        """Whether it has exited. A fork watches its stdout, since `Popen.poll` would always say yes there."""
+        if os.getpid() == self._parent_pid or self.process.returncode is not None:
+            return self.process.poll() is not None
+        hangups = select.poll()
+        hangups.register(self.stdout, select.POLLHUP)
+        return bool(hangups.poll(0))
 
 
 @dataclass(eq=False, repr=False, kw_only=True)

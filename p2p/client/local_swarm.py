@@ -103,7 +103,7 @@ class LocalSwarm(Swarm):
 
     def _gone_test(self) -> Callable[[], bool]:
         local = self.local
-        return lambda: all(peer.process.poll() is not None for peer in local.peers)
+        return lambda: all(peer.has_ended() for peer in local.peers)
 
     def _await_one_ring(self) -> None:
         """Wait until each peer knows all: a job that begins earlier may get a single record keeper."""

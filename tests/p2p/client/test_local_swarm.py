@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -42,3 +44,19 @@ def test_a_start_that_nobody_wants_any_more_ends(tmp_path: Path) -> None:
     with LocalPeers(options=["--keys", str(tmp_path / "keys")], quiet=True) as local:
         local.start(200, wanted=lambda: not local._started)
         assert len(local._started) == 1
+
+
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+def test_a_fork_knows_whether_its_parents_peer_has_ended() -> None:
+    def has_ended_for_a_fork() -> bool:
+        if not (child := os.fork()):
+            os._exit(peer.has_ended())
+        return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 1
+
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        peer = PeerProcess("127.0.0.1:1", "a", process)
+        assert not has_ended_for_a_fork()
+        process.kill()
+        assert process.stdout.read() == b""
+        assert has_ended_for_a_fork()
+    assert peer.has_ended()
