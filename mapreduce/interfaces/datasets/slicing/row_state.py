@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import builtins
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from io import IOBase
 from pathlib import PurePath
 from re import Pattern
@@ -28,6 +28,7 @@ from mapreduce.interfaces.datasets.slicing.data_flow import RESULT, SUPER, CallS
 from mapreduce.packing.user_code.state.bytecode import CHANGING_METHODS, Path, bound_by_imports, nested
 from mapreduce.packing.user_code.state.definitions import closed_values, is_own
 from mapreduce.packing.user_code.state.reach import Reach, reach
+from mapreduce.packing.user_code.whose_code import is_users_file, places_of
 from mapreduce.tasks.ranges.safe_libraries import LOG_METHODS
 
 __all__ = ["may_carry_state", "may_change_state"]
@@ -49,19 +50,28 @@ _CHANGING_FIRST_ARGUMENT = frozenset(
 def may_carry_state(functions: Iterable[object]) -> bool:
     """Whether a result of these functions, or of the user's code that they call, may depend on other rows."""
     found = reach(functions)
-    return bool(found.names & _TELLING_NAMES) or _may_change_state(found)
+    return bool(found.names & _TELLING_NAMES) or _may_change_state(found, is_own)
 
 
 def may_change_state(functions: Iterable[object]) -> bool:
-    """The same, but to ask for the task or its file does not count: all workers answer alike."""
-    return _may_change_state(reach(functions))
+    """The same, but without two needless reasons for a warning.
+
+    To ask for the task or its file does not count, since all workers answer alike. Nor does a call into a
+    library that only the function imports.
+    """
+    return _may_change_state(reach(functions), _is_own_and_not_installed)
 
 
-def _may_change_state(found: Reach) -> bool:
+def _is_own_and_not_installed(module: str) -> bool:
+    """`is_own` takes every module that is not imported for the user's."""
+    return is_own(module) and all(map(is_users_file, places_of(module.partition(".")[0])[:1]))
+
+
+def _may_change_state(found: Reach, is_own_import: Callable[[str], bool]) -> bool:
     if found.doubts or _names_state(found):
         return True
     program = _Program(found)
-    scopes = [_Scope(function, program) for function in _run_for_rows(found)]
+    scopes = [_Scope(function, program, is_own_import) for function in _run_for_rows(found)]
     while sum(scope.spread_sharing() for scope in scopes):  # names are only added, so this ends
         pass
     return any(scope.changes_shared_value() for scope in scopes)
@@ -108,7 +118,9 @@ class _Program:
 class _Scope:
     """The variables of one function, with those of the code nested in it."""
 
-    def __init__(self, function: FunctionType, program: _Program) -> None:
+    def __init__(
+        self, function: FunctionType, program: _Program, is_own_import: Callable[[str], bool]
+    ) -> None:
         code = function.__code__
         self._program = program
         self._name = function.__name__
@@ -117,7 +129,7 @@ class _Scope:
         self._flows = [DataFlow(block) for block in nested(code)]
         self._locals = {name for block in nested(code) for name in (*block.co_varnames, *block.co_cellvars)}
         imports = bound_by_imports(code)
-        self._shared = {name for name, (module, _) in imports.items() if is_own(module)} | {"cls"}
+        self._shared = {name for name, (module, _) in imports.items() if is_own_import(module)} | {"cls"}
         if code.co_name not in _CONSTRUCTORS:
             self._shared.add("self")
             # A single argument is the row; of several, any may be bound to state.

@@ -8,7 +8,7 @@ from types import ModuleType
 
 import pytest
 
-from mapreduce.interfaces.datasets.slicing.row_state import may_carry_state
+from mapreduce.interfaces.datasets.slicing.row_state import may_carry_state, may_change_state
 
 SCRIPT = """
 import collections, dataclasses, enum, functools, heapq, html.parser, itertools, json, logging, os
@@ -130,3 +130,24 @@ def test_only_a_change_that_outlives_the_call_is_state(
     monkeypatch.setitem(sys.modules, "script", script)
     exec(compile(path.read_text(), path, "exec"), vars(script))
     assert may_carry_state([script.Mapper]) == (body in WITH_STATE)
+
+
+def test_a_library_that_only_the_function_imports_is_no_state_of_the_user(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def query(path: str) -> object:
+        import duckdb
+
+        with duckdb.connect() as connection:
+            return connection.read_csv(path).fetchall()
+
+    def remember(row: str) -> None:
+        import rows_seen
+
+        rows_seen.ROWS.append(row)
+
+    (tmp_path / "rows_seen.py").write_text("ROWS = []")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.delitem(sys.modules, "duckdb", raising=False)
+    assert not may_change_state([query])
+    assert may_change_state([remember])
