@@ -216,9 +216,9 @@ def test_a_distinct_count_has_the_groups_of_the_other_results() -> None:
 
 @pytest.mark.slow
 def test_a_loop_falls_back_to_rows_too() -> None:
-    source = stored({"n": [1]}, {"m": [2]})
+    source = stored({"n": [1]}, {"n": ["two"]})
     with rr.session(workers=1):
-        assert list(source.repartition(1)) == [{"n": 1}, {"m": 2}]
+        assert list(source.repartition(1)) == [{"n": 1}, {"n": "two"}]
 
 
 def test_rows_of_read_csv_keep_their_types_and_forgive_spelling() -> None:

@@ -84,6 +84,7 @@ def test_the_watched_environment_gives_the_same_values_and_tracebacks() -> None:
     ids=["pool", "joblib"],
 )
 def test_a_pool_warns_once_and_env_mends_it(call: str, on_ring: list[str]) -> None:  # noqa: F811
+    pytest.importorskip("PIL")
     main = script(
         "os.environ['PILLOW_BLOCKS_MAX'] = '7'\nimport joblib\nfrom PIL import Image\n"
         f"def work(): return Image.core.get_blocks_max(), is_ours()\nprint(*{call}, *{call})"
