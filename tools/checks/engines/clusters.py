@@ -40,9 +40,12 @@ class RunningCluster:
 @contextmanager
 def dask_cluster() -> Iterator[RunningCluster]:
     """Run a Dask scheduler and its workers."""
+    import dask.config
     from distributed import Client, LocalCluster
 
     with (
+        # This long after a kill, Dask gives up a worker that is down, even if a later test has killed it.
+        dask.config.set({"distributed.deploy.lost-worker-timeout": "1h"}),
         tempfile.TemporaryDirectory() as directory,
         LocalCluster(
             n_workers=WORKERS,
