@@ -97,7 +97,8 @@ class Tree:
     """The files of one working folder. Its parent belongs to it too, and holds files that are on their way.
 
     Attributes:
-        overruled: the client's entries that were ignored, since a task had changed their path.
+        overruled: the client's entries that were ignored, since a task had changed their path or a parent.
+            None is older than its path's version.
         behind: the paths among those to which calls append, until an entry is applied or they are read.
         caught_up: the generation at which each running attempt was last handed a lock.
         fleeting: paths that have come and gone since the last harvest.
@@ -307,6 +308,7 @@ class Tree:
         for path, status in changes.being_written.items():
             self._note(path, status, is_open=True)
         self._note_stale_readings()
+        self._note_kept_out()
         deleted = [path for path in changes.removed if path in self.unsettled]
         self.has_found_unclaimed_deletion = not all(map(self.claims_of, deleted))
         return any(map(self._differs, self.unsettled))
@@ -327,6 +329,12 @@ class Tree:
                 if self.may_have_been_read(path, os.lstat(self.location(path))):
                     self.send_again(path)
                     self.behind.remove(path)
+
+    def _note_kept_out(self) -> None:
+        """Count overruled entries below a fleeting path as fleeting too, so that the client repeats them."""
+        for path in self.overruled.keys() - self.unsettled.keys():
+            if self.version(path).status is None and not self.fleeting.isdisjoint(with_parents(path)):
+                self.fleeting.add(path)
 
     def _note_removed(self, path: str) -> None:
         try:
@@ -424,42 +432,52 @@ class Tree:
         """Remove the unsettled changes. No worker may be alive.
 
         Returns:
-            The entries that restore the earlier versions; None if only the client has one of them.
+            The entries that restore the earlier versions, and those that the changes have kept out. None if
+            only the client has one of them, or if a settled path would go with its folder.
         """
         self.collect()
-        restoring = []
+        restoring = self.overruled
+        self.overruled = {}
         for path, change in sorted(self.unsettled.items(), reverse=True):
             version = self.version(path)
-            source = self.overruled.pop(path, None) or version.source
-            if source is None and version.status is not None:
-                if version.status.kind != "folder":
-                    return None
-                source = Entry(os.fsencode(path), EntryKind.FOLDER, version.status.mode & 0o777)
-            if source is not None and _lacks_content(source):
-                return None
+            source = restoring.get(path) or version.source
             if source is not None:
-                restoring.append(source)
+                restoring[path] = source
+            elif version.state not in (ABSENT, FOLDER):
+                return None
             is_folder = change.status is not None and change.status.kind == "folder"
-            # If the script has made the same folder as a task, an update may have put files into it.
+            # If both a task and the script have made a folder, an update may have put files into it.
             is_clients_folder = source is not None and source.kind is EntryKind.FOLDER
             if is_folder and (version.state == FOLDER or is_clients_folder):
-                staying = version if version.state == FOLDER else KnownVersion(None)
-                staying.status = change.status  # its settled content stays
-                self.versions[path] = staying
-                self.watcher.events.restart_trace(path)
+                self._keep_folder(path)
                 continue
             if is_folder and self._holds_version(path):
                 return None
-            self.versions.pop(path, None)
+            if source is None and version.status is not None:
+                restoring[path] = Entry(os.fsencode(path), EntryKind.FOLDER, version.status.mode & 0o777)
+            is_deletion_by_task = version.status is None and version.harvest > 0
+            if not is_deletion_by_task:  # that one must go on keeping older entries out
+                self.versions.pop(path, None)
             if change.status is not None:
                 self._remove_unsettled(path, change.status)
-        restoring += [self.overruled.pop(path) for path in self.fleeting & self.overruled.keys()]
+        if any(map(_lacks_content, restoring.values())):
+            return None
         self.watcher.changes()  # no task has made these
         self.unsettled.clear()
         self.behind.clear()
         self.fleeting.clear()
         self.drop_claims(frozenset())
-        return restoring
+        return list(restoring.values())
+
+    def _keep_folder(self, path: str) -> None:
+        """Settle a folder with its earlier mode, and leave its settled content alone."""
+        version = self.version(path)
+        if version.status is not None and version.state == FOLDER:
+            os.chmod(self.location(path), version.status.mode)
+            version.status = self.status(path)
+        else:
+            self.versions[path] = KnownVersion(self.status(path))
+        self.watcher.events.restart_trace(path)
 
     def _holds_version(self, folder: str) -> bool:
         names = os.listdir(self.location(folder))

@@ -78,8 +78,9 @@ class Update:
         tree = self._tree
         is_appended = path in tree.claims.appended
         if self._was_changed_here(path, entry):
-            tree.overruled[path] = entry
             version = tree.version(path)
+            if version.harvest <= self._generation.harvest:
+                tree.overruled[path] = entry
             if is_appended and entry.digest not in (version.state, *version.earlier_states):
                 tree.behind.add(path)
             return

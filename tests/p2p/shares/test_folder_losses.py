@@ -72,6 +72,67 @@ def test_the_channel_closes_if_undoing_a_folder_would_take_a_settled_file_along(
     assert peer.seen(s.ShareClosed)
 
 
+@pytest.mark.parametrize("obstacle", ["file", "link", "folder that moves on"])
+def test_undoing_brings_the_files_that_a_dead_calls_change_has_kept_out(
+    peer: PlayedPeer, obstacle: str
+) -> None:
+    dying = peer.begin()
+    out = peer.root / "out"
+    if obstacle == "file":
+        out.write_bytes(b"ha")
+    elif obstacle == "link":
+        out.symlink_to("elsewhere")
+    else:
+        out.mkdir()
+        (out / "settings").write_bytes(b"ha")
+    peer.channel.send(s.Entries((s.Entry(b"out", s.EntryKind.FOLDER, 0o750),)))
+    peer.update({"out/settings": b"1"})
+    if out.is_dir():
+        out.rename(peer.root / "old")
+    peer.die(dying)
+    peer.turn()
+    assert peer.files() == {"out/settings": b"1"}
+
+
+def test_the_client_hears_of_each_path_that_a_calls_passing_file_has_kept_out(peer: PlayedPeer) -> None:
+    attempt = peer.begin()
+    (peer.root / "out").write_bytes(b"scratch")
+    peer.channel.send(s.Entries((s.Entry(b"out", s.EntryKind.FOLDER, 0o750),)))
+    peer.update({"out/settings": b"1"})
+    (peer.root / "out").unlink()
+    peer.report(attempt)
+    peer.turn()
+    assert {deleted.path for deleted in peer.seen(s.PathDeleted)} == {b"out", b"out/settings"}
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_undoing_never_goes_back_behind_a_finished_call(peer: PlayedPeer, is_deleted: bool) -> None:
+    peer.update({"a": b"0"})
+    if is_deleted:
+        (peer.root / "a").unlink()
+    peer.call({} if is_deleted else {"a": b"2"})
+    peer.update({"a": b"1"}, harvest=0)
+    dying = peer.begin()
+    (peer.root / "a").write_bytes(b"ha")
+    peer.die(dying)
+    peer.turn()
+    if is_deleted:
+        peer.update({"a": b"1"}, harvest=0)
+        assert peer.files() == {}
+    else:
+        assert peer.seen(s.ShareClosed)
+
+
+def test_undoing_restores_the_mode_of_an_earlier_calls_folder(peer: PlayedPeer) -> None:
+    (peer.root / "out").mkdir(0o750)
+    peer.call({"out/a": b"1"})
+    dying = peer.begin()
+    (peer.root / "out").chmod(0o550)
+    peer.die(dying)
+    peer.turn()
+    assert (peer.root / "out").stat().st_mode & 0o777 == 0o750
+
+
 def test_a_death_without_changes_disturbs_no_other_attempt(peer: PlayedPeer) -> None:
     neighbour = peer.begin()
     death = peer.die(peer.begin())
