@@ -58,6 +58,7 @@ class LocalSwarm(Swarm):
             raise TypeError(f"peers: expected a number, got {peers!r}")
         if peers < 1:
             raise ValueError(f"peers: expected at least 1, got {peers}")
+        self._owner_pid = os.getpid()
         self._work = WorkDirectory()
         self._guard, self._held = _guarded(self._work.path)
         directory = Path(self._work.path) / "swarm"
@@ -97,9 +98,10 @@ class LocalSwarm(Swarm):
         return peer
 
     def close(self) -> None:
-        """Hang up, and let all peers leave."""
+        """Hang up, and let all peers leave. A fork only hangs up, since the ring is its parent's."""
         super().close()
-        self._end()
+        if os.getpid() == self._owner_pid:
+            self._end()
 
     def _gone_test(self) -> Callable[[], bool]:
         local = self.local

@@ -10,6 +10,7 @@ import pytest
 
 from p2p.client import local_peers as swarm
 from p2p.client.local_peers import LocalPeers, PeerProcess, PeerStartFailed
+from p2p.client.local_swarm import LocalSwarm
 
 
 @pytest.mark.slow
@@ -60,3 +61,17 @@ def test_a_fork_knows_whether_its_parents_peer_has_ended() -> None:
         assert process.stdout.read() == b""
         assert has_ended_for_a_fork()
     assert peer.has_ended()
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+def test_a_fork_that_closes_its_parents_ring_leaves_the_peers_their_files() -> None:
+    with LocalSwarm(1) as ring:
+        if not (child := os.fork()):
+            try:
+                ring.close()
+            finally:
+                os._exit(0)
+        os.waitpid(child, 0)
+        assert ring.keys_directory.is_dir()
+        assert not ring.local.peers[0].has_ended()
