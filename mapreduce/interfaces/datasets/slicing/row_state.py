@@ -59,11 +59,11 @@ def may_change_state(functions: Iterable[object]) -> bool:
     To ask for the task or its file does not count, since all workers answer alike. Nor does a call into a
     library that only the function imports.
     """
-    return _may_change_state(reach(functions), _is_own_and_not_installed)
+    return _may_change_state(reach(functions), _is_users_import)
 
 
-def _is_own_and_not_installed(module: str) -> bool:
-    """`is_own` takes every module that is not imported for the user's."""
+def _is_users_import(module: str) -> bool:
+    """Like `is_own`, but a library is not the user's even if nothing has imported it yet."""
     return is_own(module) and all(map(is_users_file, places_of(module.partition(".")[0])[:1]))
 
 
