@@ -321,8 +321,11 @@ class Update:
             _stamp(self._tree.location(path), entry)
             version.unread_at_ns = entry.mtime_ns if stays_unread else None
             for name in self._tree.watcher.names_of(status) | {path}:
-                if has_same_content(self._tree.version(name).status, status):
-                    self._tree.versions[name].status = self._tree.status(name)
+                stamped = self._tree.status(name)
+                # A task may have deleted or replaced another name, and its harvest must still find that.
+                is_same_file = stamped is not None and stamped.inode == status.inode
+                if is_same_file and has_same_content(self._tree.version(name).status, status):
+                    self._tree.versions[name].status = stamped
 
     def _announce(self, path: str, status: PathStatus | None) -> None:
         """Tell kept tasks that this version is none of their outputs, unless a task here wrote the path."""

@@ -7,6 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
 from mapreduce.engines.kept.shared_writes import SharedWrites
 from mapreduce.engines.protocol.failures import NO_ROOM, is_innocent
@@ -138,3 +139,25 @@ def test_a_peer_without_a_channel_runs_nothing_and_refuses_no_job(peer: PlayedPe
 def test_a_path_that_is_not_within_the_folder_closes_the_channel(peer: PlayedPeer, path: str) -> None:
     peer.update({path: b"x"})
     assert "not a path within" in peer.seen(s.ShareClosed)[0].frame.reason
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_new_mode_does_not_hide_what_a_call_has_done_to_another_name_of_the_file(
+    peer: PlayedPeer, is_replaced: bool
+) -> None:
+    def send_both_names(mode: int) -> None:
+        entries = (structs.replace(peer.entry(name, b"1"), inode="7", mode=mode) for name in "ab")
+        peer.channel.send(s.Entries(tuple(entries)))
+        peer.update({})
+
+    send_both_names(0o644)
+    peer.call({})
+    attempt = peer.begin()
+    (peer.root / "b").unlink()
+    if is_replaced:
+        (peer.root / "b").write_bytes(b"new")
+    send_both_names(0o444)
+    peer.report(attempt)
+    peer.turn()
+    assert peer.files().get("b") == peer.home.get("b") == (b"new" if is_replaced else None)
+    assert bool(peer.seen(s.PathDeleted)) is not is_replaced
