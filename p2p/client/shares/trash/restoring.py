@@ -193,7 +193,11 @@ class _Restoring:
         if is_move:
             self._trash.note_move(source, item.state, place, is_from_peer=False)
         if is_move or os.path.samestat(os.lstat(source), os.lstat(place)):
-            writing.finish_move(source, Occupant(item.state, PathStatus.of(os.lstat(source))), place)
+            status = PathStatus.of(os.lstat(source))
+            if status.mtime_ns == item.mtime_ns:
+                writing.finish_move(source, Occupant(item.state, status), place)
+            else:  # it was touched since, so it must not take the copy's place
+                writing.unlink(source, Occupant(item.state, status))
 
     def _clear(self, place: Place) -> None:
         """Move what lies at a place to the trash."""

@@ -54,6 +54,21 @@ def test_a_moved_file_keeps_its_time_there_and_back_where_a_copy_can_have_none(l
     assert (os.listdir(laptop.out), old.stat().st_mtime) == (["old"], 5)
 
 
+def test_a_moved_file_gets_back_the_time_and_mode_that_were_changed_since(laptop, refuse, monkeypatch):
+    old, new = laptop.out / "old", laptop.out / "new"
+    old.write_text("photo")
+    old.chmod(0o600)
+    os.utime(old, (5, 5))
+    refuse("link")
+    move = q.FileMoved(q.FileBegan(b"out/new", q.Origin(), 5, 0o600, 1), b"out/old", digest("photo"))
+    laptop.harvest(A, task(0), [deleted("out/old", "photo"), move])
+    new.chmod(0o666)
+    os.utime(new, (9, 9))
+    monkeypatch.chdir(laptop.out.parent)
+    assert CliRunner().invoke(cli, ["trash", "restore"]).exit_code == 0
+    assert (os.listdir(laptop.out), old.stat().st_mtime, old.stat().st_mode & 0o777) == (["old"], 5, 0o600)
+
+
 def test_a_moved_file_does_not_replace_an_edit_of_its_copy(laptop, refuse, monkeypatch):
     (laptop.out / "old").write_text("photo")
     os.utime(laptop.out / "old", (5, 5))
