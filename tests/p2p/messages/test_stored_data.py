@@ -9,12 +9,14 @@ from click.testing import CliRunner
 
 from membership.features import RELEASE
 from p2p.cli import cli
+from p2p.client.shares import disks as mounts
 from tools.release.compat import sample_trash
 from tools.release.compat.opening import environment, missing, unpack
 
 ROOT = Path(__file__).parents[3]
 RELEASES = sorted(path.parent for path in (ROOT / "tests" / "stored").glob("*/samples.json"))
 OLDEST_AND_NEWEST = RELEASES[0], RELEASES[-1]
+WITH_DISKS = [path for path in RELEASES if tuple(map(int, path.name.split("."))) >= (0, 8)]
 
 
 def test_the_latest_release_has_samples() -> None:
@@ -24,18 +26,39 @@ def test_the_latest_release_has_samples() -> None:
 @pytest.mark.parametrize(
     "release", [one for one in RELEASES if (one / sample_trash.ARCHIVE).exists()], ids=lambda path: path.name
 )
-def test_the_trash_of_a_release_is_restored(release, tmp_path, monkeypatch):
+def test_the_trash_of_a_release_is_restored(
+    release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     sample_trash.unpack(release, tmp_path)
     project = tmp_path / "project"
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.chdir(project)
-    assert CliRunner().invoke(cli, ["trash", "restore"]).exit_code == 0
+    monkeypatch.setattr(mounts, "TABLE", sample_trash.table_of_mounts(tmp_path))
+    on_disk = sample_trash.ON_DISK if (project / sample_trash.DISK).exists() else {}
+    restored = CliRunner().invoke(cli, ["trash", "restore"])
+    assert restored.exit_code == 0
+    assert "newer work" not in restored.output
     found = {
         str(path.relative_to(project)): path.read_text() for path in project.rglob("*") if path.is_file()
     }
-    assert found == sample_trash.ORIGINALS
+    assert found == sample_trash.ORIGINALS | on_disk
     assert (project / "notes/link").is_symlink()
     assert (project / "notes").stat().st_mode & 0o777 == sample_trash.FOLDER_MODE
+
+
+@pytest.mark.parametrize("release", WITH_DISKS, ids=lambda path: path.name)
+def test_the_trash_of_a_release_waits_for_its_disk(
+    release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sample_trash.unpack(release, tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    monkeypatch.chdir(tmp_path / "project")
+    (name,) = sample_trash.ON_DISK
+    Path(name).unlink()
+    restored = CliRunner().invoke(cli, ["trash", "restore"])
+    assert restored.exit_code == 1
+    assert "is not mounted" in restored.output
+    assert not Path(name).exists()
 
 
 @pytest.mark.slow

@@ -13,6 +13,7 @@ import os
 import subprocess
 import sys
 import tarfile
+import tempfile
 import time
 from collections import Counter
 from importlib import import_module
@@ -25,10 +26,13 @@ CLOCK = Path(__file__).with_name("clock")
 
 def unpack(samples: Path, directory: Path) -> None:
     """Copy the samples of a release, `tests/stored/RELEASE`, to where peers may work on them."""
+    from tools.release.compat import sample_detached
+
     with tarfile.open(samples / "peers.tar.gz") as tar:
         tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has none before 3.11.4
         tar.extractall(directory)
     (directory / "samples.json").write_bytes((samples / "samples.json").read_bytes())
+    sample_detached.rewrite_paths(directory, sample_detached.PLACEHOLDER, str(directory.resolve()))
 
 
 def environment(directory: Path, *path: Path) -> dict[str, str]:
@@ -84,6 +88,12 @@ def missing(directory: Path, new: str = "") -> list[str]:
 
                 if not Launches(started[0].address, keys).has_checkpoint(noted["launch"]):
                     found.append("the saved files of a launch")
+            if "parts" in noted:
+                found += _missing_of_ranges(swarm, noted, started[0].address, keys)
+            if "detached" in noted:
+                from tools.release.compat import sample_detached
+
+                found += sample_detached.missing(directory, started[0].address, noted["detached"])
             if new:
                 _store_more(swarm, noted, directory, new)
     return found
@@ -101,6 +111,22 @@ def _missing_of_datasets(directory: Path, noted: dict[str, Any], address: str) -
     )
     hosts = [host.name for host in saved_ring.load(directory / "hosts").hosts]
     return found if hosts == noted["hosts"] else [*found, "the hosts of the ring"]
+
+
+def _missing_of_ranges(swarm: Any, noted: dict[str, Any], address: str, keys: Path) -> list[str]:
+    from tools.release.compat.sample_ranges import parts_in
+
+    def parts_of(job: str) -> list[str]:
+        swarm.job(job).wait(LIMIT_S)
+        with tempfile.TemporaryDirectory() as directory:
+            output = Path(directory, "out")
+            words = ["result", job, "-o", str(output), "--peer", address, "--keys", str(keys)]
+            subprocess.run([sys.executable, "-m", "p2p", *words], timeout=LIMIT_S, check=False)
+            return parts_in(output)
+
+    found = [f"the parts of job {job}" for job, parts in noted["parts"].items() if parts_of(job) != parts]
+    lines = sorted("".join(parts_of(noted["join"]["job"])).splitlines())
+    return found if lines == noted["join"]["lines"] else [*found, "the rows of a fused join"]
 
 
 def _store_more(swarm: Any, noted: dict[str, Any], directory: Path, name: str) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import operator
 import pickle
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -75,6 +76,24 @@ if hasattr(Step, "slices"):  # since 0.5.0
         slices=Layout((Slice(0, stop=7), Slice(0, start=7))),
     )
     JOBS["sliced"] = Job(steps={"only": _SLICED})
+
+if hasattr(Step, "sides"):  # since 0.8.0
+    from mapreduce import steps
+    from mapreduce.slices import KeyRanges
+
+    _APPENDED = Step(
+        mapper=len,
+        reader=Text(delimiter="\n\n"),
+        slices=Layout((Slice(0, stop=7), Slice(0, start=7)), is_appended=True),
+        skips_damaged_files=True,
+    )
+    _RANGED = Step(reducer=identity, partitioner=KeyRanges(), then=Step(mapper=identity))
+    (_JOIN,) = steps.join("left", "right", on="a").steps.values()
+    _SIDES = {"left": Step(mapper=len, reader=Csv()), "right": Step(mapper=abs, reader=JsonLines())}
+    JOBS["appended"] = Job(steps={"only": _APPENDED})
+    JOBS["ranged"] = Job(steps={"only": _RANGED})
+    JOBS["measured"] = Job(steps={"only": Step(mapper=len, only_measures=True)})
+    JOBS["fused"] = Job(steps={"only": replace(_JOIN, sides=_SIDES)})
 
 
 def write(directory: Path) -> None:

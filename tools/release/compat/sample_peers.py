@@ -21,7 +21,7 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).parents[3]))  # behind the release at hand
 
-from tools.release.compat import sample_datasets
+from tools.release.compat import sample_datasets, sample_detached, sample_ranges
 from tools.release.compat.opening import names_of_users, words_of
 from tools.release.compat.sample_launch import Launches
 
@@ -32,7 +32,9 @@ FILES = {
 }
 REMOVED = "gone.txt"
 LEVEL_OF_0_5 = 24
+LEVEL_OF_0_8 = 27
 DONE_BEFORE = 4
+STAGES_OF_FUSED_JOIN = 2
 DAYS_S = 24 * 3600.0
 LIMIT_S = 60.0
 
@@ -68,6 +70,9 @@ def write(target: Path) -> None:
             more = sample_datasets.store(swarm, source, data) if has_datasets else {}
             if LEVEL >= LEVEL_OF_0_5:
                 more["launch"] = _cancelled_launch(swarm)
+            if LEVEL >= LEVEL_OF_0_8:
+                more["parts"] = sample_ranges.store(swarm, source)
+                more["detached"] = _ended_script(swarm, data)
             files = {name: (swarm.get(name) or b"").decode() for name in names_of_users(swarm)}
             half = submit("words/*.txt")
             _until(lambda: _done(half) >= DONE_BEFORE and len(list(data.glob("*/*/forgotten"))) == 3)
@@ -83,6 +88,8 @@ def write(target: Path) -> None:
                     of_blobs = swarm.submit(job, "/proc/self/cwd/words/*.txt", code=code, ttl_s=30 * DAYS_S)
                 _until(lambda: any(data.glob("*/segments/b10b*")))
                 jobs[of_blobs.id] = words_of(*FILES.values())
+            if LEVEL >= LEVEL_OF_0_8:
+                more["join"] = _waiting_join(swarm, source)
             shutil.copytree(swarm.keys_directory, data / "keys")
             nodes = [peer.id for peer in swarm.local.peers]
             for node in nodes:
@@ -108,6 +115,23 @@ def _cancelled_launch(swarm: Any) -> str:
     _until(lambda: launches.has_checkpoint(job))
     swarm.job(job).cancel()
     return job
+
+
+def _ended_script(swarm: Any, data: Path) -> str:
+    job = sample_detached.begin(data, swarm.local.peers[0].address, swarm.keys_directory)
+    swarm.job(job).wait(LIMIT_S)
+    return job
+
+
+def _waiting_join(swarm: Any, source: Path) -> dict[str, Any]:
+    known = {row.job for row in swarm.jobs()}
+    lines = sample_ranges.begin_join(swarm, source)
+    _until(lambda: {row.job for row in swarm.jobs()} - known)
+    (job,) = {row.job for row in swarm.jobs()} - known
+    view = swarm.job(job).status()
+    if view.state.is_final or len(view.stages) != STAGES_OF_FUSED_JOIN:
+        raise RuntimeError(f"the join is not fused, or has ended: {view.stages}")
+    return {"job": job, "lines": lines}
 
 
 def _done(handle: Any) -> int:

@@ -1,5 +1,7 @@
 """The trash of a run that has deleted a folder with a file and a link, and has moved another file.
 
+Since 0.8.0 the run has also replaced a file on another disk, and has ended.
+
 `python tools/release/compat/sample_trash.py DIRECTORY` stores it in `trash.tar.gz`, with the project as the
 run has left it. A journal holds absolute paths, so the archive has `PLACEHOLDER` in place of its own folder.
 """
@@ -10,11 +12,15 @@ import os
 import sys
 import tarfile
 import tempfile
+import time
 from pathlib import Path
+from unittest.mock import patch
 
 from mapreduce.system.sharing.copying import digest_of
 from p2p.client.shares.named_paths import Place
 from p2p.client.shares.trash import Trash
+from p2p.client.shares.trash.journal import ItemKind
+from p2p.client.shares.trash.runs import end_runs
 from p2p.messages.shares import Link
 
 ARCHIVE = "trash.tar.gz"
@@ -22,6 +28,9 @@ PLACEHOLDER = "/SAMPLE"
 ORIGINALS = {"notes/a.txt": "deleted", "notes/link": "deleted", "b.txt": "moved"}
 """What each path of the project reads after a restore."""
 FOLDER_MODE = 0o750
+DISK = "disk"
+ON_DISK = {f"{DISK}/d.txt": "replaced"}
+"""The further originals of a sample whose project has the folder `DISK`."""
 
 
 def write(directory: Path) -> None:
@@ -30,6 +39,10 @@ def write(directory: Path) -> None:
         top = Path(name).resolve()
         os.environ["XDG_STATE_HOME"] = str(top / "state")
         _displace(top / "project")
+        if hasattr(ItemKind, "DISK"):  # since 0.8.0
+            with patch("p2p.client.shares.disks.TABLE", table_of_mounts(top)):
+                _replace_on_disk(top / "project")
+            end_runs()
         _rewrite_paths(top, str(top), PLACEHOLDER)
         with tarfile.open(directory / ARCHIVE, "w:gz") as tar:
             for part in ("project", "state"):
@@ -44,6 +57,28 @@ def unpack(samples: Path, top: Path) -> None:
             member.uid, member.uname = os.geteuid(), ""  # the trash of another user is not listed
             tar.extract(member, top)
     _rewrite_paths(top, PLACEHOLDER, str(top.resolve()))
+
+
+def table_of_mounts(top: Path) -> str:
+    """Write a table by which a disk is mounted at the project's `DISK`; return its path."""
+    point = str(top.resolve() / "project" / DISK).replace(" ", r"\040")
+    (top / "mounts").write_text(f"2 1 8:1 / {point} rw - ext4 /dev/sdb1 rw\n")
+    return str(top / "mounts")
+
+
+def _replace_on_disk(project: Path) -> None:
+    ((name, text),) = ON_DISK.items()
+    path = project / name
+    path.parent.mkdir()
+    path.write_text(text)
+    trash = Trash(str(project), lambda _kind, text: sys.exit(text))
+    trash.keep(Place(str(path.parent), (), path.name), digest_of(str(path)), is_from_peer=False)
+    path.unlink()
+    path.write_text("left by the run")
+    # Only `left` tells so late a file from newer work. An archive keeps whole seconds exactly.
+    later_s = int(time.time()) + 60
+    os.utime(path, (later_s, later_s))
+    trash.release()
 
 
 def _displace(project: Path) -> None:
@@ -70,8 +105,10 @@ def _displace(project: Path) -> None:
 
 
 def _rewrite_paths(top: Path, old: str, new: str) -> None:
-    for path in (*top.glob("state/**/run"), *top.glob("state/**/journal")):
+    for path in (*top.glob("state/**/run"), *top.glob("state/**/journal"), *top.glob("state/**/left")):
+        status = path.stat()  # a journal's time counts if `left` is not understood
         path.write_text(path.read_text().replace(old, new))
+        os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
 
 
 if __name__ == "__main__":
