@@ -27,6 +27,7 @@ from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.engines.ring.replicas.eligibility import Eligibility
 from mapreduce.engines.ring.replicas.keeper import Keeper
 from mapreduce.packing.specs.spec import InputSplit, JobPlan
+from mapreduce.system.plain_text import counted
 from membership.view import NodeId, View
 
 __all__ = ["CurrentStage"]
@@ -105,7 +106,8 @@ class CurrentStage:
         """Describe the stage for the event log."""
         assert self.run is not None
         stage = self.run.stage
-        return f"{stage.kind} of step {self._plan.steps[stage.step].name!r}: {self.run.pool.count} tasks"
+        name = self._plan.steps[stage.step].name
+        return f"{stage.kind} of step {name!r}: {counted(self.run.pool.count, 'task')}"
 
     def begin(self, record: JobRecord, now: float) -> None:
         """Start granting tasks, now that the locations of their inputs are known."""

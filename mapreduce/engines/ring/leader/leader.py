@@ -81,6 +81,7 @@ from mapreduce.engines.ring.replicas.placement import can_work
 from mapreduce.errors import RanTooLong
 from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.plan import task_name
+from mapreduce.system.plain_text import counted
 from membership.features import level_of
 from membership.view import NodeId, View
 
@@ -501,7 +502,7 @@ class Leader:
         assert run is not None
         commits = next((change for change in changes if isinstance(change, CommitTasks)), None)
         if commits is not None and commits.commits:
-            text = f"{len(commits.commits)} {run.stage.kind} tasks"
+            text = counted(len(commits.commits), f"{run.stage.kind} task")
             self._out.event("committed", self._me, text, now, is_recorded=False)
             self._counts.moves += len(commits.commits)
             self._out.send_all(run.committed(self.record.stages[run.stage.index]))

@@ -40,6 +40,7 @@ from mapreduce.engines.ring.replicas.placement import (
     zones_of,
 )
 from mapreduce.engines.ring.replicas.restoring import Copies, StageOutputs
+from mapreduce.system.plain_text import counted
 from membership.view import NodeId, View
 
 __all__ = ["Keeper"]
@@ -297,7 +298,7 @@ class Keeper:
         """The moves that the record does not know yet, in words."""
         rows = [row for of_stage in self._moved.values() for row in of_stage.values()]
         nodes = sorted({node for row in rows for node in row})
-        return f"{len(rows)} groups of outputs, now at {', '.join(nodes) or 'nobody'}"
+        return f"{counted(len(rows), 'group')} of outputs, now at {', '.join(nodes) or 'nobody'}"
 
     def take_moves(self) -> list[Change]:
         """The moves that the record does not know yet; forgets them."""
