@@ -218,8 +218,8 @@ def fail(difference: Difference) -> None:
     if not difference.options:
         text = without_ring(difference.text)
     elif command_with(difference.options):
-        text = ending_with(difference.finding, difference.options)
+        text = difference.finding  # the command takes the place of the advice
     else:
         text = difference.text
-    warn(text, kind=difference.kind or difference.finding)
-    of_process.add(text, cause=difference.cause)
+    warn(ending_with(text, difference.options), kind=difference.kind or difference.finding)
+    of_process.add(text, cause=difference.cause, options=difference.options)

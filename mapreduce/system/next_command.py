@@ -14,7 +14,7 @@ import shlex
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from mapreduce.system.machine import current_directory
 from mapreduce.system.plain_text import is_plain
@@ -23,6 +23,7 @@ __all__ = [
     "PYTHON_OPTION",
     "Options",
     "adopt",
+    "advised_by",
     "advising",
     "command_of",
     "command_with",
@@ -30,15 +31,13 @@ __all__ = [
     "is_shared_already",
     "remember",
     "remember_install",
-    "with_last_command",
     "without_ring",
 ]
 
 MAX_COMMAND_CHARS = 2_000  # a shell's pattern may have become thousands of arguments
-MAX_REMEDIES = 100
 # One word of Python's own options: flags, and perhaps a last one that takes a value.
 PYTHON_OPTION = re.compile(r"-(?P<flags>[^-cmWX]*)(?:(?P<last>[cmWX])(?P<value>.*))?", re.DOTALL)
-_RUN = "; run: "
+_Error = TypeVar("_Error", bound=BaseException)
 
 
 class Options(NamedTuple):
@@ -75,9 +74,6 @@ class _Run:
     others: Sequence[str] = ()
     directory = os.curdir  # where their paths begin
     advised = Options()
-
-
-_remedies: dict[str, Options] = {}  # by the words that advise them
 
 
 def remember(start: Sequence[str]) -> None:
@@ -118,11 +114,16 @@ def adopt(options: Options) -> None:
     )
 
 
-def advising(words: str, options: Options) -> str:
-    """Return the words. An error that holds them will end with a command that has the options."""
-    if (_Run.start or _Run.installed is not None) and len(_remedies) < MAX_REMEDIES:
-        _remedies[words] = options
-    return words
+def advising(error: _Error, options: Options) -> _Error:
+    """Note on an error the options that its text advises, and return it."""
+    vars(error)["advised_options"] = options
+    return error
+
+
+def advised_by(error: BaseException) -> Options:
+    """Return the options that `advising` has noted on an error, if any."""
+    options: Options = vars(error).get("advised_options", Options())
+    return options
 
 
 def is_shared_already(options: Options) -> bool:
@@ -199,7 +200,7 @@ def _location(path: str) -> str:
 def ending_with(text: str, options: Options) -> str:
     """Let a message end with the next command, if there is one."""
     command = command_with(options)
-    return f"{text}{_RUN}{command}" if command else text
+    return f"{text}; run: {command}" if command else text
 
 
 def without_ring(text: str, undoing: str = "") -> str:
@@ -213,19 +214,6 @@ def without_ring(text: str, undoing: str = "") -> str:
     if is_shown and undoing:
         return f"{text}; or restore your files and run it on this machine: {undoing} && {command}"
     return f"{text}; or run it on this machine: {command}" if is_shown else text
-
-
-def with_last_command(messages: Sequence[str]) -> tuple[list[str], str]:
-    """Split some errors into their different texts, and one ending with the command that they advise."""
-    needed = Options()
-    is_answered: dict[str, bool] = {}
-    for message in messages:
-        text, run, _ = message.partition(_RUN)
-        advised = [options for words, options in list(_remedies.items()) if words in text]
-        for options in [_Run.advised] if run else advised:
-            needed = needed.joined(options)
-        is_answered[text] = bool(run or advised)
-    return sorted(is_answered, key=is_answered.__getitem__), ending_with("", needed)
 
 
 def _line(words: Iterable[str]) -> str:

@@ -14,6 +14,7 @@ from typing import NamedTuple, Protocol
 
 from mapreduce.errors import RingreduceError, ShareFailed
 from mapreduce.system.machine import current_directory
+from mapreduce.system.next_command import advised_by
 from mapreduce.system.sharing.paths import SharedPaths, is_below
 from mapreduce.system.sharing.share_errors import Failures
 
@@ -193,7 +194,7 @@ class Home:
         try:
             yield
         except RingreduceError as error:  # it may end in a future that nobody reads
-            self.failures.add(str(error))
+            self.failures.add(str(error), options=advised_by(error))
             raise ShareFailed(str(error)) from None
 
     def _opener(self, usual: Opener) -> Opener:

@@ -23,7 +23,6 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 
 from mapreduce.errors import UsageError
-from mapreduce.system.next_command import Options, advising
 from mapreduce.system.optional_files import read_in
 from mapreduce.system.settings_file import SETTINGS_FILE, read_settings
 from mapreduce.system.sharing.outside import alias_of, is_system_folder, split_at_wildcard
@@ -274,7 +273,7 @@ def how_to_share(paths: Iterable[str]) -> str:
     """Return the remedy for paths that peers lack."""
     names = list(paths)
     options = " ".join(f"--share {shlex.quote(name)}" for name in names)
-    return advising(f"add {options}, or {', '.join(map(repr, names))} to share=[…]", Options(tuple(names)))
+    return f"add {options}, or {', '.join(map(repr, names))} to share=[…]"
 
 
 def shared_paths(given: object, source: str = "share", project: str = "") -> SharedPaths:

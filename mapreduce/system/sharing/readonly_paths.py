@@ -14,7 +14,6 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from mapreduce.errors import UsageError
-from mapreduce.system.next_command import Options, advising
 from mapreduce.system.sharing.outside import split_at_wildcard
 from mapreduce.system.sharing.paths import (
     SharedPaths,
@@ -105,8 +104,7 @@ def how_to_read(paths: Iterable[str]) -> str:
     """Return the remedy for paths that peers lack, and that tasks only read."""
     names = tuple(paths)
     options = " ".join(f"--readonly {shlex.quote(name)}" for name in names)
-    words = f"add {options}, or {', '.join(map(repr, names))} to readonly=[…]"
-    return advising(words, Options(readonly=names))
+    return f"add {options}, or {', '.join(map(repr, names))} to readonly=[…]"
 
 
 def _refuse_overlaps(joined: SharedPaths, readonly: SharedPaths) -> None:

@@ -14,11 +14,12 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterable
+from functools import reduce
 
 from mapreduce.errors import ShareFailed
 from mapreduce.system.exit_code import set_exit_code
 from mapreduce.system.line_starts import say
-from mapreduce.system.next_command import with_last_command, without_ring
+from mapreduce.system.next_command import Options, ending_with, without_ring
 from mapreduce.system.peer_names import named
 from mapreduce.system.plain_text import plain_lines
 
@@ -45,16 +46,24 @@ class Failures:
         self.undoing: Callable[[], str] | None = None
         self._answered_count = 0
         self._numbers: dict[str, int] = {}  # of each text's latest failure; a few texts for each file
+        self._options: dict[str, Options] = {}  # of the texts that advise some
         self._texts_by_cause: dict[object, str] = {}
         self._of_batches: dict[int, str] = {}
         self._lock = threading.Lock()
 
     def add(
-        self, text: str, batches: Iterable[int] = (), cause: object = None, *, stops_jobs: bool = False
+        self,
+        text: str,
+        batches: Iterable[int] = (),
+        cause: object = None,
+        *,
+        options: Options | None = None,
+        stops_jobs: bool = False,
     ) -> None:
         """Note a failure, and the batches of calls that may have written the file.
 
         Of the failures with one `cause`, the first stands for all.
+        The error will end with a command that has the `options`.
         With `stops_jobs`, running jobs end too, since their tasks would only repeat.
         """
         text = plain_lines(named(text))
@@ -63,6 +72,8 @@ class Failures:
                 text = self._texts_by_cause.setdefault(cause, text)
             self.count += 1
             self._numbers[text] = self.count
+            if options:
+                self._options.setdefault(text, options)
             if stops_jobs:
                 self.last_stop = self.count
             for batch in batches:
@@ -72,24 +83,23 @@ class Failures:
     def of_batch(self, batch: int) -> ShareFailed | None:
         """Return the error with which a batch must end, once."""
         text = self._of_batches.pop(batch, None)
-        if text is None:
-            return None
-        (line,), ending = with_last_command([text])
-        return self._error(line, ending)
+        return None if text is None else self._error([text])
 
     def since(self, count: int) -> ShareFailed | None:
         """Return one error for all failures but the first `count`."""
         with self._lock:
             lines = [text for text, number in self._numbers.items() if number > count]
-        if not lines:
-            return None
-        lines, ending = with_last_command(lines)
+        return self._error(lines) if lines else None
+
+    def _error(self, lines: list[str]) -> ShareFailed:
+        """If no option lets the changes come home, only plain Python runs the program unedited."""
+        advised = [self._options[line] for line in lines if line in self._options]
+        ending = ending_with("", reduce(Options.joined, advised, Options()))
+        if ending:  # those that the command answers stand next to it
+            lines.sort(key=self._options.__contains__)
         if len(lines) > MAX_SHOWN:
             lines[MAX_SHOWN:] = [f"and {len(lines) - MAX_SHOWN:,} more"]
-        return self._error("\n".join(lines), ending)
-
-    def _error(self, text: str, ending: str) -> ShareFailed:
-        """If no option lets the changes come home, only plain Python runs the program unedited."""
+        text = "\n".join(lines)
         if ending or self.undoing is None:
             return ShareFailed(text + ending)
         return ShareFailed(without_ring(text, self.undoing()))
@@ -108,12 +118,12 @@ class Failures:
 
     def _take_over(self, other: Failures) -> None:
         with other._lock:
-            texts = list(other._numbers)
+            taken = {text: other._options.pop(text, None) for text in other._numbers}
             other._numbers.clear()
             other._texts_by_cause.clear()
             _unanswered.discard(other)
-        for text in texts:
-            self.add(text)
+        for text, options in taken.items():
+            self.add(text, options=options)
 
 
 of_process = Failures()  # those whose session is unknown; the next block that ends raises them

@@ -6,6 +6,7 @@ import os
 from contextlib import suppress
 
 from mapreduce.system.changes.locks import descriptors_of, keeping_locks
+from mapreduce.system.next_command import Options, advised_by, advising
 from mapreduce.system.sharing.copying import Content, append_to, overwrite
 from mapreduce.system.sharing.paths import how_to_share, is_bytecode, with_parents
 from p2p.client.shares import writing
@@ -48,7 +49,7 @@ class ArrivingFiles:
                 reason += f"; that peer's {what} kept as {self._context.named.shown(kept)}"
             except OSError:
                 self._context.may_delete = False
-            self._context.fail_to("store", arrival.path, reason)
+            self._context.fail_to("store", arrival.path, reason, advised_by(error))
         finally:
             staged.discard()
 
@@ -83,7 +84,7 @@ class ArrivingFiles:
         if found.status is not None and self._destination.is_left_out(path):
             is_written_again = verdict is Verdict.SAME and not version.uses_base
             if not is_written_again:
-                raise PathBlocked(f"it exists on this machine, but was not sent: {self._how_to_share(path)}")
+                raise self._never_sent(path)
         # The peer may have written through another name, which would not bring a deleted one back.
         revives_link = found.status is None and arrival.origin.is_edit and path in self._context.linked
         if verdict is Verdict.CONFLICT or (verdict is Verdict.REPLACE and revives_link):
@@ -268,11 +269,13 @@ class ArrivingFiles:
         self._conflict_copies[arrival.path] = place
         return place
 
-    def _how_to_share(self, path: str) -> str:
-        """Name a hidden folder as a whole, since its other files would be missed next."""
+    def _never_sent(self, path: str) -> PathBlocked:
+        """Advise a hidden folder as a whole, since its other files would be missed next."""
         tops = [top for top in with_parents(path) if os.path.basename(top).startswith(".")]
         top = next(filter(self._context.named.shared.leaves_out, reversed(tops)), path)
-        return how_to_share([self._shown(top)])
+        options = Options(share=(self._shown(top),))
+        reason = f"it exists on this machine, but was not sent: {how_to_share(options.share)}"
+        return advising(PathBlocked(reason), options)
 
 
 def _must_stay_same_file(place: Place, found: Occupant) -> bool:

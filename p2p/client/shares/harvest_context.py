@@ -10,6 +10,7 @@ from typing import Literal
 
 from mapreduce.system.changes.locks import keeping_locks
 from mapreduce.system.changes.writers import is_open_for_writing
+from mapreduce.system.next_command import Options
 from mapreduce.system.sharing.copying import digest_of
 from mapreduce.system.sharing.paths import with_parents
 from p2p.client.shares.arrivals import OWN_FILES, Arrival, Destination, place_for, reason_of
@@ -152,10 +153,14 @@ class HarvestContext:
         except (OSError, PathBlocked) as error:
             self.fail_to(act, path, reason_of(error, path, self.named))
 
-    def fail_to(self, act: Literal["store", "delete"], path: str, reason: str) -> None:
+    def fail_to(
+        self, act: Literal["store", "delete"], path: str, reason: str, options: Options | None = None
+    ) -> None:
         """Note that a path cannot be changed."""
         source = "from" if act == "store" else "as on"
-        self.fail(f"cannot {act} {self._shown(path)} {source} {self.peer}: {reason}")
+        self.fail_for(
+            f"cannot {act} {self._shown(path)} {source} {self.peer}: {reason}", self.writers, options
+        )
 
     def version(self, arrival: Arrival, base: str) -> Version:
         """Describe an arrival for the ledger."""
@@ -175,10 +180,11 @@ class HarvestContext:
         """Note a failure of the harvest's writers."""
         self.fail_for(text, self.writers)
 
-    def fail_for(self, text: str, writers: Iterable[q.Writer]) -> None:
+    def fail_for(self, text: str, writers: Iterable[q.Writer], options: Options | None = None) -> None:
         """Note a failure of some attempts."""
         self._destination.failures.undoing = self._destination.trash.undoing
-        self._destination.failures.add(text, [writer.batch for writer in writers if writer.batch is not None])
+        batches = [writer.batch for writer in writers if writer.batch is not None]
+        self._destination.failures.add(text, batches, options=options)
 
 
 @lru_cache(maxsize=8)

@@ -191,8 +191,8 @@ class Harvests:
             self._is_whole = False
             self.storing.fail(f"{text}, so it cannot come home", self._writers)
         elif self._named.shared.is_strict or has_stand_in():
-            advice = advice_for(options_for([shown], self._named.shared.project, has_more=has_stand_in()))
-            self.storing.fail(f"{text}, so it stays there: {advice}", self._writers)
+            options = options_for([shown], self._named.shared.project, has_more=has_stand_in())
+            self.storing.fail(f"{text}, so it stays there: {advice_for(options)}", self._writers, options)
         else:
             self._destination.warn("stranded", f"{text}, so it stays there; add it to share if you need it")
 

@@ -6,6 +6,7 @@ import os
 from collections import Counter
 from collections.abc import Collection, Mapping
 
+from mapreduce.system.next_command import Options
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.sharing.paths import SharedPaths, is_below, relative_to, with_parents
 from mapreduce.system.sharing.readonly_paths import how_to_read
@@ -16,6 +17,7 @@ __all__ = ["remedy_for_size", "warning_of_size"]
 
 LARGE_BYTES = 1 << 30
 FILE_BYTES = 10 << 10  # copying a file takes about as long as so many bytes more
+_GAIN = "so that only what they read travels"
 
 
 def warning_of_size(shared: SharedPaths, delta: Delta) -> str:
@@ -26,11 +28,14 @@ def warning_of_size(shared: SharedPaths, delta: Delta) -> str:
         return ""
     size = size_text(sum(entry.size_bytes for entry in entries.values()))
     finding = f"every peer gets {size} in {len(entries):,} shared files before the first call"
-    return f"{finding}; {remedy_for_size(shared, entries)}"
+    remedy, _ = remedy_for_size(shared, entries)
+    return f"{finding}; {remedy}"
 
 
-def remedy_for_size(shared: SharedPaths, entries: Mapping[str, Entry], written: Collection[str] = ()) -> str:
-    """Name the largest path, and advise `readonly` unless calls have `written` there."""
+def remedy_for_size(
+    shared: SharedPaths, entries: Mapping[str, Entry], written: Collection[str] = ()
+) -> tuple[str, Options]:
+    """Return advice for the largest path, in words and as options: `readonly`, unless it was `written`."""
     named = set(shared.paths)
     weights: Counter[str] = Counter()
     tops: dict[str, str] = {}  # by folder
@@ -41,17 +46,14 @@ def remedy_for_size(shared: SharedPaths, entries: Mapping[str, Entry], written: 
             tops[folder] = top
         weights[top] += _weight([entry])
     if not weights:
-        return (
-            "name what calls only read with --readonly or readonly=[…], so that only what they read travels"
-        )
+        return f"name what calls only read with --readonly or readonly=[…], {_GAIN}", Options()
     ((heaviest, _),) = weights.most_common(1)
     largest = shared.shown(heaviest)
     if any(is_below(path, heaviest) for path in written):
         advice = "do a part of the work in each run, and share only the folder of that part"
-        return f"calls have written {largest}, and all peers get that too: {advice}"
-    return (
-        f"if calls only read {largest}, {how_to_read([largest])} instead, so that only what they read travels"
-    )
+        return f"calls have written {largest}, and all peers get that too: {advice}", Options()
+    options = Options(readonly=(largest,))
+    return f"if calls only read {largest}, {how_to_read(options.readonly)} instead, {_GAIN}", options
 
 
 def _weight(entries: Collection[Entry]) -> int:

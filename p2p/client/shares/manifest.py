@@ -29,6 +29,7 @@ from mapreduce.system.changes.file_systems import mount_of
 from mapreduce.system.changes.stamps import is_recent
 from mapreduce.system.collector import no_collections
 from mapreduce.system.exclusions import Exclusions, warn_of_excluded
+from mapreduce.system.next_command import Options, advising
 from mapreduce.system.optional_files import read_in
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.sharing.outside import is_system_folder
@@ -438,11 +439,12 @@ class Manifest:
             return
         target = os.path.realpath(self._location(path))
         shown = self._shared.shown(path)
-        remedy = how_to_share([target if self._shared.names(path) else shown])
+        options = Options(share=(target if self._shared.names(path) else shown,))
+        remedy = how_to_share(options.share)
         if self._shared.names(path) and is_system_folder(target):
-            remedy = "share a link to its target that lies in the project"
+            options, remedy = Options(), "share a link to its target that lies in the project"
         problem = f"{shown} leads out of the shared paths, to {target}"
-        raise InputError(f"{problem}; {remedy}, or add it to exclude")
+        raise advising(InputError(f"{problem}; {remedy}, or add it to exclude"), options)
 
     def _refuse_link_to_left_out(self, path: str) -> None:
         """On a peer it would lead nowhere."""
@@ -451,7 +453,8 @@ class Manifest:
         if target and os.path.exists(location) and self._is_left_out(target):
             target = self._shared.shown(target)
             remedy = f"{how_to_share([target])}, or add the link to exclude"
-            raise InputError(f"{self._shared.shown(path)} leads to {target}, which is not shared; {remedy}")
+            problem = f"{self._shared.shown(path)} leads to {target}, which is not shared"
+            raise advising(InputError(f"{problem}; {remedy}"), Options(share=(target,)))
 
     def _is_needed(self, path: str, entry: Entry) -> bool:
         if path in self._repeated:

@@ -45,7 +45,7 @@ from mapreduce.reports.report.waits import Wait
 from mapreduce.system.changes.contents import FileChanged
 from mapreduce.system.changes.locks import program_waits
 from mapreduce.system.compatibility import keeps_deleted_files
-from mapreduce.system.next_command import without_ring
+from mapreduce.system.next_command import advised_by, advising, without_ring
 from mapreduce.system.peer_names import named
 from mapreduce.system.plain_text import size_text, some_of
 from mapreduce.system.resting_threads import RestingThread
@@ -354,10 +354,10 @@ class RingShare:
             with Wait("looking at the shared files", is_span=True):
                 self._send_with_retries(is_asked=is_asked, is_busy=is_busy)
         except RingFull as error:
-            remedy = remedy_for_size(self._destination.shared, {})
+            remedy, _ = remedy_for_size(self._destination.shared, {})
             raise ShareFailed(f"the shared paths do not fit: {error}; {remedy}; {_OR_SPREAD}") from None
         except (InputError, OSError) as error:
-            raise ShareFailed(f"cannot send the shared paths: {error}") from None
+            raise advising(ShareFailed(f"cannot send the shared paths: {error}"), advised_by(error)) from None
 
     def _send_with_retries(self, *, is_asked: bool, is_busy: bool) -> None:
         changes_left = BUSY_RETRIES if is_busy or not is_asked else RETRIES
@@ -461,11 +461,12 @@ class RingShare:
         for peer, free_bytes in self._folders.ask_room().items():
             needed_bytes = self._manifest.growth_bytes(found, snapshot.written_by_peer.get(peer, ()))
             if needed_bytes > free_bytes:
-                remedy = remedy_for_size(self._destination.shared, found, written=snapshot.origins)
-                raise ShareFailed(
+                remedy, options = remedy_for_size(self._destination.shared, found, written=snapshot.origins)
+                text = (
                     f"the shared paths need {size_text(needed_bytes)} more on every peer, and {named(peer)} "
                     f"has room for {size_text(free_bytes)}; {remedy}; {_OR_SPREAD}"
                 )
+                raise advising(ShareFailed(text), options)
 
     def _upload(self, blobs: list[Blob]) -> None:
         from p2p.client.shares.uploading import upload  # an unchanged run sends no blob
@@ -507,7 +508,7 @@ class RingShare:
             text = (
                 str(error) if isinstance(error, ShareFailed) else f"cannot send the shared paths: {error!r}"
             )
-            self._destination.failures.add(text)
+            self._destination.failures.add(text, options=advised_by(error))
             self._folders.refuse(promised, sendable(text))
             self._published = promised
             self._has_refused = True

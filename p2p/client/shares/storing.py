@@ -27,6 +27,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 
+from mapreduce.system.next_command import Options
 from mapreduce.system.sharing.paths import is_below
 from mapreduce.system.sharing.watcher import folded
 from p2p.client.shares import writing
@@ -87,9 +88,9 @@ class Storing:
             writing.set_attributes(self._context.named.place_of(folder.path), folder.mode)
         self._destination.trash.sync()
 
-    def fail(self, text: str, writers: Iterable[q.Writer]) -> None:
+    def fail(self, text: str, writers: Iterable[q.Writer], options: Options | None = None) -> None:
         """Note a failure of some attempts."""
-        self._context.fail_for(text, writers)
+        self._context.fail_for(text, writers, options)
 
     def _without_replaced_folder_links(self, arrivals: list[Arrival]) -> list[Arrival]:
         """The peer has a copy for a named link to a folder. Removing the link here would spare its target."""

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce.errors import ShareFailed
+from mapreduce.errors import InputError, ShareFailed
 from mapreduce.system import difference_rule as rule
 from mapreduce.system import next_command
 from mapreduce.system.command_lines import Command, commands_in, variables_in
@@ -20,7 +20,7 @@ from mapreduce.system.next_command import Options
 from mapreduce.system.path_texts import Spelling, paths_in
 from mapreduce.system.plain_text import plain_lines
 from mapreduce.system.sharing import share_errors
-from mapreduce.system.sharing.paths import how_to_share
+from mapreduce.system.sharing.homes import Home
 from mapreduce.system.sharing.share_advice import options_for
 from mapreduce.tasks.noticing import differences, notices
 from mapreduce.tasks.noticing.notices import Notice
@@ -77,9 +77,19 @@ def test_a_command_that_has_failed_is_not_advised_again(tmp_path: Path) -> None:
 
 
 def test_any_error_that_advises_a_path_ends_with_the_command() -> None:
-    share_errors.of_process.add(f"out/1 stays there: {how_to_share(['out'])}; it is kept")
+    share_errors.of_process.add("out/1 stays there; it is kept", options=next_command.Options(("out",)))
     share_errors.of_process.add("the disk is full")
     assert told().endswith(f"it is kept; run: {START} --share out main.py")
+
+
+def test_an_error_of_the_share_passes_its_options_on_to_the_command() -> None:
+    def open_share(_failures):
+        raise next_command.advising(InputError("a link leads out"), next_command.Options(("../input",)))
+
+    home = Home(open_share)
+    with pytest.raises(ShareFailed):
+        home.open()
+    assert str(home.failures.since(0)) == f"a link leads out; run: {START} --share ../input main.py"
 
 
 def test_a_difference_before_the_first_call_only_keeps_the_pool_here(

@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 
 from mapreduce.errors import ShareFailed
 from mapreduce.reports.report.waits import Wait
+from mapreduce.system.next_command import Options
 from mapreduce.system.resting_threads import RestingThread
 from mapreduce.system.sharing.link_waits import link_waits, waits_text
 from mapreduce.system.sharing.paths import SharedPaths, how_to_share, is_below, is_bytecode
@@ -211,17 +212,19 @@ class Readers:
         while is_below(folder, top) and not os.path.isdir(self._shared.location(folder)):
             folder = os.path.dirname(folder)
         if is_below(folder, top) and folder != top:
-            of_one = how_to_share([self._shared.shown(folder)])
+            options = Options(share=(self._shared.shown(folder),))
+            of_one = how_to_share(options.share)
             advice = f"{of_one}; if work writes all over {self._shared.shown(top)}, share that instead"
         else:
-            of_all = how_to_share([self._shared.shown(top)])
+            options = Options(share=(self._shared.shown(top),))
+            of_all = how_to_share(options.share)
             advice = f"write into a shared folder; or, in place of readonly, {of_all}"
         if path.endswith(_OF_SQLITE):
             advice = f'SQLite only reads with connect("file:PATH?immutable=1", uri=True); else {advice}'
         elif os.path.isfile(self._shared.location(path)):
             advice = f'open it only for reading, as with np.memmap(…, mode="r"); else {advice}'
         text = f"on {reader.peer}, work has tried to change {shown}, which is read-only: {advice}"
-        self._destination.failures.add(text, batches, cause=("read-only", folder))
+        self._destination.failures.add(text, batches, cause=("read-only", folder), options=options)
 
     def _show_waits(self) -> None:
         count = sum(reader.waiting_workers for reader in self._readers.values())

@@ -19,6 +19,7 @@ from queue import SimpleQueue
 from msgspec.msgpack import encode
 
 from mapreduce.errors import describe_os_error
+from mapreduce.system.next_command import Options
 from mapreduce.system.resting_threads import RestingThread
 from mapreduce.system.sharing.outside import is_system_folder
 from mapreduce.system.sharing.readonly_paths import how_to_read
@@ -147,11 +148,13 @@ class Server:
             return r.Found(question.number, node)
         shared = self._source.shared
         target = os.path.realpath(shared.location(path))
-        remedy = "copy its target into the folder" if is_system_folder(target) else how_to_read([target])
+        options = Options() if is_system_folder(target) else Options(readonly=(target,))
+        remedy = how_to_read(options.readonly) if options else "copy its target into the folder"
         self._destination.failures.add(
             f"{shared.shown(path)} leads out of the read-only paths, to {target}; {remedy}, or add the link "
             "to exclude",
             cause=unreadable(path),
+            options=options,
         )
         return r.Refused(question.number)
 

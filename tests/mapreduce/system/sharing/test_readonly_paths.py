@@ -8,7 +8,7 @@ from mapreduce.errors import UsageError
 from mapreduce.system import next_command
 from mapreduce.system.next_command import Options
 from mapreduce.system.sharing import share_advice, share_errors
-from mapreduce.system.sharing.paths import how_to_share, shared_paths
+from mapreduce.system.sharing.paths import shared_paths
 from mapreduce.system.sharing.readonly_paths import configured_readonly, readonly_paths, with_readonly
 
 
@@ -101,7 +101,7 @@ def test_the_error_of_a_call_ends_with_the_next_command(monkeypatch):
     next_command.remember(["rr", "--readonly", "data"])
     try:
         failures = share_errors.Failures()
-        failures.add(f"data/a is read-only: {how_to_share(['data'])}", [7])
+        failures.add("data/a is read-only", [7], options=next_command.Options(("data",)))
         assert str(failures.of_batch(7)).endswith("; run: rr --share data x.py")
     finally:
         next_command.remember(())

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from mapreduce.system import next_command
 from mapreduce.system.sharing import share_errors
 from p2p.client.shares import disks, writing
 from p2p.client.shares.trash import runs
@@ -27,6 +28,15 @@ def _with_own_trash(monkeypatch, tmp_path):
     yield
     while open_trashes:
         open_trashes.pop().release()
+
+
+@pytest.fixture
+def as_command(monkeypatch):
+    """Play a run of `rr x.py`, so that errors end with the next command."""
+    monkeypatch.setattr("sys.orig_argv", ["python", "x.py"])
+    next_command.remember(["rr"])
+    yield
+    next_command.remember(())
 
 
 class Mounts:

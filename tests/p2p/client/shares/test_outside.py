@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from mapreduce.errors import InputError
+from mapreduce.system.next_command import advised_by
 from mapreduce.system.sharing.paths import shared_paths
 from p2p.client.shares.manifest import Manifest
 from p2p.messages import shares as q
@@ -55,8 +56,9 @@ def test_the_projects_exclusions_hold_outside_it() -> None:
 
 def test_a_link_travels_only_once_its_target_is_named(tmp_path: Path) -> None:
     Path("../data/link").symlink_to(tmp_path / "secret")
-    with pytest.raises(InputError, match=f"add --share {tmp_path}/secret"):
+    with pytest.raises(InputError, match=f"add --share {tmp_path}/secret") as refusal:
         sent("../data")
+    assert advised_by(refusal.value).share == (f"{tmp_path}/secret",)
     assert sent(["../data", "../secret"])["../data/link"] == "LINK"
 
 

@@ -181,11 +181,13 @@ def test_a_repository_in_a_subfolder_is_named(capsys):
     assert "without in/.d.csv, in/.git:" in capsys.readouterr().out
 
 
+@pytest.mark.usefixtures("as_command")
 def test_advice_names_the_topmost_hidden_folder(laptop, tmp_path):
     Path("in/.memo/.deep").mkdir(parents=True)
     Path("in/.memo/.deep/entry").write_text("mine")
     laptop.harvest(A, batch(1), file("in/.memo/.deep/entry", "theirs"))
     assert "add --share in/.memo," in laptop.error
+    assert laptop.error.endswith("; run: rr --share in/.memo x.py")
     assert options_for(["in/.memo/.deep/entry"], str(tmp_path)).share == ("in/.memo",)
 
 

@@ -291,6 +291,7 @@ def test_nothing_outside_the_named_paths_is_served(serve, path):
     assert isinstance(served.ask(r.AskBlocks(1, (r.Wanted(path, version),))).parts[0], r.Unread)
 
 
+@pytest.mark.usefixtures("as_command")
 def test_a_link_that_leads_out_fails_the_work_only_when_it_is_followed(serve, tmp_path):
     (tmp_path / "secret").touch()
     Path("data/out").symlink_to(tmp_path / "secret")
@@ -302,6 +303,7 @@ def test_a_link_that_leads_out_fails_the_work_only_when_it_is_followed(serve, tm
     assert not served.laptop.error
     assert served.ask(r.AskName(1, b"data/out")) == r.Refused(1)
     assert f"add --readonly {tmp_path}/secret" in served.laptop.error
+    assert served.laptop.error.endswith(f"; run: rr --readonly {tmp_path}/secret x.py")
 
 
 def test_a_link_from_a_models_snapshot_to_its_blobs_is_a_file(serve):
@@ -348,10 +350,12 @@ def test_the_shared_files_lack_the_read_only_ones_and_may_link_to_them(serve, sh
     ("changes", "advice"),
     [
         (file("data/sub/new", "x"), "add --share data/sub,"),
+        (file("data/sub/new", "x"), "; run: rr --share data/sub x.py"),
         ([deleted("data/a", "a")], "in place of readonly, add --share data,"),
         ([r.WriteRefused(b"data/sub/x.db-shm", (7,))], "immutable=1"),
     ],
 )
+@pytest.mark.usefixtures("as_command")
 def test_a_write_changes_nothing_and_fails_its_batch(serve, changes, advice):
     served = serve(".")
     for message in (q.HarvestBegan((batch(7),)), *changes, q.Harvested(1)):
@@ -449,8 +453,12 @@ def test_a_large_folder_that_calls_have_written_is_not_advised_as_read_only():
     entries = {
         path: q.Entry(path.encode(), q.EntryKind.FILE, size_bytes=9) for path in ("out/a", "out/b", "c")
     }
-    assert "calls have written out," in remedy_for_size(shared_paths("."), entries, written={"out/a"})
-    assert "add --readonly out," in remedy_for_size(shared_paths("."), entries, written={"c"})
+    remedy, options = remedy_for_size(shared_paths("."), entries, written={"out/a"})
+    assert "calls have written out," in remedy
+    assert not options
+    remedy, options = remedy_for_size(shared_paths("."), entries, written={"c"})
+    assert "add --readonly out," in remedy
+    assert options.readonly == ("out",)
 
 
 def test_an_interrupted_submit_forgets_no_change(serve, monkeypatch):
