@@ -83,6 +83,34 @@ def test_closures_and_their_classes_run_here_and_on_a_swarm() -> None:
         assert dict(handle.result()) == dict(result) == {"a": 2, "b": 4}
 
 
+FIRST_DECODINGS = """
+from __future__ import annotations
+import sys, threading
+from concurrent.futures import ThreadPoolExecutor
+from msgspec import Struct, msgpack
+
+def decode(data):
+    start.wait()
+    return {msgpack.Decoder(Message).decode(data) for _ in range(20)}
+
+sys.setswitchinterval(1e-6)
+start = threading.Barrier(4)
+with ThreadPoolExecutor(4) as threads:
+    for _ in range(300):
+        class Row(Struct, frozen=True):
+            names: tuple[str, ...]
+        class Message(Struct, frozen=True):
+            rows: tuple[Row, ...]
+        message = Message((Row(("a",)),))
+        assert list(threads.map(decode, [msgpack.encode(message)] * 4)) == [{message}] * 4
+"""
+
+
+def test_threads_may_meet_a_type_of_message_at_the_same_time() -> None:
+    """A client's threads do, when they send packages. Before 0.23, msgspec then crashed the process."""
+    subprocess.run([sys.executable, "-c", FIRST_DECODINGS], check=True)
+
+
 def test_the_html_report_finds_its_assets() -> None:
     ringreduce("run wordcount in.txt --report report.html")
     assert "<script" in Path("report.html").read_text()
