@@ -65,7 +65,7 @@ NOTICED_BY = {
     "scripts-take-slots": 6,
     "leavers-do-not-wait": 6,
     "names-from-the-start": 116,
-    "claims-forgotten": 15,
+    "claims-forgotten": 48,
     "own-clock-counts": 173,
     "results-not-synced": 16,
 }

@@ -22,6 +22,7 @@ from p2p.files.claim_file import ClaimFile
 from p2p.messages import files as file_messages
 from p2p.messages.entries import Entry
 from p2p.messages.keys import JOB_KEY
+from p2p.storage.segment_writer import SegmentWriter
 from tools.simulation.chance import child_random
 from tools.simulation.jobs.workloads import scratch
 from tools.simulation.peers import jobs, promises
@@ -88,6 +89,7 @@ def _run(seed: int, story: str, patch: Callable[[Interception], None]) -> Outcom
         world.children.install(interception)
         _install_disks(interception, world.disks)
         _close_claim_files(interception)
+        _close_partial_segments(interception)
         _watch_registers(interception, world)
         _watch_names(interception, world)
         _send_no_imports(interception)
@@ -135,6 +137,20 @@ def _close_claim_files(interception: Interception) -> None:
         interception.at_end(self.close)
 
     interception.replace(ClaimFile, "__init__", made)
+
+
+def _close_partial_segments(interception: Interception) -> None:
+    """A killed peer leaves them open. If they outlasted the seed, some later collection would warn."""
+    real = SegmentWriter.__init__
+
+    def made(self: SegmentWriter, *arguments: Any) -> None:
+        try:
+            real(self, *arguments)
+        finally:
+            if file := getattr(self, "_file", None):
+                interception.at_end(file.close)
+
+    interception.replace(SegmentWriter, "__init__", made)
 
 
 def _send_no_imports(interception: Interception) -> None:
