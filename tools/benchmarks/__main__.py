@@ -31,6 +31,10 @@ _RECORDS = (
     "--cache {cache} --markdown"
 )
 _PUBLIC_OPTIONS = "--rounds {rounds} --rows {rows} --cache {cache}"
+_WHOLE_RUNS = "tools.benchmarks.whole_runs --rounds {rounds}"
+_LINKS = "tools.benchmarks.links --rounds {rounds} --cache {cache}"
+_OVERLAP = f"{_LINKS} --sources laptop --rate 10 --jobs convert --peers 4 --upload-seconds 60"
+_GROWTH = f"{_LINKS} --sources laptop --rate 0 --jobs sort --peers 2"
 # The commands of each table, as they follow `python -m`.
 TABLES: Mapping[str, Sequence[str]] = {
     "small-work": ["tools.benchmarks.small_work --rounds {rounds} --rows tasks one imports items"],
@@ -43,26 +47,29 @@ TABLES: Mapping[str, Sequence[str]] = {
     ],
     "scripts": ["tools.benchmarks.whole_scripts --rounds {rounds}"],
     "whole-runs": [
-        "tools.benchmarks.whole_runs --rounds {rounds}",
-        "tools.benchmarks.whole_runs --rounds {rounds} --sides ringreduce --links lan --peers 1 2 8 "
-        "--runs unchanged",
-        "tools.benchmarks.whole_runs --rounds {rounds} --sides ringreduce --links lan --slowdown 3 "
-        "--runs unchanged",
+        f"{_WHOLE_RUNS} --sides ringreduce --links lan",
+        f"{_WHOLE_RUNS} --sides ringreduce --links wifi vpn --runs unchanged",
+        f"{_WHOLE_RUNS} --sides ringreduce --links lan --peers 1 2 8 --runs unchanged",
+        f"{_WHOLE_RUNS} --sides ringreduce --links lan --slowdown 3 --runs unchanged",
+        f"{_WHOLE_RUNS} --sides python ray --runs unchanged",
     ],
     "links": [
-        "tools.benchmarks.links --rounds {rounds} --cache {cache}",
-        "tools.benchmarks.links --rounds {rounds} --cache {cache} --sides spark --jobs sort index --peers 4",
+        f"{_LINKS} --sides ringreduce spark --jobs sort --sources ring --rate 20 --label ringreduce "
+        "--json {cache}/sort.jsonl"
     ],
+    "bytes": [
+        f"{_LINKS} --sources laptop --rate 200 --jobs search search-again convert sort join",
+        f"{_LINKS} --sources laptop --rate 10 --jobs index pagerank",
+    ],
+    "overlap": [f"{_OVERLAP} --peer-factor 5", _OVERLAP],
+    "growth": [f"{_GROWTH} --size 200MB", f"{_GROWTH} --size 2GB"],
     "losses": ["tools.chaos churn --runs {rounds} --ways killed,silent"],
     "records": [
         _RECORDS + " --apart 2x2 --with ray --books {books} "
         "--rows sort,log-hits,log-visitors,similarity,join,wordcount"
     ],
     "records-warm": [f"{_RECORDS} --warm-client --rows log-hits,log-visitors"],
-    "parsed-log": [
-        "tools.benchmarks.parsed_log --rounds {rounds} --at-most inf "
-        "--forms datetime offset zone date duration decimal uuid"
-    ],
+    "parsed-log": ["tools.benchmarks.parsed_log --rounds {rounds} --at-most inf"],
     "public": [f"tools.benchmarks.public {_PUBLIC_OPTIONS} --markdown"],
     "verbs": [
         f"tools.benchmarks.public {_PUBLIC_OPTIONS} --markdown "

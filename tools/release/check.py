@@ -20,15 +20,16 @@ from collections.abc import Mapping, Sequence
 from tools.release.environments import ROOT
 
 _PYTHON = (sys.executable, "-m")
+_ON_TWO_CORES = ("-n", "2", "--dist", "loadfile")
 PARTS = {
     "gate": ("bash", ".ci/run"),
-    "tests": (*_PYTHON, "pytest", "-q", "-n", "2", "--dist", "loadfile", "-m", "slow and not gate"),
+    "tests": (*_PYTHON, "pytest", "-q", *_ON_TWO_CORES, "-m", "slow and not gate"),
     "newest": ("bash", ".ci/newest-python"),
     "chaos": (*_PYTHON, "tools.chaos", "ci"),
     "table": (*_PYTHON, "tools.chaos", "table", "--runs", "3"),
     "races": (*_PYTHON, "tools.checks.shares", "races"),
     "fields": (*_PYTHON, "tools.release.compat", "fields", "--together"),
-    "answers": (*_PYTHON, "tools.release.compat", "answers"),
+    "answers": (*_PYTHON, "tools.release.compat", "answers", "--", *_ON_TWO_CORES),
     "upgrade": (*_PYTHON, "tools.release.compat", "upgrade"),
     "packages": (*_PYTHON, "tools.release"),
     "arm": (*_PYTHON, "tools.checks.arm"),
