@@ -222,8 +222,13 @@ class Executor(concurrent.futures.Executor):
         # A generator, or the user's own `submit`, may change a global between two calls.
         are_plain = all(type(iterable) in (list, tuple, range) for iterable in iterables)
         is_known = type(self) is Executor and getattr(submit, "__module__", None) in _HARMLESS_SUBMITS
-        with self._mapping(is_uninterrupted=are_plain and is_known):
-            submitted = deque(islice(later, buffersize))
+        submitted: deque[Future[T]] = deque()
+        try:
+            with self._mapping(is_uninterrupted=are_plain and is_known):
+                submitted.extend(islice(later, buffersize))
+        except KeyboardInterrupt:
+            self._interrupt(submitted)
+            raise
         return _results(submitted, later, deadline, weakref.ref(self))
 
     def _mapping(self, *, is_uninterrupted: bool = False) -> AbstractContextManager[None]:

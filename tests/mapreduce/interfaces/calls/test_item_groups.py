@@ -159,6 +159,23 @@ def test_ctrl_c_drops_the_waiting_items_of_a_map_and_spares_other_calls(
         assert not pool._cache
 
 
+def test_ctrl_c_ends_the_calls_of_a_map_that_is_still_submitting(tmp_path: Path) -> None:
+    gate = tmp_path / "gate"
+    os.mkfifo(gate)
+
+    def items() -> Iterator[Path]:
+        yield from (gate, gate)
+        raise KeyboardInterrupt
+
+    with rr.Executor(1, on="local") as executor:
+        try:
+            with pytest.raises(KeyboardInterrupt):
+                executor.map(Path.read_text, items())
+            assert executor.submit(abs, -1).result(LIMIT_S) == 1
+        finally:
+            executor.terminate_workers()
+
+
 def test_a_terminated_pool_pickles_no_further_item() -> None:
     pickled = []
 
