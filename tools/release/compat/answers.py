@@ -28,6 +28,7 @@ __all__ = ["check_answers"]
 # The value of RINGREDUCE_COMPAT that a release's programs need.
 _COMPAT = {"0.3.0": "0.3", "0.5.0": "0.5", "0.6.0": "0.6"}
 _PRODUCT_TESTS = ("tests/mapreduce", "tests/membership", "tests/p2p")  # the others test the repository
+_RENAMED = ('"_slots_for_slices"', '"slots_for_slices"')  # the tests of slices replace it, to play many slots
 _IMPORT_OF_EXAMPLES = re.compile(r"\b(from|import) mapreduce\.examples\b")
 
 
@@ -67,7 +68,8 @@ def _write_suite(released: Path, suite: Path) -> None:
         (suite / path.relative_to(released)).write_text(public.source(path), "utf-8")
     shutil.copy(ROOT / "tests/conftest.py", suite / "tests")  # it resets internal state between tests
     for path in suite.rglob("*.py"):
-        path.write_text(_IMPORT_OF_EXAMPLES.sub(r"\1 released_examples", path.read_text("utf-8")), "utf-8")
+        source = _IMPORT_OF_EXAMPLES.sub(r"\1 released_examples", path.read_text("utf-8"))
+        path.write_text(source.replace(*_RENAMED), "utf-8")
 
 
 def _failures(release: str, suite: Path, arguments: Sequence[str]) -> list[str]:
