@@ -78,6 +78,7 @@ def _failures(release: str, suite: Path, arguments: Sequence[str]) -> list[str]:
         **os.environ,
         "PYTHONPATH": os.pathsep.join(map(str, (ROOT, ROOT / "p2p/public", suite))),
         "RINGREDUCE_COMPAT": _COMPAT.get(release, ""),
+        "PYTHONUNBUFFERED": "",  # two standard workers could otherwise share a line of output
         # Old tests do not know of the saved ring and the caches of today's code, and must not use the user's.
         "XDG_STATE_HOME": str(suite.parent / "state"),
         "XDG_CACHE_HOME": str(suite.parent / "cache"),
