@@ -80,11 +80,17 @@ def _parts_here(dataset: Any) -> list[str]:
 def _finished(swarm: Any, dataset: Any) -> str:
     """Write a dataset, and return its job, whose result stays on the ring."""
     from mapreduce import session
+    from p2p.client.sending.submission import submit_job
+
+    def lasting(client: Any, job: Any, inputs: Any, options: Any, *more: Any, **named: Any) -> Any:
+        """No argument of a session keeps a result for more than an hour, and samples are opened later."""
+        return submit_job(client, job, inputs, options | {"ttl_s": TTL_S}, *more, **named)
 
     known = {row.job for row in swarm.jobs()}
     with (
         tempfile.TemporaryDirectory() as directory,
         patch.dict(os.environ, RINGREDUCE_KEEP_RESULTS="1"),
+        patch("p2p.client.swarm.submit_job", lasting),
         session(on=swarm, ttl_s=TTL_S, on_message=lambda _: None),
     ):
         dataset.write(Path(directory, "out"))
