@@ -111,8 +111,8 @@ def versions_told(effects: list[WorkerEffect]) -> set[int]:
     }
 
 
-def a_worker_that_pushes() -> tuple[Worker, Push]:
-    """A worker with a finished task, and its push to the place of the first leader's version 2."""
+def a_busy_worker() -> Worker:
+    """A worker whose slot runs attempt 7."""
     worker = a_worker()
     worker.receive(offer_of(3, 2, PLACE), LEADER, 1.0)
     worker.on_plan(JOB, PLAN, 1.0)
@@ -120,6 +120,19 @@ def a_worker_that_pushes() -> tuple[Worker, Push]:
         job=JOB, ballot=3, stage=0, number=1, items=(GrantItem(task=0, attempt=7, number=1),), lease_s=10.0
     )
     worker.receive(grant, LEADER, 1.0)
+    return worker
+
+
+@pytest.mark.parametrize(("is_over", "running"), [(True, 0), (False, 1)])
+def test_an_expired_job_keeps_its_slot_only_if_it_may_go_on(is_over: bool, running: int) -> None:
+    worker = a_busy_worker()
+    worker.forget(JOB, 2.0, is_over=is_over)
+    assert worker.running_count() == running
+
+
+def a_worker_that_pushes() -> tuple[Worker, Push]:
+    """A worker with a finished task, and its push to the place of the first leader's version 2."""
+    worker = a_busy_worker()
     output = TaskOutput(partitions=(0,), result=AttemptResult(size_bytes=10))
     (push,) = [one for one in worker.on_task_done(JOB, 7, output, 1.1) if isinstance(one, Push)]
     return worker, push
