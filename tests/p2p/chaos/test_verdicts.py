@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import os
 import signal
 import socket
@@ -179,6 +180,8 @@ def test_nothing_is_left_if_the_command_ends_while_a_peer_is_frozen(user: User, 
         process.send_signal(number)
     assert process.returncode == (130 if number == signal.SIGINT else -number)
     deadline = time.monotonic() + (0 if number == signal.SIGINT else LIMIT_S)  # then others clean up
-    while (user.processes() or any((user.top / "tmp").glob("*/*"))) and time.monotonic() < deadline:
+    while (
+        user.processes() or glob.glob("tmp/*/*", root_dir=user.top, include_hidden=True)
+    ) and time.monotonic() < deadline:
         time.sleep(0.05)
     assert (user.files(), user.processes()) == (before, [])

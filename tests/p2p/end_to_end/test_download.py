@@ -1,5 +1,6 @@
 """On real peers, parts come down before the job's end, and an output is published whole or not at all."""
 
+import glob
 import os
 import signal
 import subprocess
@@ -45,7 +46,7 @@ def script(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
         [sys.executable, "-c", SCRIPT], cwd=project, stderr=subprocess.PIPE, text=True
     ) as one:
         try:
-            until(lambda: len(list(project.glob(".out.*/*/part-*"))) == 3 or one.poll() is not None)
+            until(lambda: len(glob.glob(".out.*/*/part-*", root_dir=project)) == 3 or one.poll() is not None)
             assert one.poll() is None, one.communicate()[1]
             assert not (project / "out").exists()
             yield one

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -98,10 +99,10 @@ def damaging_once(data: Path, pattern: str) -> Callable[[], None]:
     """Return a teardown that damages the first output that it finds, as a disk may before it is pushed."""
 
     def teardown() -> None:
-        for path in data.glob(f"*/jobs/*/attempts/*/{pattern}"):
+        for name in glob.glob(f"*/jobs/*/attempts/*/{pattern}", root_dir=data):
             if not (data / "damaged").exists():
                 (data / "damaged").touch()
-                rot(path)
+                rot(data / name)
 
     return teardown
 

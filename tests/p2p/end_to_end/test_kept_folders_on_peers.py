@@ -75,4 +75,5 @@ def test_a_process_of_the_last_run_cannot_write_into_the_next(start: Start, tmp_
     with stray, start() as second:
         assert seen_by(second)[0] == "{'a': 'one'}"
         stray.communicate()
-        assert (stray.returncode != 0, list(tmp_path.rglob("stray"))) == (True, [])
+        written = [parent for parent, folders, files in os.walk(tmp_path) if "stray" in folders + files]
+        assert (stray.returncode != 0, written) == (True, [])

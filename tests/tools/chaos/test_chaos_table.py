@@ -12,8 +12,10 @@ from typing import Any
 
 import pytest
 
+from p2p.blobs import BLOB_MARK
 from tools.chaos.cli import main
 from tools.chaos.table.program import GO
+from tools.chaos.table.ring import Ring
 from tools.chaos.table.trial import Trial, Wrong
 from tools.chaos.table.ways import Way
 
@@ -62,3 +64,30 @@ def test_a_planted_mistake_is_found(ring: Any, mistake: str, verdict: str) -> No
 def test_a_bad_choice_of_cells_is_refused(choice: str) -> None:
     with pytest.raises(SystemExit, match="2"):
         main(["table", choice])
+
+
+@pytest.mark.parametrize(
+    ("find", "pattern"),
+    [
+        (Ring.cached_copies, f"segments/{BLOB_MARK}{{}}/0.seg"),
+        (Ring.cached_blocks, "readonly-1/{}/block"),
+    ],
+)
+def test_a_peer_may_remove_a_folder_while_its_cache_is_listed(
+    find: Any, pattern: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    staying, going = (tmp_path / "data" / pattern.format(number) for number in (1, 2))
+    for path in (staying, going):
+        path.parent.mkdir(parents=True)
+        path.touch()
+    scandir = os.scandir
+
+    def remove_first(folder: Any) -> Any:
+        if Path(folder) == going.parent:
+            going.unlink()
+            going.parent.rmdir()
+        return scandir(folder)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "scandir", remove_first)
+        assert find(SimpleNamespace(machines={"m": SimpleNamespace(disk=tmp_path)}), "m") == {staying}

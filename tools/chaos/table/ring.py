@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import glob
 import shutil
 import signal
 import subprocess
@@ -36,6 +37,11 @@ def kill_tree(process: subprocess.Popen[bytes]) -> None:
     if process.poll() is None:
         process_faults.signal_all([process.pid, *proc.descendants(process.pid)], signal.SIGKILL)
         process.wait()
+
+
+def _matching(disk: Path, pattern: str) -> set[Path]:
+    """Find a running peer's files. `Path.glob` of Python 3.11 raises if it removes a folder meanwhile."""
+    return {disk / name for name in glob.glob(pattern, root_dir=disk)}
 
 
 class Ring:
@@ -118,12 +124,12 @@ class Ring:
 
     def cached_copies(self, name: str) -> set[Path]:
         """Return the files in which a peer keeps what clients have uploaded."""
-        stored = (self.machines[name].disk / "data").rglob("*.seg")
+        stored = _matching(self.machines[name].disk, "data/segments/*/*.seg")
         return {path for path in stored if is_blob(path.parent.name)}
 
     def cached_blocks(self, name: str) -> set[Path]:
         """Return the files in which a peer keeps what it has fetched of read-only paths."""
-        return set((self.machines[name].disk / "data").glob("readonly-1/*/*"))
+        return _matching(self.machines[name].disk, "data/readonly-1/*/*")
 
     def exited(self) -> list[str]:
         """Return the peers that have ended by themselves."""
