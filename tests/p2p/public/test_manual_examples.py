@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import hashlib
 import re
 import shutil
 from collections.abc import Iterator
@@ -111,6 +112,14 @@ def test_a_key_is_a_list_of_columns_or_a_function() -> None:
     datasets = run_example("dataset-methods.md", "Keys", sales=rr.items([late, early]))
     assert datasets["latest_first"].collect() == [late, early]
     assert datasets["first_sales"].collect() == [late]
+
+
+def test_a_sort_by_a_hash_draws_exactly_so_many_rows_from_all_over_the_input() -> None:
+    Path("logs").mkdir()
+    Path("logs/may.log").write_text("\n".join(map(str, range(1000))))
+    chosen = run_example("dataset-methods.md", "Random rows", hashlib=hashlib)["chosen"]
+    assert len(set(chosen)) == 100
+    assert {int(line) // 100 for line in chosen} == set(range(10))
 
 
 def test_a_broadcast_join_keeps_the_order_of_the_left_rows() -> None:
