@@ -18,7 +18,7 @@ copies are and decides independently, by the same rules. A block's *places* are 
   block's arrival and the naming. Those of a removed file are dropped sooner.
 * A file that an unfinished job reads counts as named (`p2p.files.job_inputs`).
 
-Where peers differ in their view for a while, a block may be sent twice, which is harmless.
+Where peers differ in their view for a while, a block may be sent twice. Scrubbing removes the duplicate.
 
 The work is split into slices of `BLOCKS_PER_SLICE`, so that a peer with many blocks does not stall its loop.
 The transfers share the repair throttle (`p2p.transfers.bulk`).

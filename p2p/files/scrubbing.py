@@ -4,10 +4,13 @@ Every segment, whether a block or a part of a result, is read once per `SCRUB_PE
 budget. A damaged one is removed and counted. Its contents are then restored from another holder by the rules
 for blocks (`p2p.files.replication`) and results (`p2p.jobs.results.result_keeper`).
 
+A peer may receive a block that it already has, as after a restart, before its report has reached the others.
+Such a duplicate is removed here, because only now is the segment that stays known to be intact.
+
 An operator can request an immediate pass (`ringreduce scrub`, `p2p.messages.ring.AskScrub`), within the same
 budget. A request joins any pass in progress, so that other waiting clients do not lose its counts.
 
-Reads segments, through the store.
+Reads and removes segments, through the store.
 """
 
 from __future__ import annotations
@@ -99,6 +102,9 @@ class Scrubber:
             if not goes_on:
                 self._under_way = None
                 self.checked += 1
+                # A damaged segment has left the store by now, so it has no duplicates.
+                for duplicate in store.duplicates_of_block(self._path):
+                    store.remove_segment(duplicate, is_damaged=False)
             if store.damaged > damaged_before:  # not one that was dropped before its turn came
                 self.damaged += 1
                 self._log("a damaged segment was found by scrubbing and removed; copies are made again")

@@ -25,7 +25,7 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from p2p.storage.entries import Entry
-from p2p.storage.segments import WHOLE, Covers, EntrySource, Header, Located
+from p2p.storage.segments import FILE_STAGE, WHOLE, Covers, EntrySource, Header, Located
 
 __all__ = ["Gone", "SegmentIndex"]
 
@@ -139,6 +139,22 @@ class SegmentIndex:
         """Return the checksum of a segment's header, None if there is no such segment."""
         place = self._places.get(path)
         return None if place is None else self._jobs[place[0]][place[1]].segments[path].header.checksum
+
+    def duplicates_of_block(self, path: str) -> list[str]:
+        """Return the later segments that equal this one, if it holds a block. No read has been given those.
+
+        Only blocks last long enough to pile up, and each is synced before it is indexed.
+        """
+        if path not in self._places:
+            return []
+        job, stage = self._places[path]
+        if stage != FILE_STAGE:
+            return []
+        here = self._jobs[job][stage]
+        segment = here.segments[path]
+        of_block = here.by_attempt[segment.header.covers.attempts[0]]
+        later = of_block[of_block.index(segment) + 1 :]
+        return [one.path for one in later if one.header.checksum == segment.header.checksum]
 
     def sources(
         self, job: str, stage: int, attempts: Iterable[int], partitions: Iterable[int]
