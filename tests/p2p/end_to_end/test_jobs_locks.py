@@ -128,6 +128,8 @@ def holding(line: str) -> Iterator[tuple[str, int]]:
         note(f"{directory}/history", f"in {token} {task.task_id} {peer_pid()}")
         if token == 1:
             appears(f"{directory}/go")
+        else:
+            Path(directory, "passed-on").touch()
         note(f"{directory}/history", f"out {token} {task.task_id} {peer_pid()}")
     yield name, token
 
@@ -156,6 +158,8 @@ def test_a_lock_outlives_the_leader_and_passes_on_when_its_holders_peer_is_kille
                 break
         (first,) = history(tmp_path / "history")
         swarm.kill(by_pid[first[3]])
+        # A task outlives its peer by a moment. It must be gone only when the next holder starts.
+        appears(str(tmp_path / "passed-on"))
         (tmp_path / "go").touch()
         assert list(handle.result(LIMIT_S)) == [("a", 6)]
     lines = history(tmp_path / "history")
