@@ -139,8 +139,16 @@ def call(
         with suppress(OSError):
             Path(report).write_text(str(outcomes))
     with suppress(OSError):
-        return outcomes, not os.statvfs(data).f_blocks
+        return outcomes, is_on_our_mount(data)
     return outcomes, False
+
+
+def is_on_our_mount(path: str | Path) -> bool:
+    """Ask the kernel's table of mounts, since the file system itself imitates the client's disk."""
+    device = os.stat(path).st_dev
+    number = f"{os.major(device)}:{os.minor(device)}".encode()
+    rows = Path("/proc/self/mountinfo").read_bytes().splitlines()
+    return any(row.split()[2] == number and b" - fuse.ringreduce " in row for row in rows)
 
 
 def write(kind: str, data: str | Path, choice: int) -> None:
