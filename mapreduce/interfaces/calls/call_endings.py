@@ -78,12 +78,14 @@ def _fail(future: Receiver, error: BaseException) -> None:
 
 
 def _raised(outcome: Outcome, mask: Mask) -> BaseException:
-    from mapreduce.reports.report.tracebacks import with_source_lines
-
     try:
         pickled, frames = opened(outcome.value)
         error: BaseException = opened(pickled)
-        traceback = mask.text(with_source_lines(frames))
+        with suppress(ImportError, OSError):  # the script may have used up its file descriptors
+            from mapreduce.reports.report.tracebacks import with_source_lines
+
+            frames = with_source_lines(frames)
+        traceback = mask.text(frames)
         error.__cause__ = RemoteTraceback(f'\n"""\n{traceback}"""')
         mask.error(error)
     except BaseException as unopened:
