@@ -35,11 +35,12 @@ class _UnknownPath:
 
 
 class TaskContext:
-    """The running task, as user code sees it.
+    """Gives your functions the parameters, counters and side files of the job in which they run.
 
     Attributes:
-        counters: add to any name; exact over the job, because only committed attempts count.
-        params: the job's parameters, defaults overlaid with what the submitter gave.
+        counters: count anything with `task.counters["name"] += 1`. The job's totals are exact, because only
+            one attempt of each task counts.
+        params: the job's parameters: the defaults of `Job(params=…)`, unless the run overrides them.
         input_path: the input the current record came from, as the user named it ("" in a reduce task).
         step: the name of the running step.
         task_id: e.g. "map-00012"; the same in every attempt.
@@ -71,7 +72,7 @@ class TaskContext:
         return "task"
 
     def side_file(self, name: str) -> str:
-        """Return the local path of a file that the job brought along under `name`.
+        """Return the path on this machine of the file or directory `name` of `Job(side_files=…)`.
 
         Raises:
             KeyError: the job names no such side file.
@@ -83,11 +84,14 @@ class TaskContext:
             raise KeyError(f"the job has no side file {name!r}; it has: {known}") from None
 
     def lock(self, name: str) -> AbstractContextManager[int]:
-        """Hold the job's lock `name` for a `with` block; the value is a fencing token that only grows.
+        """Return a lock that only one task of the job can hold at a time, on any peer.
+
+        Use it as `with task.lock("name") as token:`. Each holder gets a higher token than the one before, so
+        your storage can reject a late write from an earlier holder.
 
         Raises:
-            RuntimeError: called outside a job, where there is nobody to exclude.
-            JobDefinitionError: the name is no text.
+            RuntimeError: it is called outside a job.
+            JobDefinitionError: the name is not a string.
         """
         if self._lock is None:
             raise RuntimeError("task.lock() works inside a running job only")

@@ -90,7 +90,7 @@ class JobError(RingreduceError):
 
 
 class UsageError(JobError):
-    """The request itself is wrong; nothing was started and nothing written."""
+    """The job, an option, an input or the output is invalid."""
 
     exit_code = 2
 
@@ -120,10 +120,10 @@ class SlicesNotJoined(BadValue):
 
 
 class TaskFailed(JobError):
-    """User code failed in every attempt a task was given.
+    """Your code failed in every attempt of a task.
 
-    `summary` is the one line, `details` what follows it on the screen: the user's own traceback, the
-    last lines the task printed.
+    `str(error)` is a summary in one line. `error.details` has your traceback, or the last lines that the task
+    printed.
     """
 
     def __init__(self, summary: str, details: str = "") -> None:
@@ -136,7 +136,7 @@ class TooManyBadRecords(TaskFailed):
 
 
 class RanTooLong(TaskFailed):
-    """The job has run for `max_runtime_s`, and something in it had not ended."""
+    """The job did not finish within `max_runtime_s`."""
 
 
 class EnvironmentFailed(JobError):

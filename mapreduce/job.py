@@ -63,9 +63,9 @@ def batch(mapper: F | str) -> F | Callable[[F], F]:
     undecoded bytes of whole records; each may return or yield any number of pairs.  Such a batch is a few
     MiB of one split, never a whole split, so a batch mapper has bounded memory too.
 
-    `@batch("split")` is called once for each split, with an iterator over its records, which are read while
-    it is used.  What it gathers (in a dict, say) it gathers over a whole split, so it gives fewer pairs; it
-    must bound its own memory.
+    `@batch("split")` is called once for each split, with an iterator over its records, which are read as the
+    mapper asks for them. Such a mapper can total a whole split, in a dict for example, and so yield fewer
+    pairs. It must limit its own use of memory.
 
     `@batch("partition")` is for a reducer. It is called once for each partition, with an iterator over its
     `(key, values)` in key order.
@@ -111,14 +111,14 @@ def identity(key: Any, values: Any) -> Iterable[Pair]:
 @stored_by_name("sample")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TotalOrder:
-    """A partitioner that makes all parts, one after the other, one sorted sequence.
+    """A partitioner that gives each part a range of keys, so that the whole output is sorted.
 
-    Before the step's map stage, `sample` keys from evenly spread places of the input are mapped and
-    sorted; their quantiles become the borders between parts (the sampling partitioner of TeraSort,
-    O'Malley 2008).  Borders depend on job and input alone.
+    Before the step runs, its mapper is applied to a sample from evenly spread places of the input. The
+    quantiles of those keys become the boundaries between the parts (the sampling partitioner of TeraSort,
+    O'Malley 2008). They depend only on the job and its input.
 
     Attributes:
-        sample: how many keys to look at, about; more gives evener parts.
+        sample: roughly how many keys to sample. A larger sample gives parts of more equal size.
     """
 
     sample: int = 20_000
@@ -182,21 +182,24 @@ class Step:
     """One map-shuffle-reduce step of a `Job(steps=…)`.
 
     Attributes:
-        mapper: `mapper(record)` in a step that reads the job's inputs, `mapper(key, value)` in one that
-            reads another step's pairs or a reader of pairs; yields (key, value) pairs.  None in a later
-            step passes pairs on.  A class with `__call__` is built once for each process and step.
-        reducer: `reducer(key, values)`, yields pairs; None makes the step map-only, without a shuffle.
-        combiner: like a reducer, applied to a map task's own output any number of times, keys that have a
-            single value left out; it keeps the key.
-        partitioner: `partitioner(key, partitions) -> int`, or a `TotalOrder`; default: hash of the key.
-        partitions: number of reduce tasks; default: follows from the size of the input.
+        mapper: yields (key, value) pairs. It is called as `mapper(record)` if the step reads files, and as
+            `mapper(key, value)` if it reads another step or its reader gives pairs. In a later step, None
+            passes the pairs on unchanged. A class with `__call__` is instantiated once for each process and
+            step.
+        reducer: `reducer(key, values)` gets an iterator over all values of a key, and yields pairs. Without a
+            reducer, nothing is shuffled.
+        combiner: `combiner(key, values)` reduces some values of a key inside a map task, and must keep the
+            key. It may run several times or never, and is not called for a key with a single value.
+        partitioner: `partitioner(key, partitions)` returns the number of the key's partition, from 0. A
+            `TotalOrder` sorts across partitions. By default, a hash of the key decides.
+        partitions: the number of reduce tasks. The default depends on the size of the input.
         sort_values: True sorts each key's values; a function `value -> sort key` sorts by that.
         setup, teardown: called without arguments at the start and the end of every task.
         reader: how files become records; only for a step that reads the job's inputs
             (default: lines of text).
         on_bad_record: "fail", or "skip:N" to count and leave out up to N records of the whole step.
-        after: names of the steps whose output this step reads; empty: the job's inputs.
-        key: of a step on tables: the column, or columns, by which rows are partitioned and sorted.
+        after: the names of the steps whose output this step reads. By default, it reads the job's inputs.
+        key: for a step on tables, the column or columns by which rows are partitioned and sorted.
         operation: what a ready-made step computes; set by `ringreduce.steps`.
         limit: how many records each map task reads, 0 for all; set for the option `limit` on a ring.
         max_attempts: how many times a failing task of this step is tried; default: the job's setting.
@@ -204,7 +207,8 @@ class Step:
         inputs: files, directories, globs or URLs that this first step reads instead of the job's inputs.
         gives_tables: the dicts that its mapper yields are the rows of tables; set by `Dataset`.
         needs: what each map task needs, such as {"gpu": 1, "memory": "8G"}; it runs only where that is free.
-        backups: False: a slow task gets no second attempt on another peer, as for calls that cost money.
+        backups: False prevents a second attempt of a slow task on another peer, for example if the task calls
+            a service that costs money.
         keep: set by `Dataset.keep` and the option `keep`.
         pickles: values of any class may travel; set by `Dataset`, as are the next two.
         other_rows: the reducer may yield rows that are no pairs. Each is the value of the key None: in an
@@ -485,13 +489,15 @@ class Job:
             check_mapper(f"step {name!r}", step, pairs=bool(reads_pairs(step)))
 
     def then(self, other: Job) -> Job:
-        """Return a job in which `other` reads this job's output.
+        """Return a new job that runs this job, and then runs `other` on its output.
 
-        The mapper of `other` takes (key, value).  With `reader=Pairs()` the same job can also read the files
-        that this one has written.  Steps of `other` whose names are taken get a number behind them; its
-        parameters and side files are added to this job's.  The `max_attempts` and `task_timeout_s` that
-        `other` sets hold for its steps.  `fresh` and `max_runtime_s` of either job hold for the whole new
-        job; of two time limits, the shorter one.
+        The new job has the parameters and side files of both. If a step's name is already in use, a number is
+        appended to it. If `other` sets `max_attempts` or `task_timeout_s`, they apply to its own steps.
+        `fresh=True` on either job applies to all steps, and so does the shorter `max_runtime_s`.
+
+        Args:
+            other: a job whose mapper takes (key, value). If it has `reader=Pairs()`, you can also run it by
+                itself, on files that this job has written.
 
         Raises:
             JobDefinitionError: the jobs give one parameter or side file different values, or `other` cannot
@@ -563,9 +569,10 @@ class Job:
             A `Result`: an iterable of (key, value) in part and key order, with `.counters` and `.report()`.
 
         Raises:
-            JobError: what went wrong, in one line.
+            JobError: the job has failed. It is a `TaskFailed` if your code raised an exception, and a
+                `UsageError` if the job, an option, an input or the output is invalid.
             PeerError: the ring cannot be reached, or refuses the job.
-            TypeError: there is no such option, or the inputs or an option have another type.
+            TypeError: there is no such option, or the inputs or an option have the wrong type.
         """
         from mapreduce.tasks.starting.interpreter import early_child, expect_job
 
@@ -578,7 +585,10 @@ class Job:
             return engine_for(options.get("on")).run(self, paths, options)
 
     def main(self) -> None:
-        """Be a job file's command line: `python count.py INPUT…` is `ringreduce run count.py INPUT…`."""
+        """Run the job with this program's command line. Call it under `if __name__ == "__main__":`.
+
+        `python count.py INPUT…` then does the same as `ringreduce run count.py INPUT…`.
+        """
         from mapreduce.tasks.starting.interpreter import start_for_script
 
         start_for_script()

@@ -132,7 +132,7 @@ class NotAllowed(WireError):
 
 
 class NewerFormat(RingreduceError):
-    """Something stored is in the form of a later release.  It is not damaged, and must stay where it is."""
+    """Stored data has the format of a later release. It is not damaged, so do not delete it."""
 
     def __init__(self, what: str, found: int, newest: int) -> None:
         super().__init__(
@@ -151,11 +151,11 @@ class PeerError(RingreduceError):
 
 
 class BadConfig(PeerError):
-    """A setting, or two settings together, make no sense."""
+    """A setting is invalid, or two settings contradict each other."""
 
 
 class BadAddress(PeerError):
-    """An address that is no HOST:PORT, or cannot be bound on this machine."""
+    """An address is not of the form HOST:PORT, or this machine cannot listen on it."""
 
 
 class AddressInUse(BadAddress):
@@ -177,7 +177,7 @@ class DataDirectoryUnusable(PeerError):
 
 
 class KeysMissing(PeerError):
-    """The cluster has no keys here, and this is not a place where they may be made silently."""
+    """This machine has no keys for the ring. `ringreduce init` creates or installs them."""
 
 
 class KeysUnsafe(PeerError):
@@ -193,7 +193,7 @@ class SelfTestFailed(PeerError):
 
 
 class LibraryTooOld(PeerError):
-    """A library on this machine has a fault that peers cannot live with."""
+    """A library on this machine must be upgraded, because it has a bug that affects peers."""
 
 
 class NoPeerReached(PeerError):
@@ -203,7 +203,7 @@ class NoPeerReached(PeerError):
 
 
 class RequestRefused(PeerError):
-    """A peer answered, and said no: another cluster, another version, or a role without the right."""
+    """A peer refused the request: it has another ring or version, or your key's role does not allow it."""
 
     exit_code = 3
 

@@ -1,8 +1,8 @@
 """Ready-made steps: `from ringreduce import steps`, then `steps.count(by="city", reader=Csv())`.
 
-Each function returns a `Job` of one step, to run or to chain with `then`. The step runs on Arrow columns if
-the `[arrow]` extra is installed and its input has typed columns, and in plain Python otherwise. Both give the
-same answer: `plain` defines it, `aggregates` and `joins` compute it on columns.
+Each function returns a `Job` of one step, to run or to chain with `then`. `by` names the column or columns to
+group by; without it, all rows form one group. The step runs on Arrow columns if the `[arrow]` extra is
+installed and its input has typed columns, and in plain Python otherwise. Both give the same answer.
 
 Shell: chooses readers, which open files.
 """
@@ -74,12 +74,12 @@ def sum(column: str, by: Columns = (), **options: Unpack[Options]) -> Job:
 
 
 def min(column: str, by: Columns = (), **options: Unpack[Options]) -> Job:
-    """Find the least value of a column for each group, ignoring null and NaN."""
+    """Find the minimum of a column for each group, ignoring null and NaN."""
     return _aggregate("min", {"min": ("min", column)}, by, options)
 
 
 def max(column: str, by: Columns = (), **options: Unpack[Options]) -> Job:
-    """Find the greatest value of a column for each group, ignoring null and NaN."""
+    """Find the maximum of a column for each group, ignoring null and NaN."""
     return _aggregate("max", {"max": ("max", column)}, by, options)
 
 
@@ -132,9 +132,9 @@ def join(
 
     Args:
         left, right: which of the job's inputs form each table: the name of a file, a directory or an earlier
-            step, with shell wildcards. Behind `then`, one names the step before and the other a file. The
-            right rows of one key must fit in memory.
-        on: the key columns, named alike in both tables.
+            step, with shell wildcards. After `then`, one of them names the previous step, and the other a
+            file. The right rows of one key must fit in memory.
+        on: the key columns, which must have the same names in both tables.
         how: "inner", "left", "right" or "outer".
         select: the output columns. Default: the key, the other left columns, then the other right ones, with
             `_right` appended to names that are taken.

@@ -60,7 +60,7 @@ max_cache_option = click.option(
     "--max-cache",
     type=Size(),
     metavar="SIZE",
-    help="How much all caches of a peer keep for later runs [default: 10G].",
+    help="Size limit of all caches of a peer together [default: 10G].",
 )
 max_disk_option = click.option(
     "--max-disk",
@@ -85,7 +85,10 @@ max_disk_option = click.option(
     help="A peer to join through, which need not be up yet. May be repeated.",
 )
 @click.option(
-    "--data", type=click.Path(path_type=Path), metavar="DIR", help="Where the peer keeps its id and its data."
+    "--data",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="Where the peer stores its id and its data. Without it, a restarted peer is new and empty.",
 )
 @click.option("--slots", type=int, help="Tasks at a time [default: the number of cores it may use].")
 @click.option(
@@ -105,7 +108,11 @@ max_disk_option = click.option(
 @repair_after_option
 @click.option("--zone", default="", help="A name for peers that may fail together; copies go to other zones.")
 @click.option(
-    "--weight", type=int, default=1, show_default=True, help="Share of the ring, relative to others."
+    "--weight",
+    type=int,
+    default=1,
+    show_default=True,
+    help="This peer's share of the hash ring, relative to other peers.",
 )
 @click.option(
     "--profile",

@@ -81,7 +81,7 @@ class JobUnknown(PeerError):
 
 
 class JobTimeout(PeerError):
-    """The job has not ended in time; it goes on."""
+    """The job did not finish within the time that you waited. It is still running."""
 
     exit_code = 4
 
@@ -91,7 +91,7 @@ class _TimeoutInOutage(JobTimeout, NoPeerReached):
 
 
 class QuorumMissing(PeerError):
-    """The job has not ended in time, because its group lacks a majority; it goes on when that is back."""
+    """The wait timed out while most of the job's keepers were absent. It continues when they return."""
 
     exit_code = 3
 
@@ -103,10 +103,10 @@ class JobEvent:
     Attributes:
         kind: "progress", "moved" (to another peer to follow from), "waiting", "ended", or that of an entry of
             the job's log: "leader", "stage", "lost", "again", "healed", …
-        text: one line.
+        text: a description in one line.
         node: the peer it is about, "" for none.
-        at_s: wall clock.
-        view: the job as it was then; None with "moved".
+        at_s: when it happened, in seconds since the Unix epoch.
+        view: the job's status at that time; None if `kind` is "moved".
     """
 
     kind: str
@@ -149,7 +149,7 @@ class _ViewDiffer:
 
 
 class JobHandle(AbstractContextManager["JobHandle"]):
-    """A job on a ring.
+    """Follows and controls a job on a ring. `Swarm.submit` and `Swarm.job` return one.
 
     Args:
         client: for this handle alone; it is closed with it.
@@ -159,6 +159,9 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         brought: names of inputs that were put on the ring for it; removed when it is seen to have ended.
         left_out: {kind: how many names} of inputs that are not read, or read twice.
         promised: the ring output that its submitter has named in the spec.
+
+    Attributes:
+        id: the job's id, which `Swarm.job` and commands such as `ringreduce status` take.
     """
 
     def __init__(
@@ -203,11 +206,16 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         return f"<JobHandle {self.id[:ID_CHARS]} of {self._view.name}: {state}{doing}>"
 
     def close(self) -> None:
-        """Hang up; the job goes on."""
+        """Close the connection. The job continues on the ring."""
         self.client.close()
 
     def status(self) -> q.JobView:
-        """Return how the job is now.
+        """Return the job's current status, without waiting for it to finish.
+
+        Returns:
+            An object whose `state` is "RUNNING", "COMMITTED" (it has succeeded), "FAILED" or "CANCELLED". It
+            also has the job's `leader`, `stages`, `counters` and `failure`. If the job cannot proceed,
+            `waiting_for` says why.
 
         Raises:
             JobUnknown: no peer knows it any more.
@@ -218,14 +226,15 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         return self._view
 
     def events(self, timeout_s: float | None = None) -> Iterator[JobEvent]:
-        """Yield what happens, until the job has ended.
+        """Yield a `JobEvent` for each change, until the job finishes, fails or is cancelled.
 
         Args:
-            timeout_s: how long to follow it; None: to the end.
+            timeout_s: for how many seconds to follow the job. None means no limit.
 
         Raises:
-            JobTimeout, QuorumMissing: it has not ended in that time.
-            NoPeerReached: no peer has ever answered; otherwise it waits for one.
+            JobTimeout, QuorumMissing: the time is up. The job is not cancelled.
+            NoPeerReached: no peer has ever answered. If one has, the handle waits for the connection to
+                return.
         """
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
         differ = _ViewDiffer()
@@ -266,21 +275,30 @@ class JobHandle(AbstractContextManager["JobHandle"]):
             raise kind(f"{error}; job {self.id} may still be running") from None
 
     def wait(self, timeout_s: float | None = None) -> q.JobView:
-        """Return how the job has ended, as soon as it has.
+        """Wait until the job is over, and return its final `status`.
 
-        Raises: as `events`.
+        A job that has failed raises no error here: check the `state`, or call `result` instead.
+
+        Args:
+            timeout_s: for how many seconds to wait. None means no limit.
+
+        Raises:
+            JobTimeout, QuorumMissing, NoPeerReached: as in `events`.
         """
         for _ in self.events(timeout_s):
             pass
         return self.status()
 
     def result(self, timeout_s: float | None = None) -> SwarmResult:
-        """Wait for the job and give its result.
+        """Wait until the job has finished, and return its output as a `SwarmResult`.
+
+        Args:
+            timeout_s: for how many seconds to wait. None means no limit.
 
         Raises:
-            JobError: it failed, or was cancelled.
-            ResultGone: it was there and is no more.
-            JobTimeout, QuorumMissing, NoPeerReached: as `events`.
+            JobError: the job has failed, or was cancelled.
+            ResultGone: the ring no longer has the result.
+            JobTimeout, QuorumMissing, NoPeerReached: as in `events`.
         """
         view = self.wait(timeout_s)
         differences.tell(view.notices, view.born_at_s)
@@ -296,9 +314,10 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         return view
 
     def restart(self) -> JobRestarted:
-        """Go on without the peers that keep the job's record and are lost for good.
+        """Continue the job after most peers that store its state are lost for good.
 
-        A job that waits for a quorum continues by itself when they come back with their data.
+        A job that waits for a quorum continues by itself when those peers come back with their data. Restart
+        it only if they never will: if they are still running the job elsewhere, it may finish twice.
 
         Raises:
             NotRestarted: it needs no restart, or nothing is left to restart it from.
@@ -309,7 +328,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         return restart(self.client.keys, self.client.addresses, self.id)
 
     def logs(self) -> list[q.LogsAre]:
-        """Return what user code has printed, peer by peer, the end of it."""
+        """Return what the job's functions have printed, with an entry for each peer. Long output is cut."""
         return self.client.logs(self.id)
 
     def trace(self) -> JobTrace:
@@ -320,7 +339,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
             return client.trace(self.id)
 
     def report(self) -> dict[str, Any]:
-        """Return what the job did and cost so far, as `--report` writes it."""
+        """Return the job's times, sizes and counters so far: the dict that `--report` writes as JSON."""
         view = self.status()
         totals = view.totals
         report = job_report(

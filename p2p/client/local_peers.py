@@ -43,7 +43,7 @@ _OF_ONE_PEER = frozenset(
 
 
 class PeerStartFailed(PeerError):
-    """A peer ended, or said nothing, before it was ready; its own line on stderr says why."""
+    """A peer exited or timed out before it was ready. Its standard error gives the reason."""
 
 
 @dataclass(slots=True, eq=False)

@@ -33,17 +33,18 @@ JOIN_PAUSE_S = 0.01
 
 
 class LocalSwarm(Swarm):
-    """Peers on this machine and a client of them.
+    """Starts a ring on this machine, and is a client of it. Use it in a `with` block, or call `close`.
 
     Args:
-        peers: how many.
-        slots: tasks at a time of each; default: its share of the cores.
-        data: a directory in which each peer gets one of its own, which stays; default: temporary ones.
-        quiet: drop what they write to stderr.
+        peers: the number of peers to start.
+        slots: how many tasks each peer runs at a time. Default: its share of the cores.
+        data: a directory below which the peers store their data, and which remains afterwards. By default,
+            they use temporary directories.
+        quiet: True discards what the peers write to standard error.
 
     Raises:
         TypeError, ValueError: `peers` is not a positive integer.
-        PeerStartFailed: one did not come up.
+        PeerStartFailed: a peer did not start.
     """
 
     def __init__(
@@ -87,7 +88,7 @@ class LocalSwarm(Swarm):
         return made
 
     def kill(self, node: str) -> PeerProcess:
-        """Kill a peer, by its node id or its address, without any warning; returns it.
+        """Kill the peer with this node id or address by SIGKILL, and return its process.
 
         Raises:
             ValueError: this ring has no such peer.
@@ -99,7 +100,7 @@ class LocalSwarm(Swarm):
         return peer
 
     def close(self) -> None:
-        """Hang up, and let all peers leave. A fork only hangs up, since the ring is its parent's."""
+        """Disconnect, and stop all peers. In a forked process, only disconnect: its parent owns the ring."""
         super().close()
         if os.getpid() == self._owner_pid:
             self._end()

@@ -47,14 +47,15 @@ class ResultGone(JobError):
 
 
 class TemporaryFileFailed(EnvironmentFailed, OSError):
-    """A fetched part could not be stored on its way."""
+    """A fetched part could not be written to a temporary file on this machine."""
 
 
 class SwarmResult(Result):
     """A finished job's output on a ring, to iterate, save or print. Each use fetches the parts again.
 
-    A job that was submitted with `output`, `out_format`, `compress` or `by_key` has files for parts. Those of
-    "jsonl" and "msgpack" can still be iterated; they give what the reader `Pairs` gives.
+    If the job was submitted with `output`, `out_format`, `compress` or `by_key`, its parts are already
+    formatted as files. You can then iterate only "jsonl" and "msgpack", which give the same types as the
+    reader `Pairs`.
     """
 
     def __init__(self, handle: JobHandle, view: q.JobView) -> None:
@@ -86,7 +87,7 @@ class SwarmResult(Result):
         return self._parsed_pairs()
 
     def report(self) -> dict[str, Any]:
-        """Return what the job did and cost, as `--report` writes it."""
+        """Return the job's times, sizes and counters: the dict that `--report` writes as JSON."""
         return self._handle.report()
 
     def trace(self) -> JobTrace:
@@ -107,12 +108,14 @@ class SwarmResult(Result):
 
         Args:
             path: the directory or URL.
-            overwrite: an earlier output may be there, and is replaced.
+            overwrite: True replaces an earlier job's output.
             compress: "gzip" or "zstd"; default: as the job was submitted.
-            tell: takes a line if the peers cannot write there, so that the parts pass through this machine.
+            tell: is called with a warning if the peers cannot write there, so that the parts must pass
+                through this machine.
 
         Raises:
-            UsageError: something else is there, or the parts already have another compression.
+            UsageError: `path` holds files that may not be replaced, or the parts already have another
+                compression.
             JobError, PeerError, OSError: a part cannot be fetched or written.
         """
         from p2p.client.receiving.direct_outputs import write_result

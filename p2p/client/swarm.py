@@ -72,19 +72,19 @@ REUSE_CLIENT_S = 2.0
 
 
 class Swarm(Ring):
-    """A ring, by the address of any of its peers.
+    """A client of a running ring. It submits jobs, and stores and fetches files.
 
     Args:
-        peers: "host:port", or several, by commas or in a list. By default `RINGREDUCE_PEER`, else the
-            ring that `ringreduce up` started, else 127.0.0.1:7700.
-        keys: the directory of the cluster's keys.
-        cluster: its name.
+        peers: the "host:port" of any peer, or several, in a list or separated by commas. Default:
+            `RINGREDUCE_PEER`, else the ring that `ringreduce up` started, else 127.0.0.1:7700.
+        keys: the directory that holds the ring's keys.
+        cluster: the ring's name.
         token: a token instead of key files.  If none of the three is given, they come from the environment
             (`RINGREDUCE_KEYS`, `RINGREDUCE_CLUSTER`, `RINGREDUCE_TOKEN`), as for the command line.
         via: an SSH host through which this process reaches the ring; by default `RINGREDUCE_VIA`.
 
     Raises:
-        BadAddress: no peer is named, or one of them is no address.
+        BadAddress: `peers` is empty, or has an invalid address.
         KeysMissing, KeysUnusable: there are no such keys, or they are damaged.
     """
 
@@ -127,21 +127,26 @@ class Swarm(Ring):
         *more_inputs: str | os.PathLike[str],
         **options: Unpack[SubmitOptions],
     ) -> JobHandle:
-        """Submit a job; returns when it exists and will outlive the peer that took it.
+        """Submit a job without waiting for it to finish.
 
         Args:
             job: what to run.
-            inputs: files, directories, globs, fsspec URLs, "ring:NAME", or "-" for standard input.  What all
-                peers see is read in place; other inputs are put on the ring until the job has ended.
-            more_inputs: the same.
+            inputs: files, directories, globs, fsspec URLs, "ring:NAME", or "-" for standard input. Inputs
+                that all peers can read are read in place, and others are uploaded first.
+            more_inputs: further inputs.
             options: `lines` or `records` instead of inputs, `limit`, `params`, `output`, `replicas` and
-                others; `help(ringreduce.SubmitOptions)` lists them.  The handle writes `output`, `report`
-                and `bad_records` when its `wait`, `result` or `events` reaches the job's end.  Peers write an
-                output "ring:NAME" even if nobody waits.
+                others; `SubmitOptions` lists them all. `output`, `report` and `bad_records` are written when
+                you follow the job to its end with the handle's `wait`, `result` or `events`. Peers write an
+                output "ring:NAME" even if you do not.
+
+        Returns:
+            A `JobHandle`, as soon as the ring has stored the job, so that it no longer depends on the peer
+            that received it.
 
         Raises:
-            TypeError: `job` is no Job, `inputs` are no paths, or an option is unknown or has another type.
-            JobError, PeerError: what is wrong, in one line.
+            TypeError: `job` is not a `Job`, an input is not a path, or an option is unknown or has the wrong
+                type.
+            JobError, PeerError: the job or an input is invalid, or the ring cannot be reached or refuses it.
         """
         from p2p.client.receiving.delivery import print_message
 
@@ -265,13 +270,14 @@ class Swarm(Ring):
             path: a file or directory on this machine.
             name: the name on the ring; for a directory, the prefix of its files' names.
             replicas: how many peers hold each block.
-            replaces: an existing file of that name may be replaced.
-            ttl_s: how long to keep it; None: until it is removed.
+            replaces: True replaces an existing file of that name.
+            ttl_s: for how many seconds to keep it. By default, it stays until you remove it.
 
         Raises:
-            TypeError: `name` is no text.
+            TypeError: `name` is not a string.
             InputError: there is no such file.
-            FileExists, FileRefused, NoPeerReached: the ring does not take it.
+            FileExists, FileRefused, NoPeerReached: the name is in use, the ring refuses the file, or no peer
+                answers.
         """
         from p2p.client.storing.local_files import named_sources
         from p2p.client.storing.many_files import ToPut, put_all
@@ -288,11 +294,14 @@ class Swarm(Ring):
 
         Args:
             name: the name on the ring.
-            path: where to write it, a directory for several; None: it is returned.
+            path: the local file to write, or the directory if `name` ends in "/".
+
+        Returns:
+            The file's content if you give no `path`, else None.
 
         Raises:
-            FileUnknown, FileLost: it is not there, or none of its holders is.
-            UsageError: it cannot be written, or several cannot be returned.
+            FileUnknown, FileLost: there is no such file, or no running peer has an intact copy of a block.
+            UsageError: `path` cannot be written, or is missing although `name` ends in "/".
         """
         from p2p.client.storing.local_files import fetch_below, whole_file
 
@@ -311,7 +320,12 @@ class Swarm(Ring):
             return None
 
     def ls(self, prefix: str = "") -> list[FileRow]:
-        """Return the files of the ring whose names begin with `prefix`, sorted by name."""
+        """Return the files of the ring whose names begin with `prefix`, sorted by name.
+
+        Returns:
+            A row for each file, with its `name`, its `size_bytes`, the `replicas` that it should have, and
+            the `copies` of its least replicated block.
+        """
         with self._files() as client:
             return client.files(ring_name(prefix))
 
@@ -381,7 +395,7 @@ class Swarm(Ring):
         return f"<{type(self).__name__} {', '.join(self.peers)}>"
 
     def close(self) -> None:
-        """Close the open handles, whose jobs continue, and what pools have left for their successors."""
+        """Close all handles, and the connections that pools have kept for reuse. Running jobs continue."""
         for handle in list(self._handles):
             handle.close()
         empty_reserves(self._keys.ring.public)

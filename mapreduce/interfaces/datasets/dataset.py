@@ -69,10 +69,14 @@ class _Model(Protocol[T_contra, T_co]):
 
 
 class Dataset(Generic[T_co]):
-    """Rows that are computed when an action asks for them. Make one with `read` or `items`.
+    """A sequence of rows that is computed in parallel, on demand. Create one with `read` or `items`.
 
-    Methods that return a dataset run nothing and leave this one as it is. All others are actions.
-    A function of two or more required arguments gets each row, a tuple, unpacked.
+    A method that returns a dataset only describes a computation, and leaves this dataset unchanged. An
+    action, such as `collect`, `count` or `write`, runs it. Each action computes the rows again, unless you
+    `keep` them. If one of your functions keeps raising an exception, the action raises `TaskFailed`.
+
+    If your function has two or more required arguments, each row must be a tuple, and is unpacked into them:
+    `pairs.map(lambda word, count: …)`.
     """
 
     __slots__ = ("_leases", "_node")
@@ -94,14 +98,16 @@ class Dataset(Generic[T_co]):
     @overload
     def map(self, f: Callable[[Any, Any, Any], U], **options: Unpack[StepOptions]) -> Dataset[U]: ...
     def map(self, f: Callable[..., Any], **options: Unpack[StepOptions]) -> Dataset[Any]:
-        """Replace each row by `f(row)`. A class with `__call__` is built once in each process.
+        """Replace each row by `f(row)`. The rows keep their order.
 
         >>> rr.items([1, 2, 3]).map(lambda n: n * n).collect()
         [1, 4, 9]
 
         Args:
-            f: the function. `partial(Class, …)` gives a class its arguments.
-            options: `needs`, `max_attempts`, `task_timeout_s`, `backups` and `on_bad_record`, as in `Step`.
+            f: a function, or a class with `__call__`. A class is instantiated once in each process, so it can
+                load a model in `__init__`. Give it arguments with `partial(Class, …)`.
+            options: `needs`, `max_attempts`, `task_timeout_s`, `backups` and `on_bad_record` for the tasks
+                that run `f`. `Job` explains each of them.
         """
         return self._of(node_building.mapped(self._node, "map", f, options))
 
@@ -134,10 +140,15 @@ class Dataset(Generic[T_co]):
         return self._of_same(verbs.filtered(self._node, f))
 
     def select(self, *columns: Columns) -> Dataset[Row]:
-        """Keep only these columns, or those of one list, in this order. A reader's `columns=` saves more.
+        """Keep only these columns of each row, in this order.
+
+        Directly after a reader, its `columns=` option does the same with less work.
 
         >>> rr.items([{"id": 1, "name": "Ada"}]).select("name").collect()
         [{'name': 'Ada'}]
+
+        Args:
+            columns: the names, as separate arguments or as one list.
         """
         is_one_list = len(columns) == 1 and isinstance(columns[0], list | tuple)
         names = names_of("select: columns", columns[0] if is_one_list else columns)
@@ -171,27 +182,32 @@ class Dataset(Generic[T_co]):
         across_files: bool | None = None,
         **options: Unpack[StepOptions],
     ) -> Dataset[Any]:
-        """Replace each list of rows by the rows that `f(rows)` returns or yields.
+        """Call `f` with lists of rows, and replace each list by the rows that `f` returns or yields.
 
         >>> rr.items(range(5)).map_batches(lambda rows: [sum(rows)], size=2).collect()
         [1, 5, 4]
 
         Args:
             f: the function, or a class as in `map`.
-            size: rows in a list; the last one of each task may be shorter. Default: at most 4,096, and fewer
-                large ones.
-            across_files: whether a list with a `size` may hold rows of several files. Default: if each file
-                is one row, as with `WholeFile`, and no function from here on reads `task.input_path`.
+            size: the number of rows in a list; the last list of each task may be shorter. Default: up to
+                4,096, or fewer if the rows are large.
+            across_files: whether a list of a given `size` may hold rows of several files. By default it may
+                only if each file is one row, as with `WholeFile`, and neither `f` nor a later function reads
+                `task.input_path`.
             options: as in `map`.
         """
         return self._of(node_building.mapped_batches(self._node, f, size, across_files, options))
 
     def map_tables(self, f: Callable[[Table], Any]) -> Dataset[Row]:
-        """Pass the rows to `f`, one `Table` at a time. It returns or yields any Arrow tables.
+        """Call `f` with batches of rows in Arrow format, and replace each batch by its result.
 
         >>> import pyarrow as pa
         >>> rr.items([{"a": 1}]).map_tables(lambda table: pa.table(table).rename_columns(["b"])).collect()
         [{'b': 1}]
+
+        Args:
+            f: takes a `Table`. It returns or yields tables of any library that supports Arrow, such as
+                pyarrow or Polars.
         """
         return self._of(node_building.mapped_tables(self._node, f))
 
@@ -203,13 +219,21 @@ class Dataset(Generic[T_co]):
         sort_values: bool | Callable[[V], Any] = False,
         partitions: int | None = None,
     ) -> Dataset[U]:
-        """Group pairs by key, and replace each group by the rows that `reducer(key, values)` yields.
+        """Group (key, value) pairs by key, and replace each group by the rows that a reducer yields.
 
-        `values` can be read once. The arguments are those of `Step`. Rows come by partition and key.
-        A group need not fit in memory.
+        A group need not fit in memory. The result is ordered by partition, and by key within each partition.
 
         >>> rr.items([("a", 1), ("a", 5)]).group(lambda key, values: [(key, max(values))]).collect()
         [('a', 5)]
+
+        Args:
+            reducer: `reducer(key, values)` gets an iterator that can be read only once. It yields rows, which
+                need not be pairs.
+            combiner: `combiner(key, values)` reduces some values of a key before the shuffle, and yields
+                pairs with the same key. It may run several times or never.
+            sort_values: True sorts each key's values, and a function gives the sort key of each value. By
+                default, values arrive in the order of the input.
+            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
         """
         node = node_building.grouped(self._node, reducer, combiner, sort_values, partitions)
         return self._of(shuffled(node, self._node, "group"))
@@ -221,12 +245,16 @@ class Dataset(Generic[T_co]):
     @overload
     def group_by(self, key: Columns, *, partitions: int | None = None) -> Dataset[tuple[Any, list[T_co]]]: ...
     def group_by(self, key: verbs.Key, *, partitions: int | None = None) -> Dataset[Any]:
-        """Return `(key, list of rows)` for each key, given as in `sort`. A group must fit in memory.
+        """Group the rows by a key, and return a dataset of `(key, list of rows)`.
 
-        The rows of a group keep their order.
+        The rows of a group keep their order. Each group must fit in memory; for larger ones, use `group`.
 
         >>> sorted(rr.items(["to", "not", "be"]).group_by(len))
         [(2, ['to', 'be']), (3, ['not'])]
+
+        Args:
+            key: a function of the row, a column name, or a list of names, which makes the key a tuple.
+            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
         """
         check_count("group_by: partitions", partitions)
         node = shuffled(verbs.grouped_by(self._node, key, partitions), self._node, "group_by")
@@ -235,10 +263,15 @@ class Dataset(Generic[T_co]):
     def reduce_by_key(
         self: Dataset[tuple[K, V]], f: Callable[[V, V], V], *, partitions: int | None = None
     ) -> Dataset[tuple[K, V]]:
-        """Combine the values of each key, in their order, with an associative function.
+        """Combine all (key, value) pairs that have the same key into one pair.
 
         >>> sorted(rr.items([("a", 1), ("b", 2), ("a", 3)]).reduce_by_key(lambda a, b: a + b))
         [('a', 4), ('b', 2)]
+
+        Args:
+            f: `f(a, b)` combines two values. It must be associative, because tasks combine their own values
+                first. It need not be commutative, because the values keep their order.
+            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
         """
         check_count("reduce_by_key: partitions", partitions)
         return self._of(
@@ -248,7 +281,7 @@ class Dataset(Generic[T_co]):
     def group_tables(
         self, f: Callable[[Table], Any], by: Columns, *, partitions: int | None = None
     ) -> Dataset[Row]:
-        """Pass `f` tables that hold one or more whole groups. It returns or yields any tables.
+        """Group the rows by columns, and call `f` with tables in which no group is cut apart.
 
         >>> import pyarrow as pa
         >>> def means(table):
@@ -256,16 +289,27 @@ class Dataset(Generic[T_co]):
         >>> sales = rr.items([{"shop": "a", "price": 1}, {"shop": "a", "price": 4}])
         >>> sales.group_tables(means, by="shop").collect()
         [{'shop': 'a', 'price_mean': 2.5}]
+
+        Args:
+            f: takes a `Table`, and returns or yields tables, as in `map_tables`. A table may hold several
+                groups, so `f` must tell them apart itself.
+            by: the column, or list of columns, to group by.
+            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
         """
         names = names_of("by", by)
         node = node_building.grouped_tables(by_name.with_keys(self._node, names), f, names, partitions)
         return self._of(self._naming(shuffled(node, self._node, "group_tables"), names))
 
     def distinct(self, key: verbs.Key = None, *, partitions: int | None = None) -> Dataset[T_co]:
-        """Keep the first of all rows that are equal, or whose key (see `sort`) is. Their order changes.
+        """Remove duplicates, keeping the first row of each. This is a shuffle, so the order changes.
 
         >>> sorted(rr.items(["To", "be", "to"]).distinct(str.lower))
         ['To', 'be']
+
+        Args:
+            key: what to compare: a function of the row, a column name, or a list of names. Default: the whole
+                row.
+            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
         """
         check_partitions("distinct", partitions)
         node = shuffled(verbs.distinct(self._node, key, partitions), self._node, "distinct")
@@ -274,13 +318,17 @@ class Dataset(Generic[T_co]):
     def sort(
         self, key: verbs.Key = None, *, reverse: bool | Sequence[bool] = False, partitions: int | None = None
     ) -> Dataset[T_co]:
-        """Order the rows as `sorted` does, even beyond memory. `key`: a function, a column, or a list.
-
-        `reverse` may be a list, with a direction for each column or each part of the key. `partitions`, here
-        and in other shuffles, is the number of reduce tasks and parts. Default: one for 16 MiB of input.
+        """Sort the rows as Python's `sorted` does. They need not fit in memory.
 
         >>> rr.items([{"age": 7}, {"age": 36}]).sort("age", reverse=True).collect()
         [{'age': 36}, {'age': 7}]
+
+        Args:
+            key: what to sort by: a function of the row, a column name, or a list of names. Default: the whole
+                row.
+            reverse: True sorts in descending order. A list gives a direction for each column, or for each
+                element of a key that is a tuple.
+            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
         """
         check_partitions("sort", partitions)
         names = verbs.key_names("sort", key)
@@ -289,9 +337,10 @@ class Dataset(Generic[T_co]):
         return self._of_same(self._naming(node, names))
 
     def limit(self, n: int) -> Dataset[T_co]:
-        """Keep the first `n` rows.
+        """Keep the first `n` rows. Unlike `take`, this returns a dataset.
 
-        A limit of up to 10,000 after only maps and filters is *early*: it stops reading, as `take` does.
+        If `n` is at most 10,000, and only maps and filters come before it, this is an early limit: it stops
+        reading once it has enough rows, as `take` does.
 
         >>> rr.items(["a", "b", "c"]).limit(2).collect()
         ['a', 'b']
@@ -304,20 +353,26 @@ class Dataset(Generic[T_co]):
         return self._of_same(node)
 
     def sample(self, fraction: float, *, seed: int = 0) -> Dataset[T_co]:
-        """Keep each row with this probability. The choice depends only on the seed and the row's position.
+        """Keep a random sample of the rows.
 
-        To learn the positions, a first job stores and counts all rows.
+        Whether a row is kept depends only on the seed and the row's position, so every run gives the same
+        sample. To learn the positions, an extra job first stores and counts all rows.
 
         >>> half = rr.items(range(10)).sample(0.5, seed=1)
         >>> half.collect() == half.collect()
         True
+
+        Args:
+            fraction: the probability that a row is kept, from 0 to 1. It is not a number of rows.
+            seed: change it to get another sample.
         """
         return self._of_same(verbs.sampled(self._node, fraction, seed))
 
     def repartition(self, n: int) -> Dataset[T_co]:
-        """Deal the rows to `n` parts: so many tasks for the next function, or files for `write`.
+        """Redistribute the rows into `n` parts. With more than one part, their order changes.
 
-        A Parquet output omits empty parts.
+        The next function then runs in `n` tasks, and `write` writes `n` files. A Parquet output omits empty
+        parts.
 
         >>> import glob
         >>> rr.items(["a", "b", "c"]).repartition(2).write("halves")
@@ -388,18 +443,19 @@ class Dataset(Generic[T_co]):
         [('a', (1, None))]
 
         Args:
-            other: the right table.
-            on: the key columns; None joins pairs, and gives `(key, (left value, right value))`.
-            right_on: their names in the right table, if they differ.
-            how: "inner", "left", "right" or "outer"; a missing side is None. "anti" gives the left rows that
-                have no match, and "semi" those that have any.
-            broadcast: send the right table to every task, in whose memory it must fit. The left rows are not
-                shuffled and keep their order. Not for "right" and "outer".
-            partitions: as in `sort`.
+            other: the right side of the join. This dataset is the left side.
+            on: the key column, or a list of them. Omit it to join (key, value) pairs, which gives
+                `(key, (left value, right value))`.
+            right_on: the names of the key columns in `other`, if they differ.
+            how: "inner", "left", "right" or "outer", as in SQL; the values of a missing side are None. "anti"
+                gives the left rows that have no match, and "semi" those that have at least one.
+            broadcast: True sends all of `other` to every task, where it must fit in memory. The left rows are
+                then not shuffled, and keep their order. "right" and "outer" joins do not allow it.
+            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
 
         Returns:
-            Rows with the key, the other left columns, then the other right ones, with `_right` appended to
-            names that are taken.
+            A dataset. With `on`, its rows have the key columns, the other left columns, and then the other
+            right ones. A right column whose name is already in use gets the suffix `_right`.
         """
         right = _node_of("join", other)
         node = node_building.joined(self._node, right, on, right_on, how, broadcast, partitions)
@@ -412,13 +468,21 @@ class Dataset(Generic[T_co]):
     def aggregate(
         self, results: Mapping[str, str | tuple[str, str]], by: Columns = (), *, partitions: int | None = None
     ) -> Dataset[Row]:
-        """Summarise each group of dicts as `steps.aggregate` does, or by `("count_distinct", column)`.
-
-        Each `count_distinct` counts the different values other than null, and reads the rows once more.
+        """Compute counts, sums and other totals for each group of dicts, like SQL's GROUP BY.
 
         >>> sales = rr.items([{"shop": "a", "price": 1}, {"shop": "a", "price": 4}])
         >>> sales.aggregate({"sales": "count", "total": ("sum", "price")}, by="shop").collect()
         [{'shop': 'a', 'sales': 2, 'total': 5}]
+
+        Args:
+            results: maps the name of each output column to "count", which counts rows, or to
+                `(function, column)`. The functions are "count", "count_distinct", "sum", "min", "max" and
+                "mean", and all skip None. Each "count_distinct" reads the rows once more.
+            by: the column, or list of columns, to group by. By default, all rows form one group.
+            partitions: the number of reduce tasks among which the groups are divided.
+
+        Returns:
+            A dataset with one dict for each group: the columns of `by`, and then the results.
         """
         key = names_of("by", by)
         check_partitions("aggregate", partitions, has_groups=bool(key) or summaries.counts_distinct(results))
@@ -430,10 +494,19 @@ class Dataset(Generic[T_co]):
     def top(
         self, n: int, column: str, by: Columns = (), *, smallest: bool = False, partitions: int | None = None
     ) -> Dataset[Row]:
-        """Keep the `n` dicts of each group with the greatest values in a column; see `steps.top`.
+        """Keep the rows of each group that have the greatest values in a column, best first.
+
+        The rows must be dicts. Ties keep the order of the input.
 
         >>> rr.items([{"price": 1}, {"price": 4}]).top(1, "price").collect()
         [{'price': 4}]
+
+        Args:
+            n: how many rows to keep of each group.
+            column: the column to compare. Rows in which it is None or NaN are left out.
+            by: the column, or list of columns, to group by. By default, all rows form one group.
+            smallest: True keeps the smallest values instead.
+            partitions: the number of reduce tasks among which the groups are divided.
         """
         check_flag("top: smallest", smallest)
         key = names_of("by", by)
@@ -444,7 +517,7 @@ class Dataset(Generic[T_co]):
         return self._of(self._summary(node, key, "top"))
 
     def union(self, *others: Dataset[U]) -> Dataset[T_co | U]:
-        """Return these rows, and then those of the others. Equal rows all stay.
+        """Return a dataset of these rows, followed by those of `others`. Duplicates are not removed.
 
         >>> rr.items([1, 2]).union(rr.items([2, 3])).collect()
         [1, 2, 2, 3]
@@ -455,17 +528,20 @@ class Dataset(Generic[T_co]):
         return Dataset(node, leases) if others else self
 
     def keep(self, name: str | None = None, *, version: str | int | None = None) -> Dataset[T_co]:
-        """Store the rows when they are first computed. Later actions of the session read them in place.
+        """Store the rows when they are first computed, so that later actions need not compute them again.
+
+        Call those actions on the dataset that this method returns.
 
         >>> squares = rr.items([1, 2, 3]).map(lambda n: n * n).keep()
         >>> squares.count(), squares.reduce(max)  # the map runs once
         (3, 9)
 
         Args:
-            name: also reuse tasks across programs, as long as their code and their input are unchanged.
-                Without a name, the rows are removed when the session ends, or no dataset can read them.
-            version: stands for what reuse cannot see, such as a service or another program. Change it to
-                compute the rows again.
+            name: with a name, later programs also reuse the stored tasks whose code and input are unchanged.
+                Without one, the rows are removed when the session closes, or no dataset refers to them any
+                more.
+            version: a label for what ringreduce cannot check for changes, such as a web service or a program
+                that your function calls. Change it to compute the rows again.
         """
         lease = Lease(self._leases)
         node = kept(self._node, lease, name, version)
@@ -473,12 +549,13 @@ class Dataset(Generic[T_co]):
         return Dataset(node, [lease])
 
     def job(self) -> Job:
-        """Return a job whose output is these rows, for a job file: `job = dataset.job()`.
+        """Return a `Job` that computes these rows, without running it.
 
-        A row that is a pair is a pair of the job; any other row is `(None, row)`. A broadcast join is
-        shuffled unless its right table is one local file.
+        A file with `job = dataset.job()` can be given to `ringreduce run` and `submit`. If the dataset has a
+        single `read`, an INPUT on the command line replaces its files.
 
-        `ringreduce run` and `submit` take such a file. An optional INPUT replaces the dataset's only `read`.
+        A job's output consists of pairs, so a row that is not a pair becomes `(None, row)`. A broadcast join
+        becomes a shuffled one, unless its right side is a single local file.
 
         >>> job = rr.items(["to", "not"]).map(lambda word: (word, len(word))).job()
         >>> dict(job.run())
@@ -500,10 +577,10 @@ class Dataset(Generic[T_co]):
         return "\n".join(explain(current_session(), self._node))
 
     def take(self, n: int) -> list[T_co]:
-        """Return the first `n` rows, and stop reading early.
+        """Return a list of the first `n` rows, and stop reading once there are enough.
 
-        It runs one split, then twice as many each time, so functions may see further rows. A shuffle,
-        `keep`, `sample` or `union` before it runs whole.
+        It reads one split, and then twice as many in each round, so your functions may see more than `n`
+        rows. An earlier shuffle, `keep`, `sample` or `union` is computed in full.
 
         >>> rr.items(["a", "b", "c"]).take(2)
         ['a', 'b']
@@ -529,13 +606,14 @@ class Dataset(Generic[T_co]):
         print(rows_text(actions.take(current_session(), self._node, n), known.columns_of(self._node)))
 
     def collect(self, *, pickled: bool = False) -> list[T_co]:
-        """Return all rows.
+        """Compute all rows, and return them as a list. If they may not fit in memory, iterate instead.
 
         >>> rr.items(range(3)).collect()
         [0, 1, 2]
 
         Args:
-            pickled: fetch each row as a pickle, whatever the session allows.
+            pickled: True fetches the rows as pickles, so they may be of any class even if the session does
+                not allow that. Opening a pickle can run code, so you must trust the workers.
         """
         return list(actions.rows(current_session(), self._node, pickled=pickled))
 
@@ -556,10 +634,14 @@ class Dataset(Generic[T_co]):
         return sum(counted["rows"] for counted in self._of(verbs.counted(self._node)).collect())
 
     def reduce(self: Dataset[T], f: Callable[[T, T], T]) -> T:
-        """Combine all rows, in their order, with an associative function; the last calls run in this process.
+        """Combine all rows into one value, and return it, as `functools.reduce` does.
 
         >>> rr.items([2, 3, 4]).reduce(lambda a, b: a * b)
         24
+
+        Args:
+            f: `f(a, b)` combines two rows or partial results, in their order. It must be associative: each
+                task combines its own rows, and this process then combines the results of the tasks.
 
         Raises:
             ValueError: there are no rows.
@@ -576,16 +658,17 @@ class Dataset(Generic[T_co]):
         {'id': [1, 2]}
 
         Args:
-            keep_dtypes: NumPy arrays keep their dtype, as in `write_parquet`. Default: their numbers get 64
-                bits, except in vectors of float32.
+            keep_dtypes: True keeps the dtypes of NumPy arrays, as `write_parquet` does. By default, their
+                numbers are widened to 64 bits, except in vectors of float32.
         """
         require_arrow("to_arrow()")
         return actions.table(current_session(), self._node, keeps_dtypes=keep_dtypes)
 
     def to_pandas(self) -> Any:
-        """Return all rows as a `pandas.DataFrame`. Integers among nulls are `Int64`: floats round.
+        """Compute all rows, and return them as a `pandas.DataFrame`.
 
-        A column with values of several types gets the dtype `object`. For that the rows are computed twice.
+        An integer column with missing values gets the dtype `Int64`, because floats would round large
+        numbers. A column with values of several types gets `object`, and the rows are then computed twice.
 
         >>> rr.items([{"id": 1, "name": "Ada"}]).to_pandas()
            id name
@@ -594,9 +677,9 @@ class Dataset(Generic[T_co]):
         return actions.data_frame(current_session(), self._node)
 
     def counters(self) -> Counter[str]:
-        """Compute the rows, and return their `task.counters`. A missing name counts 0.
+        """Compute the rows, and return a `Counter` of what your functions have added to `task.counters`.
 
-        Only the steps since the previous `keep`, `sample` or early `limit` count.
+        It covers only the steps after the last `keep`, `sample` or early `limit`.
 
         >>> def count_letters(word):
         ...     rr.task.counters["letters"] += len(word)
@@ -614,19 +697,25 @@ class Dataset(Generic[T_co]):
         overwrite: bool = False,
         by_key: bool = False,
     ) -> None:
-        """Write the rows into a directory of parts.
+        """Compute the rows, and write them into a directory as numbered files, called parts.
+
+        The file `_SUCCESS` is written last, and marks the output as complete.
 
         >>> rr.items([("to", 2)]).write("counts", out_format="jsonl")
         >>> rr.read("counts").collect()
         ['["to", 2]']
 
         Args:
-            path: a directory or an fsspec URL.
+            path: a directory, an fsspec URL such as `s3://bucket/out`, or `ring:NAME` on a ring.
             out_format: "lines" writes a string as it is, a pair as KEY<tab>VALUE, and anything else as JSON.
-                "jsonl", "csv", "csv-header" and "parquet" are among the others.
+                Other formats include "jsonl", "csv", "csv-header" and "parquet".
             compress: "gzip" or "zstd".
-            overwrite: replace the directory if a job wrote it.
-            by_key: the rows are pairs; write a file for each key instead of parts.
+            overwrite: True replaces an earlier job's output. Otherwise the directory must be missing or
+                empty.
+            by_key: True writes a file for each key instead of parts. The rows must be pairs.
+
+        Raises:
+            OutputError: the directory cannot be written, or holds files that may not be replaced.
         """
         write({path: self}, out_format=out_format, compress=compress, overwrite=overwrite, by_key=by_key)
 
@@ -648,9 +737,10 @@ class Dataset(Generic[T_co]):
 
         Args:
             path, compress, overwrite: as in `write`. A path that ends in .gz or .zst sets `compress`.
-            header: each part begins with the names of the columns.
+            header: whether each part begins with the names of the columns.
             delimiter: one character. Default: a tab if the path ends in .tsv, else a comma.
-            escape_formulas: put an apostrophe before text that a spreadsheet would run, and warn of it.
+            escape_formulas: whether to put an apostrophe before text that a spreadsheet would run as a
+                formula, such as "=1+1". A warning reports such cells.
         """
         if isinstance(header, list | tuple) and header:
             warn("write_csv: header= takes True or False, so the names stay; rename columns in a map")
@@ -666,35 +756,47 @@ class Dataset(Generic[T_co]):
         )
 
     def write_json(self, path: FilePath, *, compress: str | None = None, overwrite: bool = False) -> None:
-        """Write the rows into a directory of JSON Lines parts. The arguments are as in `write_csv`.
+        """Write the rows into a directory of JSON Lines parts, with one row on each line.
 
         >>> rr.items([{"id": 1}]).write_json("ids", compress="gzip")
         >>> rr.read_json("ids").collect()
         [{'id': 1}]
+
+        Args:
+            path, compress, overwrite: as in `write`. A path that ends in .gz or .zst sets `compress`.
         """
         writing.write_as("jsonl", self._node, path, compress, overwrite)
 
     def write_parquet(self, path: FilePath, *, compress: str | None = None, overwrite: bool = False) -> None:
-        """Write dicts into a directory of Parquet parts with one schema. See `write_csv` for arguments.
+        """Write dicts into a directory of Parquet parts, which all have the same schema.
 
         >>> rr.items([{"id": 1}, {"id": 2, "name": "Bob"}]).write_parquet("names")
         >>> rr.read_parquet("names").collect()
         [{'id': 1, 'name': None}, {'id': 2, 'name': 'Bob'}]
+
+        Args:
+            path, overwrite: as in `write`. A path that ends in .gz or .zst sets `compress`.
+            compress: "gzip" or "zstd", which is applied inside the Parquet files.
         """
         writing.write_as("parquet", self._node, path, compress, overwrite)
 
     def write_files(self, directory: FilePath, *, overwrite: bool = False) -> None:
-        """Write each row `(relative name, bytes)` as that file, and `_SUCCESS`. All appear, or none.
+        """Write a file for each row, which must be `(relative name, bytes)`, and then `_SUCCESS`.
 
-        The files pass through this machine. The directory cannot be on `ring:`, and below a remote URL names
-        have no folders. `on_bad_record` can skip a name that leaves the directory.
+        Either all files appear, or none. They pass through this machine.
 
         >>> rr.items([("en/hello.txt", b"Hello")]).write_files("site")
         >>> rr.read("site/en/hello.txt").collect()
         ['Hello']
 
+        Args:
+            directory: a local directory or a URL, but not `ring:NAME`. Below a remote URL, the names cannot
+                contain folders.
+            overwrite: True replaces an earlier job's output.
+
         Raises:
-            BadValue, OutputError: a name leaves the directory, or occurs twice.
+            BadValue, OutputError: a name occurs twice, or leads outside the directory. `on_bad_record` can
+                skip rows of the second kind.
         """
         writing.write_files(current_session(), self._node, os.fspath(directory), overwrite=overwrite)
 
@@ -763,7 +865,7 @@ def read(
 ) -> Dataset[Any]:
     """Return the records of files as a dataset. The files are listed each time an action runs.
 
-    Without a reader, a local Parquet file or folder whose name ends in .parquet gives its rows.
+    If you give no reader, a local file or folder whose name ends in .parquet is read as Parquet.
 
     >>> rr.items(["to be", "or not"]).write("play")
     >>> rr.read("play/part-*").collect()
@@ -771,11 +873,12 @@ def read(
 
     Args:
         inputs: files, directories, globs or URLs, as for `Job.run`.
-        reader: such as `JsonLines()`. Default: lines of text.
-        split_bytes: how much a task reads. Default: 32 MiB, and less of a small input.
-        with_path: each row is `(the name of its file, record)`.
-        whole_files: True never cuts a file into several tasks. False cuts it even for a function that may
-            carry state from row to row. Default: such a function gets files up to `split_bytes` whole.
+        reader: turns a file into records, such as `JsonLines()`. By default, each line of text is a record.
+        split_bytes: how many bytes of input a task reads. Default: 32 MiB, or less if the input is small.
+        with_path: True makes each row a pair `(file name, record)`.
+        whole_files: True never divides a file among several tasks. False allows that for any function. By
+            default, files of up to `split_bytes` stay whole if one of your functions seems to carry state
+            from row to row.
     """
     check_count("read: split_bytes", split_bytes)
     check_flag("read: whole_files", whole_files)
@@ -792,9 +895,10 @@ def items(values: Iterable[T], *, per_task: int | None = None) -> Dataset[T]:
     [('a', 1), ('b', 2)]
 
     Args:
-        values: a list, or anything else to iterate over. An Arrow, Polars or pandas table gives dicts.
-        per_task: how many a task gets. Default: as few as give at most 256 tasks, or a batch of
-            `map_batches`; before a named `keep`, the values choose the borders of about 512.
+        values: a list or any other iterable. An Arrow, Polars or pandas table gives a dict for each row.
+        per_task: how many values each task gets. By default, they are spread over up to 256 tasks, but a task
+            gets enough for a batch of `map_batches`. Before a named `keep`, there are about 512 tasks, whose
+            boundaries depend on the values, so that most can be reused when the list changes.
     """
     check_count("items: per_task", per_task)
     if isinstance(values, Dataset):
@@ -810,10 +914,9 @@ def write(
     overwrite: bool = False,
     by_key: bool = False,
 ) -> None:
-    """Write several datasets with one job, which computes what they share once.
+    """Write several datasets with one job, so that the steps that they have in common run only once.
 
-    `sample`, an early `limit` and broadcast tables compute their input separately. With several
-    directories, none can be on `ring:`.
+    The input of a `sample`, of an early `limit` or of a broadcast table is still computed separately.
 
     >>> words = rr.items(["To", "42"]).map(str.lower)
     >>> rr.write({"words": words.filter(str.isalpha), "numbers": words.filter(str.isdigit)})
@@ -821,7 +924,7 @@ def write(
     ['42']
 
     Args:
-        outputs: {directory: dataset}.
+        outputs: `{directory: dataset}`. If there are several directories, none may be `ring:NAME`.
         out_format, compress, overwrite, by_key: as in `Dataset.write`.
     """
     if not isinstance(outputs, Mapping) or not outputs:

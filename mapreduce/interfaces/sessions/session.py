@@ -72,7 +72,7 @@ class Session:
     """What `session` returns. Use it in a `with` statement, or call `open` and `close`.
 
     Attributes:
-        reports: of its last 1,000 jobs, oldest first; see `Result.report`.
+        reports: the reports of its last 1,000 jobs, oldest first; see `Result.report`.
         pickled: rows may be of any class.
         side_files: {name: path} for all its jobs.
         shared: what its peers share with this machine; None if nothing, or if it runs here.
@@ -267,13 +267,16 @@ class Session:
             )
 
     def open(self) -> Self:
-        """Run this thread's datasets here until `close`: for a notebook, where no `with` spans the cells."""
+        """Use this session for the datasets of this thread until `close`, and return it.
+
+        This is for notebooks, where a `with` block cannot span several cells.
+        """
         _entered.setdefault(threading.current_thread(), []).append(self)
         self.guard_threads()
         return self
 
     def close(self) -> None:
-        """End the workers, and remove what was kept without a name."""
+        """Stop the workers, and remove the rows that were kept without a name."""
         for thread, sessions in list(_entered.items()):
             if self in sessions:
                 sessions.remove(self)
@@ -347,18 +350,20 @@ def session(
             "local" for this machine. Default: `RINGREDUCE_ON`, else `on` in `ringreduce.toml`, else "local".
         workers: how many tasks run at a time. Default: one per core.
         keep_in: the directory for what `Dataset.keep` stores under a name on this machine.
-        ttl_s: for how long that is kept.
-        pickled: rows may be of any class, and this process opens their pickles. Default: on this machine.
+        ttl_s: for how many seconds a named `keep` stays stored. Default: a week.
+        pickled: True lets rows be of any class, by sending them as pickles. Opening a pickle can run code in
+            this process, so the default is True only if the session runs on this machine.
         side_files: files or directories for `task.side_file`, as in `Job`.
         share: files and folders such as "out", "../data" or "~/sets", which need not exist yet. Tasks on a
-            ring find them at the same paths, and what they write there comes back. It has no effect here.
+            ring find them at the same paths, and what they write there is copied back. Local runs ignore it.
             "." is the current directory without hidden files and virtual environments, and `"*.csv"` is a
             pattern in it. Default: `RINGREDUCE_SHARE`, else `share` in `ringreduce.toml`.
         readonly: files and folders of any size that tasks on a ring find at the same paths, and may only
-            read. Only what they read travels. It has no effect here. Default: `RINGREDUCE_READONLY`, else
+            read. Only what they read is sent. Local runs ignore it. Default: `RINGREDUCE_READONLY`, else
             `readonly` in `ringreduce.toml`.
-        same_path: tasks on a ring find the shared paths at this machine's absolute paths too, where their
-            host allows it. Default: with ".", `readonly`, or a path outside the current directory.
+        same_path: whether tasks on a ring also find the shared paths at this machine's absolute paths, where
+            their host allows it. The default is True if you use `readonly`, or share "." or a path outside
+            the current directory.
         initializer, initargs: each worker process calls `initializer(*initargs)` once, before its first task.
         keep_results: True: peers keep each job's result for an hour. False: they delete it once it has
             arrived. Default: True if `ttl_s` is changed, else `RINGREDUCE_KEEP_RESULTS` (1 or 0), else they

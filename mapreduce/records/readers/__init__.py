@@ -86,13 +86,14 @@ def __getattr__(name: str) -> Any:
 class Text:
     """Lines of text, without their line ends (\\n, \\r\\n or \\r); empty lines are records too.
 
-    What a file's first bytes say goes before its name and `encoding`: compressed files are unpacked, UTF-16
-    and UTF-32 are decoded, and what is no text is refused.  Byte order marks are taken off.
+    The format is detected from a file's first bytes, regardless of its name and `encoding`: compressed files
+    are decompressed, UTF-16 and UTF-32 are decoded, and binary formats are refused. Byte order marks are
+    removed.
 
     Attributes:
-        encoding: as Python names it.
-        errors: what to do with bytes that are not valid: "strict" makes them an error that names the
-            place; "replace", "ignore", "backslashreplace" and "surrogateescape" are Python's.
+        encoding: the name of a Python codec, such as "cp1252".
+        errors: what to do with bytes that cannot be decoded. "strict" raises an error that gives their
+            position. "replace", "ignore", "backslashreplace" and "surrogateescape" work as in `bytes.decode`.
         max_record_bytes: a longer line is an error.
         delimiter: what ends a record instead of a line end, such as "\\n\\n" for paragraphs.  The records are
             those of `text.split(delimiter)`, without an empty last one; line ends stay as they are.

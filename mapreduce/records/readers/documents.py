@@ -42,9 +42,9 @@ _scan = JSONDecoder().scan_once  # type: ignore[attr-defined]
 @stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Json(FromStart):
-    """The values of JSON documents: each value of an array, and each document that is no array.
+    """JSON documents. Each element of a top-level array is a record, and so is any other document.
 
-    A file holds one document or several, with anything blank between them, so lines of JSON are read too.  A
+    A file may hold several documents that are separated by whitespace, so JSON Lines can be read too. Each
     file is read by one task.
 
     Attributes:

@@ -46,7 +46,9 @@ NOT_A_LINE = "if values span several lines, read the file with Json()"
 @stored_by_name("encoding", "errors", "max_record_bytes")
 @dataclass(frozen=True, slots=True)
 class JsonLines:
-    """One JSON value a line, as Python objects; blank lines are left out.  `Json` reads values of any form.
+    """Files with a JSON value on each line, as Python objects. Blank lines are skipped.
+
+    For arrays and documents that span several lines, use `Json`.
 
     Attributes:
         encoding, errors, max_record_bytes: as in `Text`.
@@ -121,11 +123,11 @@ class JsonLines:
 @stored_by_name("format", "max_record_bytes")
 @dataclass(frozen=True, slots=True)
 class Pairs:
-    """The (key, value) pairs that a job of ours has written, for mappers of (key, value).
+    """The (key, value) pairs in the output of an earlier job. The mapper takes two arguments.
 
-    Arrays in keys come back as tuples.  `jsonl` and `msgpack` give back what was written, but for what the
-    format cannot say (bytes in JSON are base64 strings, tuples in values are lists).  Of `text`, keys are
-    strings, and a value is what it means as JSON, else a string: text does not tell 1 from "1".
+    `jsonl` and `msgpack` return what was written, as far as the format can express it: tuples in values
+    become lists, and bytes in JSON become base64 strings. Arrays in keys become tuples. In `text`, keys are
+    strings, and a value is parsed as JSON if possible, so both 1 and "1" are read as 1.
 
     Attributes:
         format: "text", "jsonl" or "msgpack".  None: as the file's ending says (.txt and .tsv, .jsonl,

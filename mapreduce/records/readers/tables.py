@@ -57,37 +57,39 @@ SPACED = "tables with spaces after delimiters, see Csv(skipinitialspace=True)"
 @stored_by_name("delimiter", "quotechar", "header", "encoding", "errors", "multiline", "max_record_bytes")
 @dataclass(frozen=True, slots=True)
 class Csv:
-    r"""Rows of a table with delimiters, as {column: field} with all fields strings.
+    r"""Rows of CSV files, as dicts. The fields are strings, unless `types` or `nulls` converts them.
 
-    Quoting is as in RFC 4180 and Python's csv, and strict.  Quoted fields keep their line ends.
-    Blank lines, rows without any field and repeated headers are left out and counted.  If a look-up of a
-    column fails, it ignores spaces, underscores and case.  A first line `sep=;` names the delimiter.
+    Quoting is as in RFC 4180 and Python's csv, and strict. Quoted fields keep their line ends. Blank lines,
+    rows without any field and repeated headers are left out and counted. If no column has exactly the name
+    that you ask for, the look-up ignores spaces, underscores and case. A first line `sep=;` names the
+    delimiter.
 
     Attributes:
         delimiter: one character.
-        quotechar: one character; None: quotes mean nothing.
-        header: True: each file begins with the columns' names; a tuple: these are the names, and a file
-            begins with data; False: there are no names, and a row is a list.
+        quotechar: the character that quotes a field. With None, quotes are ordinary characters.
+        header: True if each file begins with the names of the columns. For files without a header, give a
+            tuple of names, or False to get each row as a list.
         encoding, errors, max_record_bytes: as in `Text`.
-        multiline: False promises that no quoted field holds a line end; then large files are split.
-        skip_lines: how many lines stand above the header, or above the data if `header` is not True.
-        footer_lines: how many lines at the end are no rows; blank ones do not count.
-        escapechar: takes the meaning from the character behind it: "\\" for files of MySQL.
+        multiline: set it to False if no quoted field contains a line break. Several tasks can then share a
+            large file.
+        skip_lines: how many lines to skip at the start of each file, before any header.
+        footer_lines: how many lines to skip at the end of each file, not counting blank ones.
+        escapechar: makes the next character literal. Files from MySQL need a backslash.
         escape_only_in_quotes: True for files of Spark: `escapechar` counts only inside quotes, before a quote
             or itself. So `c:\x` keeps its backslash.
-        skipinitialspace: blanks behind a delimiter do not belong to the field.
-        decimal, thousands: signs in numbers; "1.234,5" is given as "1234.5" with decimal="," and
-            thousands=".".
-        number_repeated: the second column `a` is called `a_2`; without this, it is an error.
-        empty_rows: True: rows with delimiters but without any field are records too.
-        fill_short_rows: True: a row with fewer fields than columns gets empty ones; without this, it is bad.
-            A row of several lines is never filled, since a stray quote may have caused it.
-        columns: which to deliver, in this order; None for all.
+        skipinitialspace: True ignores spaces after a delimiter.
+        decimal, thousands: the separators in numbers. With decimal="," and thousands=".", the field "1.234,5"
+            is read as "1234.5".
+        number_repeated: True renames a second column `a` to `a_2`. Otherwise a repeated name is an error.
+        empty_rows: True keeps rows whose fields are all empty, such as ",,".
+        fill_short_rows: True pads a row that has too few fields with empty ones. Otherwise it is a bad
+            record. A row of several lines is never padded, since a stray quote may have caused it.
+        columns: the columns to read, in this order. Default: all.
         types: {column: str, int, float, Decimal, bool, date or datetime}. An empty field is None, except
             as str.
         nulls: fields that stand for None in any column, such as "NA" or "\N".
-        all_columns: those of all files together. A file with only some of them gets None for the others,
-            where `columns` or `types` ask for them.
+        all_columns: every column that any of the files has. If `columns` or `types` names one that a file
+            lacks, it is None in that file's rows.
         inferred: set by `read_csv`: the columns whose types come from a sample.
     """
 

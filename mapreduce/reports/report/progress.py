@@ -41,16 +41,16 @@ class RunningTask(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """How far a job is.
+    """The state of a running job, which is passed to the function `on_progress`.
 
     Attributes:
         stage: "sample", "map" or "reduce".
         step: the name of the running step.
-        done, total: tasks of this stage, or what else there is to do.
+        done, total: how many tasks of this stage have finished, and how many it has; but see `unit`.
         bytes_done, bytes_total: input of this stage; 0 where it is not known.
         running: tasks that run now.
-        failed_attempts: attempts that failed so far and were, or will be, made again.
-        records: records that this stage has read, as far as its finished tasks have told.
+        failed_attempts: how many attempts have failed so far, and were or will be retried.
+        records: how many records the finished tasks of this stage have read.
         status: the last line that user code gave to `task.status`, or "".
         unit: what `done` and `total` count.
         stage_number, stages: which stage of how many, from 1; 0 where there are no stages.

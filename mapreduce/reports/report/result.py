@@ -19,12 +19,13 @@ __all__ = ["Result"]
 class Result(ABC):
     """A finished job's output: iterate it for (key, value) pairs, in part and key order.
 
-    `Job.run` returns one. Without `output=` its pairs lie in a temporary directory, which is removed when
-    the result is closed or no longer used. `JobHandle.result` returns a `SwarmResult`, whose pairs stay on
-    the ring.
+    `Job.run` returns one. Without `output=` its pairs are stored in a temporary directory, which is removed
+    when the result is closed or no longer used. `JobHandle.result` returns a `SwarmResult`, whose pairs stay
+    on the ring.
 
     Attributes:
-        counters: {name: value}, summed over all tasks; `bad_records` is among them when any was left out.
+        counters: the totals of `task.counters` over all tasks. If records were skipped, `bad_records` counts
+            them.
         output: the directory or URL that `output=` named, else None.
     """
 
@@ -47,7 +48,7 @@ class Result(ABC):
 
     @abstractmethod
     def report(self) -> dict[str, Any]:
-        """Return what the job did and cost, as `--report` writes it."""
+        """Return the job's times, sizes and counters: the dict that `--report` writes as JSON."""
 
     def report_html(self) -> str:
         """Return the job's report as a self-contained page, as `--report FILE.html` writes it."""

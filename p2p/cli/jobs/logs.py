@@ -51,7 +51,7 @@ def logs(
 ) -> None:
     """Show what user code of JOB, an id or id prefix, has printed on each peer.
 
-    Of long output, the beginning and the end are kept. With -f or a filter, each line names its task and
+    Long output is cut to its beginning and its end. With -f or a filter, each line names its task and
     attempt, as 'ringreduce tasks' lists them.
     """
     import json

@@ -88,7 +88,7 @@ class PerhapsSubmitted(NoPeerReached):
 
 
 class InputsNotThere(UsageError):
-    """Some peer cannot read inputs that this machine can; `paths` are they."""
+    """A peer cannot read some inputs that this machine can read. `paths` lists them."""
 
     def __init__(self, text: str, paths: tuple[str, ...]) -> None:
         super().__init__(text)
