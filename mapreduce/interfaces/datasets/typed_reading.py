@@ -189,7 +189,7 @@ def read_parquet(
 
     Args:
         inputs, split_bytes, whole_files: as in `read`.
-        options: those of `Parquet`: `columns`, `where` and `folder_types`.
+        options: those of `Parquet`: `columns`, `where`, `folder_types` and `trust_folders`.
     """
     _check_options("read_parquet", Parquet, options)
     return Dataset(_typed(inputs, Parquet(**options), split_bytes, whole_files))

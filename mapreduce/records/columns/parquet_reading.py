@@ -107,12 +107,17 @@ def _source_of(reader: Parquet, split: Split) -> Iterator[_Source | _RuledOut]:
     is_whole = split.end < 0 or split.version.startswith(f"{split.size_bytes} ")
     if known is not None and (is_whole or not reader.opens_cut_files):
         schema = pa.ipc.read_schema(pa.py_buffer(known))
-        tested = [column for column, _, _ in reader.where if column not in schema.names]
-        if _rules_out(folder_values(split.name, tested, reader.folder_types), reader.where):
+        if folders_rule_out(reader, split.name, schema):
             yield _RuledOut(schema)
             return
     with _opened(split.path, split.name) as file:
         yield _Source(file)
+
+
+def folders_rule_out(reader: Parquet, name: str, schema: pa.Schema) -> bool:
+    """Whether the folders of a file with this schema fail one of the reader's conditions."""
+    tested = [column for column, _, _ in reader.where if column not in schema.names]
+    return _rules_out(folder_values(name, tested, reader.folder_types), reader.where)
 
 
 def _rules_out(constants: dict[str, Any], conditions: Sequence[Condition]) -> bool:

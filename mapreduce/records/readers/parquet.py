@@ -33,6 +33,10 @@ class Parquet:
         where: conditions that a row must all meet, such as `[("day", ">=", date(2026, 1, 1))]`. Row groups
             whose statistics rule them out are not read. The operators are ==, !=, <, <=, >, >= and "in". Null
             meets no condition, nor do the rows of a file that lacks the column.
+        trust_folders: for a dataset on a server. True: a file is not opened if `where` rules out its folder,
+            and the sampled files do not store that column. If the file stores other values in it, those rows
+            are missed. By default every footer is read, with a warning if True would save many requests;
+            False gives no warning.
         optional_columns: set by datasets if the files have different columns: those that are read, in the
             order for all rows, as an Arrow schema. They are null in the files that lack them.
         sampled_schemas: set by datasets for files on servers: the first and last name of neighbouring files
@@ -46,6 +50,7 @@ class Parquet:
     folder_types: Mapping[str, type] | None = field(default=None, hash=False)
     where: Sequence[tuple[str, str, Any]] = ()
     optional_columns: bytes = field(default=b"", repr=False)
+    trust_folders: bool | None = field(default=None, repr=False, kw_only=True)
     sampled_schemas: Sequence[tuple[str, str, bytes]] = field(
         default=(), repr=False, compare=False, kw_only=True
     )

@@ -55,7 +55,7 @@ if __name__ == "__main__":
         raise SystemExit(str(error))
 """
 TEXT = "rr.read('s3://bkt/text/').count()"
-DAY = "rr.read_parquet('s3://bkt/{}/', where=[('day', '==', 7)]).count()"
+DAY = "rr.read_parquet('s3://bkt/{}/', where=[('day', '==', 7)], trust_folders=True).count()"
 
 
 @dataclass(frozen=True)

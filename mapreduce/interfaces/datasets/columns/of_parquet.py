@@ -3,9 +3,10 @@
 Monthly files gain and lose columns. A task sees only its own file, so the client compares the footers before
 each job, and tells the reader which columns only some files have. Those are null in the others.
 
-On a server, only some footers are read. A file between two sampled ones with equal columns is taken to have
-those too, so a task need not open it if `where=` rules out its folder. It stays in the plan, because tasks
-and parts must not depend on the sample.
+On a server, only some footers are read. With `trust_folders`, a file between two sampled ones with equal
+columns is taken to have those too, so a task need not open it if `where=` rules out its folder. It stays in
+the plan, because tasks and parts must not depend on the sample. That cannot be the default: a stored column
+goes before the folder of its name, and only the footer shows whether a file has one.
 
 Only peers can open `ring:` and `peers:` files. For these, a small job reads the names in each file's first
 row, once for each dataset.
@@ -57,6 +58,9 @@ if TYPE_CHECKING:
     Footers = Sequence[tuple[str, pa.Schema | None]]
 
 __all__ = ["begins_with_several_columns", "columns_of_parquet", "layouts_on_peers", "with_optional_columns"]
+
+# Fewer needless requests are not worth a warning.
+MANY_FILES = 100
 
 
 def columns_of_parquet(reader: Parquet, paths: Sequence[str]) -> Columns | None:
@@ -126,7 +130,11 @@ def with_optional_columns(reader: Parquet, paths: Sequence[str], on_peers: Itera
 
     footers = _footers(files)
     if all(map(is_remote, paths)) and not any(map(needs_peers, paths)):
-        reader = replace(reader, sampled_schemas=_sampled_schemas(reader, footers))
+        sampled_schemas = _sampled_schemas(reader, footers)
+        if reader.trust_folders or len(footers) == len(files):
+            reader = replace(reader, sampled_schemas=sampled_schemas)
+        elif sampled_schemas and reader.trust_folders is None:
+            _advise_trusting_folders(reader, footers, len(files))
     schemas = _readable(footers)
     layouts = [*(tuple(schema.names) for schema in schemas), *layouts]
     counts = Counter(name for names in layouts for name in dict.fromkeys(names))
@@ -155,6 +163,22 @@ def _sampled_schemas(reader: Parquet, footers: Footers) -> tuple[tuple[str, str,
         if schema is not None:
             found.append((names[0], names[-1], bytes(schema.serialize())))
     return tuple(found)
+
+
+def _advise_trusting_folders(reader: Parquet, footers: Footers, file_count: int) -> None:
+    """Warn if the sample shows that `trust_folders` would leave many files unopened."""
+    from mapreduce.records.columns.parquet_reading import folders_rule_out
+
+    try:
+        ruled_out = sum(folders_rule_out(reader, name, one) for name, one in footers if one is not None)
+    except JobError:  # the action reports it
+        return
+    if file_count * ruled_out >= MANY_FILES * len(footers):
+        warn(
+            f"all {file_count:,} Parquet files are opened, even in folders that where= rules out, since a "
+            "file may store other values than its folder names; if none does, pass trust_folders=True",
+            kind="trust_folders",
+        )
 
 
 def _warn_of_spellings(

@@ -1,4 +1,4 @@
-"""Parquet files on a server stay unopened if their folders rule them out, and no output shows it."""
+"""Parquet files on a server stay unopened if trusted folders rule them out, and no output shows it."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import ringreduce as rr
 
 from mapreduce.interfaces.datasets.columns import of_parquet
 from mapreduce.records.inputs import remote
+from mapreduce.system.warning_lines import forget_warnings
 
 pa = pytest.importorskip("pyarrow")
 pq = pytest.importorskip("pyarrow.parquet")
@@ -54,7 +55,7 @@ def test_only_the_sample_and_the_wanted_day_are_opened(
     opened, open_remote = [], remote.open_remote
     monkeypatch.setattr(remote, "open_remote", lambda url, name: opened.append(url) or open_remote(url, name))
     with rr.session(inline=True, split_bytes=split_bytes):
-        assert rr.read_parquet(URL, where=[("day", "==", 2)]).count() == 2
+        assert rr.read_parquet(URL, where=[("day", "==", 2)], trust_folders=True).count() == 2
     assert list(dict.fromkeys(opened)) == [f"{URL}/day={day}/a.parquet" for day in (0, 3, 6, 2)]
 
 
@@ -69,10 +70,35 @@ def test_the_parts_are_those_of_opening_every_file(
 ) -> None:
     def parts(out: Path) -> dict[str, bytes]:
         with rr.session(inline=True, split_bytes=split_bytes):
-            WRITES[write](rr.read_parquet(URL, where=[("day", "==", day)]), out)
+            WRITES[write](rr.read_parquet(URL, where=[("day", "==", day)], trust_folders=True), out)
         return {part.name: part.read_bytes() for part in out.glob("part-*")}
 
     write_days(kind)
     found = parts(tmp_path / "some")
     monkeypatch.setattr(of_parquet, "_sampled_schemas", lambda *_: ())
     assert found == parts(tmp_path / "all")
+
+
+def test_by_default_the_values_of_an_unsampled_file_go_before_its_folder() -> None:
+    write_days("alike")
+    with fsspec.open(f"{URL}/day=1/a.parquet", "wb") as file:
+        pq.write_table(pa.table({"v": [9], "day": [2]}), file)
+    assert [row["v"] for row in rr.read_parquet(URL, where=[("day", "==", 2)]).collect()] == [9, 2, 1]
+
+
+@pytest.mark.parametrize(
+    ("operator", "trust_folders", "warnings"), [("==", None, 1), ("!=", None, 0), ("==", False, 0)]
+)
+def test_opening_many_ruled_out_files_gives_one_warning(
+    operator: str,
+    trust_folders: bool | None,
+    warnings: int,
+    monkeypatch: pytest.MonkeyPatch,
+    capfd: pytest.CaptureFixture[str],
+) -> None:
+    write_days("alike")
+    forget_warnings()
+    monkeypatch.setattr(of_parquet, "MANY_FILES", 4)
+    for day in (2, 3):
+        rr.read_parquet(URL, where=[("day", operator, day)], trust_folders=trust_folders).count()
+    assert capfd.readouterr().err.count("trust_folders=True") == warnings
