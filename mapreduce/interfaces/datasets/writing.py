@@ -307,11 +307,11 @@ def _may_cut_parts(session: Session, end: Node, style: Dialect) -> bool:
     """
     if not _may_have_tables(session, end):
         return False
-    return not style.fits_engine or (_may_need_quotes([end], style) and _has_one_column(end))
+    return not style.fits_engine or (_may_need_quotes([end], style) and _may_have_one_column(end))
 
 
-def _has_one_column(end: Node) -> bool:
-    """Whether that is known before the job."""
+def _may_have_one_column(end: Node) -> bool:
+    """Behind a user's function, only the job learns the columns."""
     from mapreduce.interfaces.datasets.columns.of_parquet import begins_with_several_columns
 
     first = origins_of(end)[0]
@@ -322,7 +322,7 @@ def _has_one_column(end: Node) -> bool:
     ):
         return False  # `columns_of` would read the sampled footers a second time
     columns = columns_of(end)
-    return columns is not None and len(columns.types) == 1
+    return columns is None or len(columns.types) < 2
 
 
 def _may_have_tables(session: Session, end: Node) -> bool:

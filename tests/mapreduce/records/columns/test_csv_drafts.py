@@ -112,6 +112,21 @@ def test_a_table_beyond_a_split_gets_the_same_parts(columns: str, options: Any, 
     assert "part-00001" in files_at(URL)
 
 
+def test_one_column_that_only_the_job_learns_gets_the_same_parts(tmp_path: Path) -> None:
+    pq.write_table(pa.table({"n": range(30), "s": ["x" * 50_000] * 30}), tmp_path / "in")
+    with rr.session(inline=True, split_bytes=200_000):
+        tables = rr.read_parquet(tmp_path / "in").map_tables(lambda table: [pa.table(table).select(["s"])])
+        assert_same(tables.write_csv, tmp_path)
+    assert "part-00001" in files_at(URL)
+
+
+def test_selecting_several_columns_behind_a_function_needs_one_job(tmp_path: Path) -> None:
+    pq.write_table(pa.table({"n": [1], "s": ["x"]}), tmp_path / "in")
+    with rr.session(inline=True) as session:
+        rr.read_parquet(tmp_path / "in").map_tables(lambda table: [table]).select("n", "s").write_csv(URL)
+        assert len(session.reports) == 1
+
+
 def test_rows_that_another_engine_keeps_here_are_announced(tmp_path: Path) -> None:
     pq.write_table(pa.table({"n": [1], "s": ["x"]}), tmp_path / "in")
     tables = rr.read_parquet(tmp_path / "in")
