@@ -301,14 +301,10 @@ class JobRun:
         setup = self._setup(name, step, splits)
         # Now the user can still start again at no cost. But a combiner may leave little to reduce.
         expected_bytes = 0 if step.combiner or self._limit else input_bytes // setup.partitions
+        self._warn_of_many_maps(step, setup, input_bytes, len(splits))
         has_warned = self._warn_of_idle_slots(step, setup, expected_bytes)
         if isinstance(step.partitioner, TotalOrder):
             setup = self._with_borders(setup, step, step.partitioner, splits)
-        if len(splits) > MAX_TASKS and setup.split_bytes == DEFAULT_SPLIT_BYTES and not self._limit:
-            from mapreduce.packing.specs.split_growth import grown_for_driver
-
-            splits = grown_for_driver(self._job, step, self._sources, splits)
-            setup = replace(setup, map_tasks=len(splits))
         self._executor.begin_step(_for_maps(setup, step))
         orders: list[Order] = [
             MapOrder(task=i, attempt=0, split=split, out_path="") for i, split in enumerate(splits)
@@ -349,6 +345,17 @@ class JobRun:
             )
             for i, of in enumerate(runs)
         ]
+
+    def _warn_of_many_maps(self, step: Step, setup: StepSetup, input_bytes: int, tasks: int) -> None:
+        """Advise larger splits for a huge shuffle. They can show in a result, so the user must choose."""
+        if step.map_only or self._limit or setup.split_bytes != DEFAULT_SPLIT_BYTES:
+            return
+        if tasks > MAX_TASKS and input_bytes > MAX_TASKS * DEFAULT_SPLIT_BYTES:
+            size_mib = 1 << (input_bytes // MAX_TASKS >> 20).bit_length()
+            self._on_message(
+                f"warning: step {setup.step!r} has {tasks:,} map tasks, which makes its shuffle slow; "
+                f"give it larger splits with --split-size {size_mib}M (split_bytes={size_mib} << 20)"
+            )
 
     def _warn_of_idle_slots(self, step: Step, setup: StepSetup, partition_bytes: int) -> bool:
         """Say so if default partitions of this size leave most of a cluster idle; return whether they do."""

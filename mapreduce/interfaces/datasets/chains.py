@@ -282,11 +282,6 @@ class RecordChain:
         return self.chain.side_readers
 
     @property
-    def takes_single_rows(self) -> bool:
-        """See `Chain.takes_single_rows`."""
-        return self.chain.takes_single_rows
-
-    @property
     def keeps_dtypes(self) -> bool:
         """See `Chain`."""
         return self.chain.keeps_dtypes

@@ -134,7 +134,8 @@ def _input_of(session: Session, job: Job, step: Step) -> str:
     files = f"{_counted(len(sources), 'file')}, {size_text(size_bytes)}"
     text = f"reads {shown} ({files}) in {_counted(len(splits), 'task')}"
     in_large_splits = replace(step, inputs=replace(own, spreads=False))
-    if len(splits) > MAX_TASKS and split_bytes == DEFAULT_SPLIT_BYTES and not own.split_bytes:
+    may_grow = session.engine.outlives_client and split_bytes == DEFAULT_SPLIT_BYTES and not own.split_bytes
+    if may_grow and len(splits) > MAX_TASKS:
         text += " (at most, as the splits of so large an input may grow)"
     elif own.spreads and len(splits) > len(splits_of(alone, in_large_splits, sources, split_bytes)):
         text += " (small ones, as a function may be slow)"

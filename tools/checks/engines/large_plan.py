@@ -150,12 +150,13 @@ def main() -> int:
     parser.add_argument("--terabytes", type=float, default=10)
     parser.add_argument("--partitions", type=int, default=1_600, help="0 for the default")
     parser.add_argument("--cores", type=int, default=1_600)
-    parser.add_argument("--combiner", action="store_true", help="with one, splits stay at 32 MiB")
+    parser.add_argument("--split-mib", type=int, default=1_024, help="a job's default is 32")
     given = parser.parse_args()
     size_bytes = int(given.terabytes * 10**12)
-    combiner = identity if given.combiner else None
-    job = Job(str.split, identity, combiner=combiner, partitioner=TotalOrder())
-    counts = simulate(job, size_bytes, given.cores, partitions=given.partitions or None)
+    job = Job(str.split, identity, partitioner=TotalOrder())
+    counts = simulate(
+        job, size_bytes, given.cores, partitions=given.partitions or None, split_bytes=given.split_mib << 20
+    )
     peak_bytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (
         1 if sys.platform == "darwin" else 1024
     )

@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from itertools import pairwise
 from typing import Any
 
 import pytest
 from msgspec import structs
 
-from mapreduce import Job, Step, Text, TotalOrder, batch, identity
+from mapreduce import Job, Step, Text, identity, task
 from mapreduce.engines.local import job_run
 from mapreduce.engines.protocol.record import StageKind, StageRecord, Winner
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.leader.openings import SAFE_PARTS, warnings_of
 from mapreduce.errors import UsageError
-from mapreduce.packing.specs import split_growth
 from mapreduce.packing.specs.batch_splits import packed_for_batches
 from mapreduce.packing.specs.spec import JobCode, JobPlan
 from mapreduce.packing.specs.spec_building import spec_of
-from mapreduce.packing.specs.step_inputs import sample_splits, splits_of
+from mapreduce.packing.specs.step_inputs import sample_splits
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, GROWN_TASKS, MAX_TASKS, Split, joined_pieces, sampled
 from mapreduce.records.inputs.split_planning import InputSource, outline_splits
 from mapreduce.records.inputs.stretches import LazySplits
@@ -138,34 +136,19 @@ def test_pieces_are_not_joined_across_parts_or_with_a_second_reading() -> None:
     assert [(first.start, last.end) for first, last in joined_pieces(pieces, 1)] == [(0, 3)] * 3
 
 
-@pytest.mark.parametrize(
-    ("job", "tasks"),
-    [
-        (SHUFFLE, 9_600),
-        (Job(keyed), 19_200),
-        (Job(keyed, identity, combiner=identity), 19_200),
-        (Job(keyed, identity, teardown=lambda: None), 19_200),
-        (Job(keyed, identity, task_timeout_s=60), 19_200),
-        (Job(batch("records")(lambda lines: [(0, len(lines))]), identity), 19_200),
-    ],
-)
-def test_without_a_ring_only_splits_that_cannot_show_grow(job: Job, tasks: int) -> None:
-    (step,), sources = job.steps.values(), files(600, GIB)
-    splits = splits_of(job, step, sources, DEFAULT_SPLIT_BYTES)
-    assert len(split_growth.grown_for_driver(job, step, sources, splits)) == tasks
-
-
-def test_grown_splits_give_the_same_parts(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    first, second = TWO_SHUFFLES.steps.values()
-    job = Job(steps={"a": replace(first, pieces=24), "b": replace(second, partitioner=TotalOrder())})
-    path = place.lines(*(f"{number % 997:0100}" for number in range(3_000)))
-    options = {"split_bytes": 10_000, "partitions": 3, "inline": True}
-    expected = place.parts(job, path, **options)
-    for module in (job_run, split_growth):
-        monkeypatch.setattr(module, "MAX_TASKS", 4)
-        monkeypatch.setattr(module, "DEFAULT_SPLIT_BYTES", 10_000)
-    assert place.parts(job, path, **options) == expected
-    assert place.run(job, path, **options).report["map_tasks"] == 4 + 3
+def test_without_a_ring_splits_stay_and_a_warning_names_the_option(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = place.lines(*(f"{number:099}" for number in range(800)))
+    monkeypatch.setattr(job_run, "MAX_TASKS", 4)
+    monkeypatch.setattr(job_run, "DEFAULT_SPLIT_BYTES", 10_000)
+    job = Job(lambda _: [(task.task_id, 1)], lambda name, ones: [(name, sum(ones))])
+    told: list[str] = []
+    with job.run(path, split_bytes=10_000, inline=True, on_message=told.append) as result:
+        assert len(dict(result)) == 8
+    [warning] = told
+    assert "8 map tasks" in warning
+    assert "--split-size" in warning
 
 
 def test_a_sort_finds_its_samples_without_listing_all_splits() -> None:
