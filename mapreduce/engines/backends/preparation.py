@@ -20,7 +20,7 @@ from mapreduce.engines.backends.worker_state import fingerprint
 from mapreduce.errors import EnvironmentFailed, UsageError
 from mapreduce.packing.user_code.code import Code, is_installed
 from mapreduce.records.inputs.identities import local_file
-from mapreduce.records.inputs.names import shown
+from mapreduce.records.inputs.names import is_shared_url, shown
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.system.machine import MIN_MEMORY_BYTES
 
@@ -76,9 +76,12 @@ def check_workers(
     facts: dict[str, WorkerFacts] = remote_calls.broadcast(backend, "inspect", store.root, inputs)
     for worker, found in facts.items():
         if found.store_problem:
+            remedy = "set --temp-dir to a directory or an fsspec URL that all workers can read and write"
+            if is_shared_url(store.root):
+                remedy = f"start the workers with the store's keys (--env reaches only tasks), or {remedy}"
             raise UsageError(
                 f"{backend.name} worker {worker} cannot use {shown(store.root)}: {found.store_problem}; "
-                "set --temp-dir to a directory or an fsspec URL that all workers can read and write"
+                f"{remedy}"
             )
     return facts
 

@@ -9,6 +9,7 @@ import signal
 import sys
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -86,6 +87,13 @@ def test_a_directory_that_a_worker_does_not_see_is_refused(
     error = place.failure(wordcount, place.lines("a"), on=threads)
     assert (error.exit_code, threads.labels) == (2, [])
     assert "set --temp-dir" in str(error)
+
+
+def test_a_url_that_a_worker_cannot_use_names_the_workers_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    facts = {"w": Mock(store_problem="Access Denied")}
+    monkeypatch.setattr(preparation.remote_calls, "broadcast", lambda *_: facts)
+    with pytest.raises(UsageError, match="start the workers with the store's keys"):
+        preparation.check_workers(Mock(), Mock(root="s3://bucket/tmp"), {})
 
 
 def test_locks_and_inline_are_refused_before_any_work(place: Place, threads: Threads) -> None:
