@@ -28,7 +28,7 @@ __all__ = ["python"]
 
 _OF_THE_SESSION = (
     *("env", "send_imports", "task_timeout_s", "max_runtime_s", "priority", "replicas", "resubmit"),
-    *("memory_bytes", "temp_dir"),
+    *("url_only", "memory_bytes", "temp_dir"),
 )
 _HELP_FOR_POOLS = {
     "env": "Set a variable in workers; without a value, to its value here. May be repeated.",

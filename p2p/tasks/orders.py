@@ -121,7 +121,7 @@ class TaskOrders:
         staging = Staging.of(plan.task_folder.url, plan.task_folder.token)
         staging = staging._replace(style=plan.out_format)
         mark = os.path.join(os.path.dirname(self._files.work_directory(job, 0)), "upload-failed")
-        return TaskStaging(staging, mark, last.keep)
+        return TaskStaging(staging, mark, last.keep or not plan.task_folder.is_only_copy)
 
     def vetted(self, job: str) -> None:
         """This peer had all inputs of a job when it was submitted."""

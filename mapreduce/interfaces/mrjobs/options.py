@@ -47,7 +47,7 @@ ENGINE_VALUES = (
     *("--split-size", "--task-timeout", "--temp-dir", "--timeout", "--token", "--ttl", "--workers", "-j"),
     *("--via", "--env"),
 )
-ENGINE_FLAGS = ("--hidden", "--local", "--overwrite", "--strict-replicas")
+ENGINE_FLAGS = ("--hidden", "--local", "--overwrite", "--strict-replicas", "--url-only")
 # Options of mrjob of which argparse would take one of ours for an abbreviation.
 _LOOKALIKES = {"--cluster-id", "--cluster-property", "--local-tmp-dir"}
 

@@ -196,6 +196,9 @@ class SubmitOptions(JobOptions, total=False):
         "seconds", "--ttl", "How long the ring keeps the result.  [default: 3600; once fetched, less "
         "if the ring needs the room]", None,
         least=1, most=30 * 24 * 3600)]
+    url_only: Annotated[bool, Option(
+        "flag", "--url-only", "Keep no copy of an output at a URL on the peers, so that it need not fit "
+        "there. Fetching the result again then needs those files.", False)]
     job_id: Annotated[str, Option(
         "text", "--job-id", "Choose the job's id (32 hexadecimal digits): submitting it twice starts one "
         "job.", "", metavar="ID")]

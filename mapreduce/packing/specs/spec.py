@@ -312,10 +312,15 @@ class RingOutput(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class TaskFolder(Struct, frozen=True, kw_only=True, array_like=True):
-    """Where below a URL the last step's tasks upload their parts; see `records.outputs.task_folders`."""
+    """Where below a URL the last step's tasks upload their parts; see `records.outputs.task_folders`.
+
+    Attributes:
+        is_only_copy: the ring does not store a part that has been uploaded.
+    """
 
     url: Path
     token: Hex
+    is_only_copy: bool = False
 
     def __post_init__(self) -> None:
         _check(self.can_name(self.url) and len(self.token) == 32, "its task folder")
@@ -359,7 +364,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         level: of the client's code, see `membership.features`; 0 for a client of 0.5 or earlier.
         unfit: the peers that could not load the job at its submission, each with its error.
         may_yield: once a client has fetched the result, peers may drop it when they need the room.
-        task_folder: None if the ring stores the parts of the result.
+        task_folder: None unless tasks upload the parts of the result.
     """
 
     name: Text

@@ -4,17 +4,18 @@ Theory of operation
 -------------------
 A job on a ring outlives its client, so this *task folder* belongs to the job, and its plan names it. An
 attempt uploads its whole part under a name of its own, and only then reports. The ring commits the attempt's
-number, size and digest as for any part, and stores no bytes. Any client can publish the ended job by the
-steps of `mapreduce.records.outputs.remote_outputs`, with the task folder as the staging folder.
+number, size and digest as for any part. It also stores the bytes, so that the result stays readable whatever
+happens at the URL, unless the job has `url_only`. Any client can publish the ended job by the steps of
+`mapreduce.records.outputs.remote_outputs`, with the task folder as the staging folder.
 
 =======  ======================================================  ==========================================
 folder   event                                                   next
 =======  ======================================================  ==========================================
 none     the client is about to submit the job                   open: it holds the probe
 open     the client dies or detaches; its publication fails      open: `attach` or `result` publishes it
-open     `_SUCCESS` is written                                   closed; the output is now the job's result
+open     `_SUCCESS` is written                                   closed
 open     the job fails, is cancelled, resubmitted or removed     closed, by the client that sees it
-open     a job that began later has overwritten the output       closed; publishing fails, and says why
+open     a job that began later has overwritten the output       closed; only the ring's copy is left
 =======  ======================================================  ==========================================
 
 Why it is safe

@@ -27,7 +27,7 @@ _ENGINE_OPTIONS = (
     *("workers", "split_size", "memory", "temp_dir", "quiet", "report", "overwrite", "hidden"),
     *("max_runtime", "task_timeout", "env"),
     *("detach", "timeout", "replicas", "strict_replicas", "priority", "ttl", "keys", "cluster", "token"),
-    "via",
+    *("via", "url_only"),
 )
 
 

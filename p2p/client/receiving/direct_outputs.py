@@ -187,7 +187,8 @@ def write_result(
         with Download(output) if download is None else nullcontext(download) as present:
             _write(result, target, None, present)
         return
-    is_on_ring = result._view.task_folder is None  # else a peer may lack the keys to read it
+    folder = result._view.task_folder
+    is_on_ring = folder is None or not folder.is_only_copy  # else a peer may lack the keys to read it
     if not is_peer and is_on_ring and (target.style.by_key or target.style.format == PARQUET):
         request = Deliver(number=0, delivery="", job=job, output=output, overwrite=overwrite)
         _publish_on_peer(client, replace(request, style=str(target.style), promised=promised))
@@ -209,7 +210,10 @@ def _write(
         if is_settled():
             return
         rows = result._rows()
-        if uploaded := result._find_uploaded():
+        folder = result._view.task_folder
+        # Fetching the ring's own copy must not need the store's keys.
+        needs_store = folder is not None and (folder.is_only_copy or folder.url == output.rstrip("/"))
+        if needs_store and (uploaded := result._find_uploaded()):
             uploaded.check(rows)
             if style == result._style and (own := uploaded.place(output, rows, overwrite=overwrite)):
                 _publish_task_folder(result, target, rows, uploaded, own)

@@ -34,11 +34,12 @@ class UrlOutput:
         if options["by_key"]:
             self._obstacle = "one process writes the files of all keys; to avoid that, leave out --by-key"
         elif TaskFolder.can_name(self._url):  # else peers upload after the job, with the URL's own login
-            self._open()
+            self._open(is_only_copy=bool(options["url_only"]))
 
-    def _open(self) -> None:
+    def _open(self, *, is_only_copy: bool) -> None:
         try:
-            self.folder = TaskFolder(url=self._url, token=task_folders.open_folder(self._url).token)
+            token = task_folders.open_folder(self._url).token
+            self.folder = TaskFolder(url=self._url, token=token, is_only_copy=is_only_copy)
         except Exception as error:  # whatever the service refuses, plain uploads may still work
             reason = Mask(self._variables.values()).text(one_line(error))
             self._obstacle = (

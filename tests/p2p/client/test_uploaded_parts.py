@@ -57,7 +57,7 @@ def saved(result: Any, directory: Path) -> dict[str, bytes]:
 def test_another_client_reads_and_publishes_a_result(ring: LocalSwarm, bucket: Store, tmp_path: Path) -> None:
     options: dict[str, Any] = {"partitions": 9, "out_format": "jsonl"}
     right = expected(tmp_path / "right", **options)
-    with ring.submit(COUNT, lines=LINES, output=URL, env=keys(bucket), **options) as submitter:
+    with ring.submit(COUNT, lines=LINES, output=URL, env=keys(bucket), url_only=True, **options) as submitter:
         handle = ring.job(submitter.id)
     result = handle.result()
     assert all(is_task_folder(name.partition("/")[0]) for name in stored(bucket))
@@ -80,14 +80,38 @@ def test_another_client_reads_and_publishes_a_result(ring: LocalSwarm, bucket: S
         result.write_to(io.BytesIO())
 
 
+def test_by_default_a_result_outlives_its_output_and_needs_no_store(
+    ring: LocalSwarm, bucket: Store, tmp_path: Path
+) -> None:
+    right = expected(tmp_path / "right")
+    handle = ring.submit(COUNT, lines=LINES, output=URL, env=keys(bucket))
+    handle.wait()
+    assert stored(bucket) == right
+    for name in right:
+        del bucket.objects[f"bkt/out/{name}"]
+    bucket.asked.clear()
+    result = ring.job(handle.id).result()
+    assert saved(result, tmp_path / "again") == right
+    result.write_to(io.BytesIO())
+    assert not bucket.asked
+    result.save(URL)
+    assert stored(bucket) == right
+
+
+@pytest.mark.parametrize("url_only", [False, True])
 @pytest.mark.parametrize("verb", ["write_parquet", "write_csv"])
 def test_parts_that_publishing_has_rewritten_are_fetched_again(
-    ring: LocalSwarm, bucket: Store, tmp_path: Path, verb: str, monkeypatch: pytest.MonkeyPatch
+    ring: LocalSwarm,
+    bucket: Store,
+    tmp_path: Path,
+    verb: str,
+    url_only: bool,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     pytest.importorskip("pyarrow")
     monkeypatch.setenv("RINGREDUCE_KEEP_RESULTS", "1")
     (tmp_path / "in").write_text("0\n1\n2\n")
-    with rr.session(on=ring, env=keys(bucket), split_bytes=2):
+    with rr.session(on=ring, env=keys(bucket), split_bytes=2, url_only=url_only):
         rows = rr.read(tmp_path / "in").filter(lambda line: line != "0").map(lambda line: {"a": 1, line: 2})
         getattr(rows, verb)(URL)
     job = next(row.job for row in ring.jobs() if ring.job(row.job).status().task_folder)

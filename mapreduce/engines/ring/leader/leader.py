@@ -604,7 +604,7 @@ class Leader:
         age_s = now + self._out.wall_offset_s - (self.record.began_at_s or self.record.born_at_s)
         is_away = bool(self._room.waiting_for) and is_room_away(self._view)
         if self._room.is_over(self._counts.moves, age_s, now, runs_tasks=runs_tasks, room_may_return=is_away):
-            self._fail(self._room.failure(self.record, self._plan.replicas), now)
+            self._fail(self._room.failure(self.record, self._plan.replicas, self._plan.task_folder), now)
 
     def _grant_more(self, run: StageRun, now: float) -> None:
         for peer in self._peers:

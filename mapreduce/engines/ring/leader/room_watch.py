@@ -24,6 +24,7 @@ from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.replicas.placement import can_work, lacks_room
 from mapreduce.errors import Cause
+from mapreduce.packing.specs.spec import TaskFolder
 from mapreduce.system.plain_text import seconds_text, size_text
 from membership.view import NodeId, View
 
@@ -91,7 +92,7 @@ class RoomWatch:
         patience = seconds_text(self._patience_s)
         return f"waiting for room on the ring (the job fails after {patience} without it); {ADVICE}"
 
-    def failure(self, record: JobRecord, replicas: int) -> Failure:
+    def failure(self, record: JobRecord, replicas: int, folder: TaskFolder | None) -> Failure:
         """Return the job's failure, with what it has stored and what it would need."""
         stages = (stage for stage in record.stages if not stage.is_dropped)
         stored_bytes = sum(winner.size_bytes for stage in stages for winner in stage.winners if winner)
@@ -109,5 +110,7 @@ class RoomWatch:
                 f"With {len(sizes):,} of this stage's {len(winners):,} tasks done, it needs about "
                 f"{size_text(replicas * (stored_bytes + coming_bytes))} or more, including copies. "
             )
+        if folder is not None and not folder.is_only_copy:
+            message += "With --url-only (url_only=True), the peers keep no copy of the output. "
         kind = FailureKind.ENVIRONMENT_FAILED
         return Failure(kind=kind, message=message + ADVICE, stated_cause=Cause.NO_ROOM)

@@ -9,6 +9,7 @@ from mapreduce.engines.protocol.failures import INPUT_GONE, NO_ROOM
 from mapreduce.engines.protocol.record import Failure, JobStatus, StageKind
 from mapreduce.engines.ring.leader.room_watch import RoomWatch
 from mapreduce.engines.ring.replicas.placement import FULL
+from mapreduce.packing.specs.spec import TaskFolder
 from membership.features import said_of_us
 from tests.mapreduce.fake_swarm import FakeSwarm, Peer, node, plan
 
@@ -58,13 +59,15 @@ def test_full_peers_are_places_if_there_are_no_others_and_a_slow_link_fails_no_j
     swarm.commit()
 
 
-def test_a_job_fails_if_its_input_fits_on_no_peer_of_a_full_ring() -> None:
+@pytest.mark.parametrize("folder", [None, TaskFolder(url="s3://bucket/out", token="ab" * 16)])
+def test_a_job_fails_if_its_input_fits_on_no_peer_of_a_full_ring(folder: TaskFolder | None) -> None:
     swarm = FillingSwarm(3)
     swarm.mark_all()
     swarm.outcome = lambda _order, _peer: Failure(kind=INPUT_GONE, message=NO_ROOM)
-    swarm.submit(plan(tasks=1))
+    swarm.submit(plan(tasks=1, task_folder=folder))
     swarm.run_for(80.0)
     assert "does not fit" in str(swarm.record().failure)
+    assert ("--url-only" in str(swarm.record().failure)) == (folder is not None)
 
 
 @pytest.mark.slow
