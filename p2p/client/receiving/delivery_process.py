@@ -16,12 +16,13 @@ from mapreduce.errors import BadValue, EnvironmentFailed, UsageError
 from mapreduce.records.inputs.names import one_line
 from mapreduce.records.inputs.partial_files import BlockDamaged, Piece, Pieces, pieces_path
 from mapreduce.records.outputs.staging import PROBE, StagedPart, Staging, stage
-from mapreduce.records.outputs.styles import PARQUET, Style, style_of
+from mapreduce.records.outputs.styles import PARQUET, style_of
 from mapreduce.system.work_directory import WorkDirectory
 from p2p.client.jobs import JobClient, JobHandle
 from p2p.client.receiving.direct_outputs import staged_name, storage_of, write_result
 from p2p.client.receiving.ring_storage import RingStorage
 from p2p.client.results import SwarmResult
+from p2p.client.storing.many_files import SMALL_BYTES
 from p2p.client.storing.part_origins import Nearby
 from p2p.messages.deliveries import Deliver, DeliveredPart, DeliveryIs
 from p2p.messages.jobs import FindPart, PartFound, PartRow
@@ -30,6 +31,7 @@ from p2p.transport.keys import Token
 # Client libraries retry an unreachable service for minutes, while the client could upload instead.
 PROBE_LIMIT_S = 20.0
 MAX_ERROR_CHARS = 1_000
+PARTS_AT_A_TIME = 6  # all deliveries of a peer together stay below `p2p.files.block_puts.MAX_UPLOADS`
 _FINAL = (UsageError, BadValue)
 
 
@@ -79,42 +81,71 @@ def _stage(handle: JobHandle, request: Deliver, limit: threading.Timer) -> tuple
             limit.cancel()
             if found != staging.token.encode():
                 raise EnvironmentFailed("it does not find the test file there")
-        path = os.path.join(directory, "part")
-        nearby = Nearby(peer, handle.id, output_bytes=sum(row.size_bytes for row in rows.values()))
-        parts = []
-        for part in request.parts:
-            name = staged_name(request, part)
-            if isinstance(storage, RingStorage):
-                staged = _stage_on_ring(result, rows[part], style, storage, staging, name, path, nearby)
-            else:
-                result._save_part(rows[part], path, style)
-                staged = stage(storage, staging, path, name)
-            parts.append(DeliveredPart(size_bytes=staged.size_bytes, schema=staged.schema))
-        return tuple(parts)
+        own = {staged_name(request, part): rows[part] for part in request.parts}
+        staged: dict[str, StagedPart] = {}
+        if isinstance(storage, RingStorage):
+            nearby = Nearby(peer, handle.id, output_bytes=sum(row.size_bytes for row in rows.values()))
+            staged = _RingParts(result, own, staging, directory, nearby).put_all(storage)
+        else:
+            path = os.path.join(directory, "part")
+            for name, row in own.items():
+                result._save_part(row, path, style)
+                staged[name] = stage(storage, staging, path, name)
+    return tuple(
+        DeliveredPart(size_bytes=staged[name].size_bytes, schema=staged[name].schema) for name in own
+    )
 
 
-def _stage_on_ring(
-    result: SwarmResult,
-    row: PartRow,
-    style: Style,
-    storage: RingStorage,
-    staging: Staging,
-    name: str,
-    path: str,
-    nearby: Nearby,
-) -> StagedPart:
-    """Put a part on the peers that hold it. `path` is for a local copy, if one is needed."""
-    handle = result._handle
-    is_as_stored = style == result._style and bool(result._view.out_format)
-    nearby = replace(nearby, parts=row.stored if is_as_stored else ())
-    if is_as_stored and style.format != PARQUET and (stored := _stored_here(handle, row, nearby.address)):
-        with suppress(BlockDamaged), BufferedReader(Pieces(stored)) as source:
-            storage.put_part(f"{staging.folder}/{name}", source, nearby)
-            return StagedPart(name, row.size_bytes)
-    result._save_part(row, path, style)
-    with open(path, "rb") as source:
-        storage.put_part(f"{staging.folder}/{name}", source, nearby)
-    return StagedPart.of(path, name, staging)
+class _RingParts:
+    """Puts parts of a result on the peers that hold them.
+
+    Args:
+        rows: the parts, by the names that they get.
+        directory: for local copies, where one is needed.
+    """
+
+    def __init__(
+        self, result: SwarmResult, rows: dict[str, PartRow], staging: Staging, directory: str, nearby: Nearby
+    ) -> None:
+        self._result = result
+        self._reading = threading.Lock()  # the result has one connection
+        self._rows = rows
+        self._staging = staging
+        self._directory = directory
+        self._nearby = nearby
+        self._staged: dict[str, StagedPart] = {}
+
+    def put_all(self, storage: RingStorage) -> dict[str, StagedPart]:
+        """A small part's put mostly waits for round trips and syncs, so several run at once."""
+        small = [name for name, row in self._rows.items() if row.size_bytes <= SMALL_BYTES]
+        storage.each(self._put, small, PARTS_AT_A_TIME)
+        for name in self._rows:
+            if name not in self._staged:
+                self._put(storage, name)
+        return self._staged
+
+    def _put(self, storage: RingStorage, name: str) -> None:
+        result = self._result
+        row = self._rows[name]
+        style = style_of(self._staging.style)
+        target = f"{self._staging.folder}/{name}"
+        is_as_stored = style == result._style and bool(result._view.out_format)
+        nearby = replace(self._nearby, parts=row.stored if is_as_stored else ())
+        if is_as_stored and style.format != PARQUET:
+            with self._reading:
+                stored = _stored_here(result._handle, row, nearby.address)
+            if stored:
+                with suppress(BlockDamaged), BufferedReader(Pieces(stored)) as source:
+                    storage.put_part(target, source, nearby)
+                    self._staged[name] = StagedPart(name, row.size_bytes)
+                    return
+        path = os.path.join(self._directory, f"part-{row.part}")
+        with self._reading:
+            result._save_part(row, path, style)
+        with open(path, "rb") as source:
+            storage.put_part(target, source, nearby)
+        self._staged[name] = StagedPart.of(path, name, self._staging)
+        os.remove(path)
 
 
 def _stored_here(handle: JobHandle, row: PartRow, peer: str) -> str:

@@ -10,9 +10,9 @@ from __future__ import annotations
 import io
 import os
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import BinaryIO
+from typing import BinaryIO, TypeVar
 
 from mapreduce.errors import OutputError
 from mapreduce.records.inputs.names import shown
@@ -32,6 +32,8 @@ __all__ = ["STAGED_S", "STAGING", "RingStorage", "first_level"]
 _ROOM_CHARS = 80
 STAGING = f"{INPUTS}output-"
 STAGED_S = 24 * 3600.0
+
+ItemT = TypeVar("ItemT")
 
 
 class RingStorage:
@@ -92,6 +94,14 @@ class RingStorage:
     def put_part(self, name: str, source: BinaryIO, nearby: Nearby) -> None:
         """Like `upload`, on a peer: the part's blocks stay where its bytes are."""
         self._client.put(source, self._prefix + name, replaces=True, ttl_s=self._ttl_s, nearby=nearby)
+
+    def each(self, act: Callable[[RingStorage, ItemT], object], items: Sequence[ItemT], at_most: int) -> None:
+        """Act on so many items at a time. Each call gets this storage with a connection of its own."""
+
+        def act_with(client: FileClient, item: ItemT) -> None:
+            act(RingStorage(client, self.address, is_staging=self._ttl_s is not None), item)
+
+        deque(side_by_side(self._client, act_with, items, at_most), maxlen=0)
 
     def download(self, name: str, path: str) -> None:
         """See `Storage.download`."""

@@ -27,7 +27,7 @@ from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileExists, FileUnkno
 from p2p.errors import PeerError
 from p2p.messages.entries import Entry
 
-__all__ = ["ToPut", "put_all", "remove_all", "side_by_side"]
+__all__ = ["SMALL_BYTES", "ToPut", "put_all", "remove_all", "side_by_side"]
 
 AT_A_TIME = 16
 SMALL_BYTES = 1 << 20
@@ -129,10 +129,13 @@ def remove_all(client: FileClient, names: Sequence[str]) -> None:
 
 
 def side_by_side(
-    client: FileClient, act: Callable[[FileClient, ItemT], ResultT], items: Sequence[ItemT]
+    client: FileClient,
+    act: Callable[[FileClient, ItemT], ResultT],
+    items: Sequence[ItemT],
+    at_most: int = AT_A_TIME,
 ) -> Generator[ResultT, None, None]:
     """Yield the result of each call, in order; the first failure ends those that have not begun."""
-    if (count := min(len(items), AT_A_TIME)) < 2:
+    if (count := min(len(items), at_most, AT_A_TIME)) < 2:
         yield from (act(client, item) for item in items)
         return
     with contextlib.ExitStack() as stack:

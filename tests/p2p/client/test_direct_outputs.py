@@ -183,6 +183,18 @@ def test_a_result_of_pairs_is_saved_as_text(swarm: LocalSwarm, tmp_path: Path) -
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("no_fetching")
+@pytest.mark.parametrize("stored_as", ["text", ""])
+def test_many_small_parts_beside_a_large_one_each_get_their_own_bytes(
+    swarm: LocalSwarm, tmp_path: Path, stored_as: str
+) -> None:
+    job = Job(lambda line: [(line, "x" * (2 << 20) if line == "7" else line)], lambda key, one: [(key, *one)])
+    job.run(lines=LINES, partitions=40, output=tmp_path, overwrite=True, inline=True)
+    swarm.submit(job, lines=LINES, partitions=40, out_format=stored_as).result().save(f"ring:many{stored_as}")
+    assert on_ring(swarm, f"many{stored_as}/") == {one.name: one.read_bytes() for one in tmp_path.iterdir()}
+
+
+@pytest.mark.slow
 def test_an_output_that_is_too_large_for_one_entry_is_published_file_by_file(
     swarm: LocalSwarm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
