@@ -60,10 +60,11 @@ def read_csv(
     folder_columns: bool = False,
     **options: Any,
 ) -> Dataset[Row]:
-    """Return the rows of CSV files as dicts. Each column is int, float, bool or str, and a gap is None.
+    """Return a dataset of the rows of CSV files, as dicts.
 
-    This call samples the files to settle the types. Codes such as 007 stay text. A later value that does
-    not fit fails the action, with its file and line.
+    This call reads a sample of the files to choose each column's type: int, float, bool or str. Codes such as
+    007 stay text, and a missing value is None. If a later value does not fit its column, the action fails,
+    and names the file and line.
 
     >>> rr.items(["code,price", "007,1.5", "008,"], per_task=3).write("prices")
     >>> rr.read_csv("prices").collect()
@@ -71,10 +72,11 @@ def read_csv(
 
     Args:
         inputs, split_bytes, whole_files: as in `read`.
-        folder_columns: each row gets the columns that its folders name, as in `year=2026/`. Default: only if
-            `columns`, `types` or a later verb names one.
-        columns: which to read, in this order. Default: those of all files.
-        types: {column: type} for columns that are not to be inferred; also date, datetime and Decimal.
+        folder_columns: True adds columns from folder names such as `year=2026/` to each row. By default, they
+            are added only if `columns`, `types` or a later method names one of them.
+        columns: the columns to read, in this order. Default: every column that any file has.
+        types: `{column: type}` for columns whose type you want to choose. Besides the four types above, you
+            can choose date, datetime and Decimal.
         options: those of `Csv`, such as `delimiter`, `encoding`, `skip_lines`, `decimal` and `nulls`.
             `empty_rows` defaults to True, and `delimiter` to the files' comma, semicolon or tab.
 
@@ -120,8 +122,9 @@ def read_json(
     Args:
         inputs, split_bytes, whole_files: as in `read`.
         folder_columns: as in `read_csv`.
-        lines: each line is one row, so large files are split. Default: as the files' names and first lines
-            show; for `ring:` and `peers:` inputs, true unless a file's name ends in .json.
+        lines: True reads each line as one row, which lets several tasks share a large file. False reads JSON
+            documents. By default, the files' names and first lines decide; `ring:` and `peers:` inputs are
+            read as lines unless a file's name ends in .json.
         options: those of `JsonLines`, such as `columns`, `types` and `encoding`.
     """
     _check_options("read_json", JsonLines, options)

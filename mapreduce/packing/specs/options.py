@@ -145,15 +145,15 @@ class JobOptions(TypedDict, total=False):
     params: Annotated[Mapping[str, Any] | None, Option(
         "pairs", "--param", "Parameters of the job, found in task.params; the flag may be repeated.")]
     env: Annotated[Mapping[str, str | None] | Sequence[str] | None, Option(
-        "variables", "--env", "Set a variable in the job's tasks; without a value, to its value here. "
-        "The flag may be repeated.", metavar="NAME[=VALUE]")]
+        "variables", "--env", "Set an environment variable in the job's tasks. A name without a value "
+        "gets the value that it has on this machine. The flag may be repeated.", metavar="NAME[=VALUE]")]
     send_imports: Annotated[bool, Option(
         "flag", "--send-imports/--no-send-imports", "Send the modules of yours that the job imports, and "
         "send peers the packages that they lack. If off, send only the files beside the job and the packages "
         "of its script block.  [default: yes]", True)]
     max_runtime_s: Annotated[float | None, Option(
-        "seconds", "--max-runtime", "Fail the job if it runs longer than this.  [default: the job's, else "
-        "none]")]
+        "seconds", "--max-runtime", "Fail the job if it runs longer than this many seconds.  [default: the "
+        "job's, else none]")]
     task_timeout_s: Annotated[float | None, Option(
         "seconds", "--task-timeout", "Stop a task that runs longer than this, and retry it.  [default: the "
         "job's, else none]")]
@@ -193,8 +193,8 @@ class SubmitOptions(JobOptions, total=False):
         "number", "--priority", "Raising it by one doubles the job's share of the slots.",
         0, least=-10, most=10)]
     ttl_s: Annotated[float | None, Option(
-        "seconds", "--ttl", "How long the ring keeps the result.  [default: 3600; once fetched, less "
-        "if the ring needs the room]", None,
+        "seconds", "--ttl", "For how many seconds the ring keeps the result.  [default: 3600; once "
+        "fetched, less if the ring needs the room]", None,
         least=1, most=30 * 24 * 3600)]
     url_only: Annotated[bool, Option(
         "flag", "--url-only", "Keep no copy of an output at a URL on the peers, so that it need not fit "

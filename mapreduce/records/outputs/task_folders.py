@@ -28,7 +28,7 @@ Why it is safe
    failed job leaves it, and a job may read the output that it replaces.
 4. *Late files go away.* Closing removes the probe first, and then lists the folder. An attempt reads the
    probe after its upload. So either the listing has its file, or it removes the file itself. If it is killed
-   just then, a hidden file stays until the next `overwrite`.
+   just then, a hidden file stays until the next `overwrite` by a job on a ring.
 5. *No work is lost.* A part that cannot be uploaded is stored on the ring, and so is that of a kept step. A
    publication that fails leaves the folder. Once it has renamed a file, it leaves its journal too, and
    nobody closes a folder that a journal names. Only a later job's own `_SUCCESS` closes another's folder.
