@@ -78,7 +78,7 @@ def put(files: tuple[str, ...], name: str, hidden: bool, quiet: bool, **given: A
     names that begin with . or _, and links to files that are stored anyway are skipped.
 
     Several files appear one at a time.  If the command is interrupted, repeat it: files that are on the
-    ring with the same content are skipped.
+    ring with the same content are skipped, unless they have lost all copies of a block.
     """
     from mapreduce.records.inputs.remarks import Remarks
     from p2p.cli.file_progress import FileProgress
@@ -243,6 +243,12 @@ def ls(prefix: str, format: str, **given: Any) -> None:
             )
         # Names that begin with "." are the ring's own (inputs that were brought for a job), or meant so.
         rows = [row for row in rows if not row.name.startswith(".")]
+    if unreadable := sum(not row.copies for row in rows):
+        click.echo(
+            f"warning: {counted(unreadable, 'file')} cannot be read (0 copies): start the absent peers, "
+            "or use 'put --force' or 'rm' if their disks are lost",
+            err=True,
+        )
     if format == "json":
         print_json(
             [

@@ -6,7 +6,7 @@ threads, each with its own connection. A large file alone saturates disks and ne
 memory, so it is put by itself.
 
 Each file gets its name by itself, so an interrupted put leaves some of them. A repeat can `resume`: it
-accepts a file that exists already if it has the same content.
+accepts a file that exists already if it has the same content, and stores it again if it has lost a block.
 
 Has threads while files are put or removed.
 """
@@ -66,7 +66,7 @@ def put_all(
         files: what is to be put.
         on_progress: told how many more bytes are safe.
         on_done: told the name of each file as soon as it is on the ring, from any thread.
-        resumes: a file that exists with the same content counts as put.
+        resumes: a file that exists with the same content counts as put, or is replaced if it is lost.
         options: as of `FileClient.put`.
 
     Raises:
@@ -82,8 +82,12 @@ def put_all(
                 entry = _is_there(by, source, file.name, options) if resumes else None
                 if entry is None:
                     raise
-                progress(entry.size_bytes)
-                done = entry, entry.replicas
+                if _is_lost(by, entry):
+                    again: dict[str, Any] = {**options, "replaces": True, "replicas": entry.replicas}
+                    done = by.put(source, file.name, on_progress=progress, **again)
+                else:
+                    progress(entry.size_bytes)
+                    done = entry, entry.replicas
         on_done(file.name)
         return done
 
@@ -115,6 +119,11 @@ def _is_there(client: FileClient, source: BinaryIO, name: str, options: dict[str
         if xxhash.xxh3_128_digest(source.read(entry.block_bytes)) != entry.digest(block):
             return None
     return entry
+
+
+def _is_lost(client: FileClient, entry: Entry) -> bool:
+    """Whether some block of a file is on no running peer."""
+    return any(row.file == entry.file and not row.copies for row in client.files(entry.name))
 
 
 def remove_all(client: FileClient, names: Sequence[str]) -> None:

@@ -7,6 +7,7 @@ import io
 import os
 import subprocess
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -261,3 +262,13 @@ def test_the_package_is_runnable() -> None:
 def test_our_option_behind_one_of_pythons_is_named() -> None:
     result = CliRunner().invoke(cli, ["python", "-q", "--share", ".", "script.py"])
     assert (result.exit_code, "--share must come before it" in result.stderr) == (2, True)
+
+
+def test_ls_warns_of_the_listed_files_that_have_no_copy(monkeypatch: pytest.MonkeyPatch) -> None:
+    rows = [
+        SimpleNamespace(name=name, size_bytes=1, blocks=1, copies=copies, replicas=2)
+        for name, copies in ((".hidden", 0), ("lost", 0), ("scarce", 1))
+    ]
+    client = SimpleNamespace(files=lambda _: rows, ask_members=lambda: SimpleNamespace(awaited=()))
+    monkeypatch.setattr(commands_files, "_client", lambda _: nullcontext(client))
+    assert "warning: 1 file cannot be read" in CliRunner().invoke(cli, ["ls"]).output

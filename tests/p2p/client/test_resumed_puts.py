@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,11 +21,21 @@ THERE = entry_of("x", DATA, "1" * 40, 2)
 class Holding:
     """A client of a ring that has the name."""
 
-    def __init__(self, entry: Entry) -> None:
+    def __init__(self, entry: Entry, copies: int = 2) -> None:
         self._entry = entry
+        self.copies = copies
 
-    def put(self, *_: Any, **__: Any) -> None:
-        raise FileExists("x exists already")
+    def put(self, *_: Any, replaces: bool = False, replicas: int = 2, **__: Any) -> tuple[Entry, int]:
+        if not replaces:
+            raise FileExists("x exists already")
+        self.copies = replicas
+        return self._entry, replicas
+
+    def files(self, _prefix: str) -> list[Any]:
+        return [
+            SimpleNamespace(file=self._entry.file, copies=self.copies),
+            SimpleNamespace(file="", copies=0),
+        ]
 
     def file(self, _name: str) -> Entry:
         return self._entry
@@ -60,3 +71,16 @@ def test_a_file_with_the_same_content_counts_as_put_only_where_a_put_resumes() -
 def test_a_file_that_differs_or_would_not_last_is_refused(entry: Entry, data: bytes) -> None:
     with pytest.raises(FileExists):
         repeat(entry, data)
+
+
+@pytest.mark.parametrize(("before", "after"), [(0, 3), (1, 1)])
+def test_only_a_lost_file_is_stored_again_and_gets_as_many_copies_as_it_had(before: int, after: int) -> None:
+    client: Any = Holding(replace(THERE, replicas=3), copies=before)
+    list(put_all(client, [ToPut(lambda: io.BytesIO(DATA), "x", len(DATA))], resumes=True))
+    assert client.copies == after
+
+
+def test_a_lost_file_is_not_replaced_by_other_content() -> None:
+    client: Any = Holding(THERE, copies=0)
+    with pytest.raises(FileExists):
+        list(put_all(client, [ToPut(lambda: io.BytesIO(b"other"), "x", 5)], resumes=True))
