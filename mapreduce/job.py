@@ -405,8 +405,11 @@ class Job:
             raise JobDefinitionError(f"name={name!r}: expected text")
         if steps is None:
             steps = {name if name and STEP_NAME.fullmatch(name) else "main": only}
-        elif only != Step():
-            raise JobDefinitionError("a job has either functions of its own or steps=, not both")
+        elif only != (blank := Step()):
+            misplaced = ", ".join(
+                f"{one.name}=" for one in fields(Step) if getattr(only, one.name) != getattr(blank, one.name)
+            )
+            raise JobDefinitionError(f"with steps=, give {misplaced} to each Step that needs it, not to Job")
         if not isinstance(side_files, Mapping):
             paths = list(map(str, side_files))
             side_files = {path.removeprefix("ring:").rstrip("/").rsplit("/", 1)[-1]: path for path in paths}

@@ -79,7 +79,7 @@ def demo(peers: int) -> None:
     counts = {word: int(count) for word, _, count in rows}
     click.echo(f"the job took {took_s:.1f} s, with one takeover and {report['peers_lost']} peer lost")
     click.echo(f"leader at the end: {view.leader[:ID_CHARS]}, takeovers: {report['leader_changes']}")
-    click.echo(f"maps run again: {report['maps_run_again']}")
+    click.echo(f"finished maps run again: {report['maps_run_again']}")
     top = sorted(counts.items(), key=lambda item: (-item[1], item[0]))[:TOP_WORDS]
     click.echo("most frequent: " + ", ".join(f"{word} {count:,}" for word, count in top))
     same = ours.getvalue() == _alone(job, code, inputs)

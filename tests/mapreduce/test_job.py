@@ -109,7 +109,8 @@ def test_batch_marks_a_mapper_with_its_kind() -> None:
     ("make", "message"),
     [
         (Job, "step 'main' has neither a mapper nor a reducer"),
-        (lambda: Job(mapper, steps={"a": Step(mapper=mapper)}), "either functions of its own or steps="),
+        (lambda: Job(mapper, steps={"a": Step(mapper=mapper)}), "give mapper= to each Step"),
+        (lambda: Job(steps={"a": Step(mapper=mapper)}, on_bad_record="skip:1"), "give on_bad_record= to"),
         (lambda: Job(steps=[Step(mapper=mapper)]), r"steps=\[Step\(.*: expected a dict"),
         (lambda: Job(mapper, params=["k=1"]), r"params=\['k=1'\]: expected a dict"),
         (lambda: Job(mapper, max_attempts=0), "max_attempts=0: expected a whole number"),
