@@ -57,10 +57,12 @@ def _state(peer: PeerSpace) -> str:
 
 
 def _json_row(peer: PeerSpace) -> dict[str, Any]:
+    from mapreduce.engines.ring.replicas.environment_rules import host_of
     from p2p.client.space import KINDS
 
     sizes = {f"{kind}_bytes": peer.sizes.get(kind) for kind in KINDS}
-    return {"id": peer.member.id, "address": peer.member.address, **sizes, "state": _state(peer)}
+    who = {"id": peer.member.id, "address": peer.member.address, "host": host_of(peer.member)}
+    return {**who, **sizes, "state": _state(peer)}
 
 
 def _print_peers(peers: Sequence[PeerSpace]) -> None:
@@ -70,9 +72,10 @@ def _print_peers(peers: Sequence[PeerSpace]) -> None:
         _json_row(peer) | {kind: size_text(peer.sizes[kind]) if peer.sizes else "-" for kind in KINDS}
         for peer in peers
     ]
-    totals = {kind: size_text(sum(peer.sizes.get(kind, 0) for peer in peers)) for kind in KINDS}
-    rows.append({"id": "total", "address": "", "state": "", **totals})
-    print_table(rows, ("id", "address", *KINDS, "state"))
+    known = [peer.sizes for peer in peers if peer.sizes]
+    totals = {kind: size_text(sum(sizes[kind] for sizes in known)) if known else "-" for kind in KINDS}
+    rows.append({"id": "total", "address": "", "host": "", "state": "", **totals})
+    print_table(rows, ("id", "address", "host", *KINDS, "state"))
 
 
 def _print_jobs(jobs: Sequence[tuple[JobRow, int]]) -> None:

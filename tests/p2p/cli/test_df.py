@@ -9,9 +9,11 @@ from unittest.mock import Mock
 import pytest
 
 from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.ring.replicas.environment_rules import MACHINE_META
 from membership.view import Member, NodeId, Status
+from p2p.cli.df import _print_peers
 from p2p.client.local_peers import LocalPeers
-from p2p.client.space import largest_jobs, space_of
+from p2p.client.space import PeerSpace, largest_jobs, space_of
 from p2p.files.absences import REPAIR_AFTER_META
 from tests.p2p.conftest import Run
 
@@ -65,3 +67,11 @@ def test_fetched_results_yield_and_others_can_be_found_and_removed(
         largest = run("df").split("\n\n")[1].splitlines()[1].split()[0]
         run("rm", largest)
         assert megabytes() == (0, 0)
+
+
+def test_the_table_names_hosts_and_has_no_total_of_unknown_sizes(capsys: pytest.CaptureFixture[str]) -> None:
+    member = Member(NodeId("a"), "10.0.0.1:7700", meta=((MACHINE_META, "machine m1"),))
+    _print_peers([PeerSpace(member, {}, has_answered=True)])
+    _, peer, total = capsys.readouterr().out.splitlines()
+    assert peer.split()[:3] == ["a", "10.0.0.1:7700", "m1"]
+    assert total.split() == ["total", "-", "-", "-", "-"]
