@@ -25,7 +25,7 @@ def refusal_of_job(order: CheckOrder) -> TaskError | None:
     message = ""
     refused = []
     for path, size_bytes in order.inputs:
-        reason = "it cannot be read here, or is another file"
+        reason = "it is missing, unreadable or different"
         if (known := Identified.parse(path)) is not None:
             verdict = compare(known.file, known.identity, proofs=order.proofs)
         elif is_url(path):
