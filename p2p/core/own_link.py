@@ -22,6 +22,7 @@ the first start                     `FIRST_CREDIT_BYTES`
 a restart                           none, so a reboot costs no traffic (G18)
 data moves                          one byte in `DATA_PER_PROBE`, up to `MOST_CREDIT_BYTES`
 a job, at most once in `TRUSTED_S`  at least `GRANT_BYTES`
+the first survey of a fast ring     at least `GRANT_BYTES`
 ==================================  ==========================================================
 
 A measurement may spend the credit, or `LEAST_BUDGET_BYTES` if that is more. So no noise can keep a ring
@@ -222,6 +223,8 @@ class OwnLink(JobPart):
             if self._meter is None and self._checked_at <= self._measured_at > now - FRESH_S:
                 self._keep(self._measured._replace(survey=survey))
             elif self._due_at == inf:
+                if self._link.bytes_per_s and not self._link.survey:  # or nobody could compare with us
+                    self._credit_bytes = max(self._credit_bytes, GRANT_BYTES)
                 self._due_at = now
         self._fastest_bytes_per_s = max((link.bytes_per_s for link in links), default=0)
         seen_bytes_per_s = max(self._link.bytes_per_s, self._fastest_before_bytes_per_s)

@@ -152,3 +152,16 @@ def test_an_unknown_link_is_measured_again_while_a_job_waits_if_there_is_credit(
         assert all(link_of(member).known_bytes_per_s for member in links.view)
 
     assert not run_calmly(1, plot).violation
+
+
+def test_a_slow_link_is_marked_when_it_joins_fast_peers_that_have_no_credit() -> None:
+    def plot(ring: Ring, _users: Users) -> None:
+        links = Links(ring, 1000, 1000, 1000, 1)
+        for machine in ring.found(3)[1:]:
+            ring.restart([machine])
+        ring.wait(12.0)
+        ring.add()
+        ring.wait(6.0)
+        assert links.slow == ["10.0.0.4"]
+
+    assert not run_calmly(1, plot).violation
