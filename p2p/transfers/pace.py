@@ -51,6 +51,7 @@ CHUNKS_PER_WINDOW: Final = 4
 MOST_CHUNK_BYTES: Final = WINDOW_BYTES // CHUNKS_PER_WINDOW
 QUEUE_S: Final = 0.25  # half of the LAN profile's probe timeout
 PROMPT_S: Final = QUEUE_S / 4
+GAP_S: Final = 1.0  # between two acknowledgements; a window that fits its link leaves none so long
 OTHERS_DELAY_S: Final = 0.5
 CLOCK_DRIFT: Final = 2e-4  # at most, between two machines
 LONGEST_BASE_S: Final = 1.0
@@ -109,6 +110,7 @@ class Pace:
         # The last run of chunks that met a queue.
         self._queued_since = inf
         self._queued_until = -inf
+        self._followed_gap = False  # its last chunk did
 
     @property
     def has_room(self) -> bool:
@@ -137,7 +139,7 @@ class Pace:
 
     def saturated_s(self, now: float) -> float:
         """Return for how long the window has been in use and its chunks have waited in a queue."""
-        return max(0.0, self._queued_until - self._queued_since) if now - self._queued_until < 1.0 else 0.0
+        return max(0.0, self._queued_until - self._queued_since) if now - self._queued_until < GAP_S else 0.0
 
     def packed(self, data: bytes) -> bytes:
         """Return a chunk compressed, or b"" if it is better sent as it is."""
@@ -197,8 +199,7 @@ class Pace:
         if trip_s < self.base_s + QUEUE_S / 2 or 2 * (self.out_bytes + flight.wire_bytes) < window:
             self._queued_since = inf
         else:
-            self._queued_since = now if flight.sent_at > self._queued_until else min(self._queued_since, now)
-            self._queued_until = now
+            self._note_queue(flight, now)
         fitting = int((self._wire_delivered - flight.wire_before) * wanted_s / trip_s)
         if trip_s <= wanted_s:
             # A token bucket passes a burst at once, so only a window that is in use may grow.
@@ -210,6 +211,16 @@ class Pace:
             risen_s = max(0.0, min(trip_s - other_queue_s, OTHERS_DELAY_S) - self.base_s)
             self.base_s += risen_s
             self._least_own_way_s += risen_s
+
+    def _note_queue(self, flight: Flight, now: float) -> None:
+        """Extend the run of chunks that met a queue, or begin a new one."""
+        follows_gap = now - self._queued_until >= GAP_S
+        # A single gap is an outage, and says nothing about speed. A collapsed link has one before each chunk.
+        was_outage = follows_gap and not self._followed_gap
+        is_new_run = was_outage or flight.sent_at > self._queued_until
+        self._queued_since = now if is_new_run else min(self._queued_since, now)
+        self._queued_until = now
+        self._followed_gap = follows_gap and now - flight.sent_at >= GAP_S  # else the link was idle
 
     def _other_queue_s(self, trip_s: float, other_way_s: float, now: float) -> float:
         """Return the delay in the other direction. Also correct the base: no trip may find both ways free."""

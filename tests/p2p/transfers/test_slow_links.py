@@ -166,6 +166,19 @@ def test_a_sender_knows_a_saturated_link(mbit: int, is_saturated: bool) -> None:
 
 
 @pytest.mark.parametrize(
+    ("arrivals", "is_saturated"),
+    [((0.2, 3.2, 3.3), False), ((0.2, 0.7, 1.3, 4.3), False), ((3.0, 6.0), True), ((0.2, 3.2, 6.2), True)],
+)
+def test_an_outage_is_no_saturation_but_a_collapse_is(arrivals: Sequence[float], is_saturated: bool) -> None:
+    pace = Pace(is_near=False)
+    first, *flights = [pace.sent(64 << 10, 64 << 10, 0.0) for _ in range(8)]
+    pace.arrived(first, 0.01)
+    for flight, now in zip(flights, arrivals, strict=False):
+        pace.arrived(flight, now)
+    assert (pace.saturated_s(arrivals[-1]) > 1.0) is is_saturated
+
+
+@pytest.mark.parametrize(
     ("earlier_mbit", "sender_mbit", "receiver_mbit", "is_slow"),
     [
         (100, 2, 2, True),
