@@ -7,7 +7,8 @@ Those that jobs read come first. Bit operations on the peers' reports find the f
 see. A file that needs nothing is *settled*, and is skipped until its entry, its holders or the peers change.
 
 Copies go a few at a time. While calm ones have to pause, the look skips them, so they hold up nothing else.
-The others are cancelled if their block has its copies again, as when a silent holder returns.
+The others are cancelled if their block has its copies again, as when a silent holder returns. Its last
+report is enough for that while it is awaited: after an outage, TCP may hold back the new one for seconds.
 
 A copy is dropped once it has been surplus in every look for `SURPLUS_S`, and each other holder has confirmed
 its report in that time. So a peer that has slept drops nothing on old news.
@@ -17,7 +18,7 @@ Removes segments, through the store.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from math import inf
@@ -168,7 +169,7 @@ class BlockRepair:
         peers = keeper.peers
         held = partial(keeper.holdings.with_copies, entry.file)
         mine = keeper.mine.get(entry.file, 0) & ((1 << entry.blocks) - 1)
-        short = mine & self._short_blocks(entry)
+        short = mine & self._short_blocks(entry, peers.present)
         last = short & ~held(1, peers.present)
         urgent = short if self._inputs.is_read(entry.file) else short & held(1, peers.retiring)
         surplus = mine & held(entry.replicas + 1, peers.present)
@@ -181,15 +182,19 @@ class BlockRepair:
             yield block
 
     def _has_its_copies(self, file: str, block: int) -> bool:
+        peers = self._keeper.peers
+        holders = peers.present
+        if self._context.me in holders:  # a leaving peer has no time to wait for a report
+            holders |= peers.awaited & peers.takers
         entry = self._keeper.wanted(file)
-        return entry is not None and not self._short_blocks(entry) >> block & 1
+        return entry is not None and not self._short_blocks(entry, holders) >> block & 1
 
-    def _short_blocks(self, entry: _File) -> int:
+    def _short_blocks(self, entry: _File, among: Iterable[NodeId]) -> int:
         """Return the bitmap of the blocks with too few copies, or with copies in too few zones."""
         peers = self._keeper.peers
         holdings = self._keeper.holdings
         by_zone: dict[str, int] = {}
-        keeping = list(filter(peers.may_keep, peers.present))
+        keeping = list(filter(peers.may_keep, among))
         for node in keeping:
             zone = peers.zone(node)
             by_zone[zone] = by_zone.get(zone, 0) | holdings.bits(node, entry.file)
@@ -248,6 +253,8 @@ class BlockRepair:
         keeper = self._keeper
         # Copies that are on their way may go to other peers than these.
         if keeper.copies.is_sending(file, block, without=self._context.view.silent):
+            return
+        if not copy.is_calm and self._has_its_copies(file, block):
             return
         if copy.is_calm and not self._share.may_begin(now):
             self._is_pausing = True
