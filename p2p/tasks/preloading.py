@@ -64,7 +64,9 @@ _SHARED_WHOLE = frozenset({"numpy", "pyarrow"})
 _WITH_ANY_JOB = (
     "mapreduce.job_checks",
     "mapreduce.tasks.in_place_checks",
+    "mapreduce.tasks.noticing.observer",
     "mapreduce.tasks.noticing.started_programs",
+    "mapreduce.tasks.noticing.work_place",
 )
 # Without these, each worker of a script's first job imports them by itself, all at the same moment.
 _WITH_SCRIPTS = (
