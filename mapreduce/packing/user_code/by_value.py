@@ -20,7 +20,7 @@ import copyreg
 import sys
 from collections import ChainMap
 from collections.abc import Callable, Mapping
-from functools import cached_property
+from functools import cached_property, partialmethod
 from itertools import count
 from types import BuiltinMethodType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, ClassVar
@@ -117,6 +117,8 @@ def pickled_by_value(
                 reduced = bound_reduction(value)
             elif kind is cached_property:  # in Python 3.11 it holds a lock
                 reduced = kind, (value.func,), {"attrname": value.attrname}
+            elif kind is partialmethod:  # from Python 3.14, its `__new__` needs the function
+                reduced = kind, (value.func,), vars(value)
             elif is_lazy(value):
                 reduced = _lazy_reduction(value)
             elif kind is count:
