@@ -19,6 +19,7 @@ import pytest
 from mapreduce import Job
 from mapreduce.errors import JobError
 from mapreduce.system.changes.locks import end_helpers
+from tests.process_ends import pidfd_open
 
 KIB = 1 << 10
 MARK = "RINGREDUCE_TEST_PLACE"
@@ -106,7 +107,7 @@ class Place:
         deadline = time.monotonic() + limit_s
         for command in self.processes():
             try:
-                end = os.pidfd_open(int(command.split()[0]))
+                end = pidfd_open(int(command.split()[0]))
             except ProcessLookupError:
                 continue
             select.select([end], [], [], max(0.0, deadline - time.monotonic()))

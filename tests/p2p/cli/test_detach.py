@@ -17,7 +17,7 @@ from tests.p2p.conftest import Run
 
 PROGRAM = """
 import os, sys
-from multiprocessing import Pool
+from multiprocessing import get_context
 from pathlib import Path
 from tools_of_mine import doubled
 
@@ -27,7 +27,7 @@ def work(path):
 if __name__ == "__main__":
     print(sys.argv[1:], os.environ["COLOUR"], os.readlink("in/link"), os.listdir("empty"))
     print([(one.st_mode, one.st_mtime_ns, one.st_nlink) for one in map(os.stat, ["in/a", "empty"])])
-    with Pool(2) as pool:
+    with get_context("fork").Pool(2) as pool:  # other workers cannot import a package's __main__
         pool.map(work, ["in/a", *map(str, Path(sys.argv[1]).iterdir())])
     os.rename("in/twin", "moved")
     with open("log", "a") as log:

@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 
 from p2p.client.local_peers import LocalPeers, PeerProcess
+from tests.process_ends import pidfd_open
 from tools.benchmarks.detection import Watchtower
 from tools.chaos.proc import descendants
 
@@ -291,7 +292,7 @@ def test_a_swarm_that_is_killed_leaves_no_peer_behind(keys_directory: Path) -> N
         family = descendants(process.pid)
         children = set(family).difference(*map(descendants, family))
         assert len(children) == 2
-        ends = [os.pidfd_open(child) for child in children]
+        ends = [pidfd_open(child) for child in children]
         process.kill()
         process.wait(LIMIT_S)
         for end in ends:
@@ -314,7 +315,7 @@ def test_a_process_that_is_killed_leaves_nothing_of_its_local_swarm() -> None:
     with _running([sys.executable, "-c", OWNER], stdin=subprocess.PIPE) as owner:
         directory, *pids = _line(owner).split()
         assert sorted(path.name for path in Path(directory).iterdir()) == ["keys", "peer-0", "peer-1"]
-        ends = [os.pidfd_open(int(pid)) for pid in pids]
+        ends = [pidfd_open(int(pid)) for pid in pids]
         owner.kill()
         owner.wait(LIMIT_S)
         for end in ends:

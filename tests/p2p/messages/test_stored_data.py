@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import pytest
@@ -62,6 +63,7 @@ def test_the_trash_of_a_release_waits_for_its_disk(
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="stored jobs need the Python that packed them")
 @pytest.mark.parametrize(
     "release",
     [pytest.param(path, marks=pytest.mark.gate if path in OLDEST_AND_NEWEST else ()) for path in RELEASES],

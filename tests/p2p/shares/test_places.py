@@ -30,6 +30,7 @@ from p2p.shares import host_advice, places
 from p2p.shares.host_links import remove_leftovers
 from p2p.shares.misplaced import Misplaced
 from p2p.shares.places import Places
+from tests.process_ends import pidfd_open
 
 DYING_PEER = """
 import os, sys
@@ -235,7 +236,7 @@ def test_the_next_peer_removes_what_a_crash_of_the_host_has_left(host: Path, bel
 @pytest.mark.skipif(sys.platform != "linux", reason="waits with a pidfd")
 def test_the_links_of_a_dead_peer_go_without_a_restart(host: Path) -> None:
     guard = die_with_link(host, is_host_lost=False)
-    with suppress(ProcessLookupError), open(os.pidfd_open(guard), "rb") as ended:
+    with suppress(ProcessLookupError), open(pidfd_open(guard), "rb") as ended:
         select.select([ended], [], [], 60)
     assert os.listdir(host) == []
 

@@ -13,6 +13,7 @@ import pytest
 
 from p2p.tasks import preloading
 from tests.p2p.tasks.real_runner import PLAIN, RealRunner, outcome, real_runner
+from tests.process_ends import pidfd_open
 
 pytestmark = pytest.mark.slow
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs templates and memory limits")
@@ -111,7 +112,7 @@ def test_a_fresh_job_with_threads_begins_anew_in_a_forked_child(peer: RealRunner
 @on_linux
 def test_what_a_job_has_started_ends_with_it(peer: RealRunner) -> None:
     job = peer.open("import subprocess\ndef look(): return subprocess.Popen(['sleep', '600']).pid")
-    with open(os.pidfd_open(int(peer.run(job))), "rb") as end:
+    with open(pidfd_open(int(peer.run(job))), "rb") as end:
         peer.runner.drop_job(job)
         assert select.select([end], [], [], 60)[0]
 

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from mapreduce.examples.log_hits import LINE
+from tests.process_ends import pidfd_open
 from tools.benchmarks import bench
 from tools.benchmarks.digests import digest
 from tools.benchmarks.inputs import InputSpec, log_lines, make, read_books, sort_records, text_lines
@@ -191,7 +192,7 @@ def test_a_command_that_takes_too_long_ends_with_all_that_it_started(tmp_path: P
         measure([sys.executable, "-c", parent], environment={}, directory=tmp_path, limit_s=2)
     if sys.platform == "linux" and said.exists():
         with contextlib.suppress(ProcessLookupError):
-            ended = os.pidfd_open(int(said.read_text()))
+            ended = pidfd_open(int(said.read_text()))
             assert select.select([ended], [], [], 10.0)[0]
             os.close(ended)
 

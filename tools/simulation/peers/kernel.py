@@ -15,7 +15,7 @@ from collections.abc import Callable
 from itertools import count
 from typing import Any
 
-from greenlet import getcurrent, greenlet
+from greenlet import GreenletExit, getcurrent, greenlet
 
 __all__ = ["BEGIN_S", "Kernel", "Killed", "Process"]
 
@@ -57,6 +57,8 @@ class Process:
             self._main()
         except Killed:
             pass
+        except GreenletExit:  # it is collected after its world has ended
+            return
         except KeyboardInterrupt:  # meant for the simulator
             self.is_over = True
             raise

@@ -139,7 +139,8 @@ def test_an_exception_keeps_the_fields_outside_its_dict(executor: rr.Executor) -
     assert arrived(lambda: Slotted(None)).row is None
     group = arrived(lambda: ExceptionGroup("all", [Slotted(7), Missing("c")]))
     assert (group.exceptions[0].row, group.exceptions[1].filename) == (7, "c")
-    assert arrived(lambda: HTTPError("url", 404, "gone", Message(), None)).code == 404
+    with arrived(lambda: HTTPError("url", 404, "gone", Message(), None)) as response:
+        assert response.code == 404
     assert "lock" in arrived(lambda: SystemExit(threading.Lock())).code
 
 
