@@ -114,7 +114,7 @@ def converse(command: str, directory: Path, answers: list[str]) -> tuple[int, st
     pid, terminal = pty.fork()
     if pid == 0:
         os.chdir(directory)
-        os.environ["PYTHONPATH"] = str(ROOT)
+        os.environ.update(PYTHONPATH=str(ROOT), PYTHON_BASIC_REPL="1", PYTHON_COLORS="0")
         os.execv("/bin/sh", ["sh", "-c", command])
     said, answered = b"", 0
     try:
@@ -139,7 +139,7 @@ def test_a_breakpoint_in_a_mapper_stops_at_the_terminal(tmp_path: Path, reads: s
     command = f"{sys.executable} -m p2p {reads} --inline -q > out.txt"
     code, said = converse(command, tmp_path, ["p 'here: ' + line", "c", "line = 'four'", "c"])
     assert "'here: one'" in said
-    assert "-> yield line, len(line)" in said
+    assert ("-> breakpoint()" if sys.version_info >= (3, 13) else "-> yield line, len(line)") in said
     assert (code, (tmp_path / "out.txt").read_text()) == (0, "one\t3\nfour\t4\n")
 
 
