@@ -64,7 +64,7 @@ NOTICED_BY = {
     "actions-repeated": 1,
     "running-jobs-not-joined": 28,
     "scripts-take-slots": 6,
-    "copies-wait-for-news": 15,
+    "copies-wait-for-news": 11,
     "reboots-repaired": 4,
     "surplus-stays": 9,
     "all-drop": 9,
