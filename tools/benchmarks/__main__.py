@@ -57,6 +57,12 @@ TABLES: Mapping[str, Sequence[str]] = {
         f"{_LINKS} --sides ringreduce spark --jobs sort --sources ring --rate 20 --label ringreduce "
         "--json {cache}/sort.jsonl"
     ],
+    "unlike": [
+        f"{_LINKS} --sources ring --rate 30 --rings slow-link --size 48MiB",
+        f"{_LINKS} --sources ring --rate 30 --rings silence --size 64MiB",
+        f"{_LINKS} --sources ring --rate 20 --rings small slow-machine joiner",
+        f"{_LINKS} --sources ring --rate 20 --rings small --slowdown 4",
+    ],
     "bytes": [
         f"{_LINKS} --sources laptop --rate 200 --jobs search search-again convert sort join",
         f"{_LINKS} --sources laptop --rate 10 --jobs index pagerank",
