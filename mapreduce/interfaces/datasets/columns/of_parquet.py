@@ -131,7 +131,7 @@ def with_optional_columns(reader: Parquet, paths: Sequence[str], on_peers: Itera
     footers = _footers(files)
     if all(map(is_remote, paths)) and not any(map(needs_peers, paths)):
         sampled_schemas = _sampled_schemas(reader, footers)
-        if reader.trust_folders or len(footers) == len(files):
+        if reader.trust_folders:
             reader = replace(reader, sampled_schemas=sampled_schemas)
         elif sampled_schemas and reader.trust_folders is None:
             _advise_trusting_folders(reader, footers, len(files))

@@ -86,6 +86,15 @@ def test_by_default_the_values_of_an_unsampled_file_go_before_its_folder() -> No
     assert [row["v"] for row in rr.read_parquet(URL, where=[("day", "==", 2)]).collect()] == [9, 2, 1]
 
 
+def test_by_default_a_file_that_only_the_job_lists_is_opened(monkeypatch: pytest.MonkeyPatch) -> None:
+    write_days("alike")
+    monkeypatch.setattr(of_parquet, "SAMPLE_FILES", 7)
+    with fsspec.open(f"{URL}/day=1/_late.parquet", "wb") as file:
+        pq.write_table(pa.table({"v": [9], "day": [2]}), file)
+    with rr.session(inline=True, hidden=True):
+        assert [row["v"] for row in rr.read_parquet(URL, where=[("day", "==", 2)]).collect()] == [9, 2, 1]
+
+
 @pytest.mark.parametrize(
     ("operator", "trust_folders", "warnings"), [("==", None, 1), ("!=", None, 0), ("==", False, 0)]
 )
