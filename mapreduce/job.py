@@ -60,12 +60,12 @@ def batch(mapper: F | str) -> F | Callable[[F], F]:
     """Mark a mapper that takes many records at a time, or a reducer that takes a whole partition.
 
     `@batch` gets a list of records, `@batch("text")` one string of whole lines, `@batch("bytes")` the
-    undecoded bytes of whole records; each may return or yield any number of pairs.  Such a batch is a few
-    MiB of one split, never a whole split, so a batch mapper has bounded memory too.
+    undecoded bytes of whole records; each may return or yield any number of pairs.  Such a batch holds a
+    few MiB at most, however large the split is, so a batch mapper has bounded memory too.
 
     `@batch("split")` is called once for each split, with an iterator over its records, which are read as the
     mapper asks for them. Such a mapper can total a whole split, in a dict for example, and so yield fewer
-    pairs. It must limit its own use of memory.
+    pairs. It must limit its own use of memory. If small files share a task, it is called once for each file.
 
     `@batch("partition")` is for a reducer. It is called once for each partition, with an iterator over its
     `(key, values)` in key order.
@@ -194,9 +194,9 @@ class Step:
             `TotalOrder` sorts across partitions. By default, a hash of the key decides.
         partitions: the number of reduce tasks. The default depends on the size of the input.
         sort_values: True sorts each key's values; a function `value -> sort key` sorts by that.
-        setup, teardown: called without arguments at the start and the end of every task.
-        reader: how files become records; only for a step that reads the job's inputs
-            (default: lines of text).
+        setup, teardown: called without arguments before and after every task, or each of its files if it
+            reads several. `teardown` is skipped if the attempt has failed.
+        reader: turns files into records (default: lines of text). A step with `after` takes no reader.
         on_bad_record: "fail", or "skip:N" to count and leave out up to N records of the whole step.
         after: the names of the steps whose output this step reads. By default, it reads the job's inputs.
         key: for a step on tables, the column or columns by which rows are partitioned and sorted.
@@ -312,8 +312,9 @@ class Job:
             depends on the size of the input.
         sort_values: True sorts each key's values before the reducer gets them (a secondary sort). A
             function gives the sort key of each value. By default, values arrive in the order of the input.
-        setup: called without arguments at the start of every task, for example to open a connection.
-        teardown: called without arguments at the end of every task, unless the attempt has failed.
+        setup: called without arguments at the start of every task, for example to open a connection. If
+            small files share a task, it is called before each of them.
+        teardown: called without arguments at the end of that task or file, unless the attempt has failed.
         reader: turns files into records, such as `Csv()` or `JsonLines()`. By default, a record is a line
             of text.
         on_bad_record: what happens if a record cannot be read, or makes the mapper raise an exception.

@@ -49,7 +49,7 @@ COMMANDS = {
     "put": ("p2p.cli.files:put", "Put files on the ring."),
     "get": ("p2p.cli.files:get", "Fetch files from the ring."),
     "ls": ("p2p.cli.files:ls", "List the files on the ring."),
-    "rm": ("p2p.cli.files:rm", "Remove files or ended jobs from the ring."),
+    "rm": ("p2p.cli.files:rm", "Remove files or the results of jobs from the ring."),
     "df": ("p2p.cli.df:df", "Show what takes each peer's space."),
     "trash": ("p2p.cli.trash:trash", "List or restore files that rings have deleted here."),
     "forget-absent": ("p2p.cli.files:forget_absent", "Stop waiting for peers that are lost for good."),

@@ -26,7 +26,7 @@ def df(format: str, **where_to: Any) -> None:
 
     \b
     files    what 'put' and ring: outputs have stored; 'rm NAME' frees it
-    results  of running and ended jobs, and kept steps; 'rm ID' frees it
+    results  of running and finished jobs, and kept steps; 'rm ID' frees it
     spare    fetched results, packages and caches; deleted when space runs short
     free     the space that is left, within --max-disk and the disk's reserve
     """

@@ -287,8 +287,8 @@ def ls(prefix: str, format: str, **given: Any) -> None:
 def rm(names: tuple[str, ...], force: bool, **given: Any) -> None:
     """Remove files from the ring; with a name that ends in /, all files below it.
 
-    If no file has that NAME, it may be the id of a job or script that has ended, or its first 8 digits or
-    more. That removes its result, kept steps and saved files, even if you have not fetched them.
+    If no file has that NAME, it may be the id of a job or script that is no longer running, or its first
+    8 digits or more. That removes its result, kept steps and saved files, even if you have not fetched them.
 
     All names are looked up first: if one is unknown, nothing is removed.
     """

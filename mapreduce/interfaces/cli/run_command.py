@@ -79,7 +79,7 @@ run = Command(
     short_help="Run a job on this machine's cores.",
     help="""Run a job on this machine's cores.
 
-    JOB is a Python file, a module or the name of a shipped example; JOB:NAME picks one of several jobs.
+    JOB is a Python file, a module or the name of a bundled example; JOB:NAME picks one of several jobs.
     INPUT is a file, a directory, a glob, an fsspec URL, or - for standard input.
 
     SIZE is a number of bytes, or has a unit: 100k, 32MiB, 1G.
