@@ -59,6 +59,7 @@ TABLES: Mapping[str, Sequence[str]] = {
     ],
     "unlike": [
         f"{_LINKS} --sources ring --rate 30 --rings slow-link --size 48MiB",
+        f"{_LINKS} --sources ring --rate 30 --rings slow-link --size 48MiB --jobs slow-map --slowdown 4",
         f"{_LINKS} --sources ring --rate 30 --rings silence --size 64MiB",
         f"{_LINKS} --sources ring --rate 20 --rings small slow-machine joiner",
         f"{_LINKS} --sources ring --rate 20 --rings small --slowdown 4",
