@@ -52,6 +52,7 @@ from p2p.client.jobs import JobClient
 from p2p.client.paced import bytes_of
 from p2p.client.results import FETCH_ROUNDS, ResultGone
 from p2p.client.storing.block_sending import BlockSender
+from p2p.client.storing.known_blocks import KnownBlocks
 from p2p.client.storing.lanes import Block
 from p2p.client.storing.part_origins import Nearby
 from p2p.errors import BlocksVanished, FileRefused, NoPeerReached, PeerError, RingFull
@@ -234,6 +235,28 @@ class FileClient(JobClient, BlockSender):
                 copies, *[count for _, count in self._stored(put, map(block_of, lacking), blocks, replicas)]
             )
         raise BlocksVanished(f"{name}: its blocks disappeared before the file was named: try again")
+
+    def restore(self, entry: Entry, source: BinaryIO, on_progress: Callable[[int], Any] = int) -> int:
+        """Store a file's blocks again from a local copy; return the number of copies, as `put` does.
+
+        The blocks keep their file id, and the name is not written. So this cannot undo a simultaneous put or
+        removal of that name, and jobs that were submitted with the file find its blocks.
+
+        Raises:
+            FileRefused: the source differs from the file.
+            RingFull, NoPeerReached: no peer takes a block.
+        """
+        known = KnownBlocks(entry, source)
+
+        def read(number: int) -> tuple[bytes, bytes]:
+            return block_segment(entry.file, number, *known.pieces(number))
+
+        copies = entry.replicas
+        coming = (Block(number, partial(read, number), may_be_there=True) for number in range(entry.blocks))
+        for block, count in self._stored(entry.file, coming, entry.blocks, entry.replicas):
+            copies = min(copies, count)
+            on_progress(min(entry.block_bytes, entry.size_bytes - block.number * entry.block_bytes))
+        return copies
 
     def check_put(self, name: str, *, replaces: bool) -> None:
         """Raise what `put` would raise at once: the name is taken, or the ring gives no names now."""

@@ -66,7 +66,7 @@ def put_all(
         files: what is to be put.
         on_progress: told how many more bytes are safe.
         on_done: told the name of each file as soon as it is on the ring, from any thread.
-        resumes: a file that exists with the same content counts as put, or is replaced if it is lost.
+        resumes: a file that exists with the same content counts as put, and is restored if it is lost.
         options: as of `FileClient.put`.
 
     Raises:
@@ -83,8 +83,7 @@ def put_all(
                 if entry is None:
                     raise
                 if _is_lost(by, entry):
-                    again: dict[str, Any] = {**options, "replaces": True, "replicas": entry.replicas}
-                    done = by.put(source, file.name, on_progress=progress, **again)
+                    done = entry, by.restore(entry, source, progress)
                 else:
                     progress(entry.size_bytes)
                     done = entry, entry.replicas

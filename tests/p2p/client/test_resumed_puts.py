@@ -9,7 +9,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from p2p.client.files import FileExists
+from p2p.client.files import FileClient, FileExists, FileRefused
+from p2p.client.local_swarm import LocalSwarm
+from p2p.client.storing import many_files
 from p2p.client.storing.many_files import ToPut, put_all
 from p2p.messages.entries import Entry
 from tests.p2p.ring_puts import BLOCK, content, entry_of
@@ -25,11 +27,13 @@ class Holding:
         self._entry = entry
         self.copies = copies
 
-    def put(self, *_: Any, replaces: bool = False, replicas: int = 2, **__: Any) -> tuple[Entry, int]:
-        if not replaces:
-            raise FileExists("x exists already")
-        self.copies = replicas
-        return self._entry, replicas
+    def put(self, *_: Any, replaces: bool = False, **__: Any) -> None:
+        assert not replaces, "another client may have put a newer file meanwhile"
+        raise FileExists("x exists already")
+
+    def restore(self, entry: Entry, *_: Any) -> int:
+        self.copies = entry.replicas
+        return self.copies
 
     def files(self, _prefix: str) -> list[Any]:
         return [
@@ -84,3 +88,72 @@ def test_a_lost_file_is_not_replaced_by_other_content() -> None:
     client: Any = Holding(THERE, copies=0)
     with pytest.raises(FileExists):
         list(put_all(client, [ToPut(lambda: io.BytesIO(b"other"), "x", 5)], resumes=True))
+
+
+class Recording(FileClient):
+    """A client that collects the segments which it would send."""
+
+    def __init__(self) -> None:
+        self.segments = []
+
+    def _stored(self, file, coming, blocks, copies):
+        for block in coming:
+            self.segments.append(block.read())
+            yield block, copies
+
+    def check_put(self, *_, **__) -> None:
+        pass
+
+    _check_place = _give_name = check_put
+
+
+def put_and_recorded(data: bytes, block_bytes: int) -> tuple[Entry, list[Any]]:
+    client = Recording()
+    entry, _ = client.put(io.BytesIO(data), "x", block_bytes=block_bytes)
+    return entry, client.segments
+
+
+@pytest.mark.parametrize("block_bytes", [20_000, 65_536, 100_000])
+@pytest.mark.parametrize("size", [0, 1, 200_000, 200_001])
+def test_restored_blocks_equal_those_of_the_put(size: int, block_bytes: int) -> None:
+    data = content(size)
+    entry, segments = put_and_recorded(data, block_bytes)
+    client, progress = Recording(), []
+    assert client.restore(entry, io.BytesIO(data), progress.append) == 2
+    assert (client.segments, sum(progress)) == (segments, size)
+
+
+@pytest.mark.parametrize("changed_at", [0, 19_999, 20_000, 85_535, 150_000, 199_999])
+def test_no_byte_of_an_edited_source_is_restored_not_even_beside_a_block(changed_at: int) -> None:
+    data = bytearray(content(200_000))
+    entry, segments = put_and_recorded(bytes(data), 20_000)
+    data[changed_at] ^= 1
+    client = Recording()
+    with pytest.raises(FileRefused, match="x: the file has changed"):
+        client.restore(entry, io.BytesIO(data))
+    assert client.segments == segments[: len(client.segments)]
+
+
+@pytest.mark.slow
+def test_restoring_lost_files_undoes_no_put_or_removal_of_another_client(monkeypatch) -> None:
+    data = content(40 * BLOCK)
+    names = ("lost", "replaced", "removed")
+    with LocalSwarm(peers=3, slots=1, quiet=True) as ring, ring.client() as jobs:
+        with FileClient.beside(jobs) as client:
+            for name in names:
+                client.put(io.BytesIO(data), name, replicas=1, block_bytes=BLOCK)
+        ring.kill(ring.peers[-1])
+
+        def changed_meanwhile(client: FileClient, entry: Entry) -> bool:
+            if entry.name == "replaced":
+                client.put(io.BytesIO(b"newer"), entry.name, replaces=True)
+            if entry.name == "removed":
+                client.remove(entry.name)
+            return True
+
+        monkeypatch.setattr(many_files, "_is_lost", changed_meanwhile)
+        files = [ToPut(lambda: io.BytesIO(data), name, len(data)) for name in names]
+        with FileClient.beside(jobs) as client:
+            list(put_all(client, files, resumes=True, replicas=1))
+            found = {row.name: client.read(row.name) for row in client.files()}
+    assert found == {"lost": data, "replaced": b"newer"}
