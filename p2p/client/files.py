@@ -52,9 +52,9 @@ from p2p.client.jobs import JobClient
 from p2p.client.paced import bytes_of
 from p2p.client.results import FETCH_ROUNDS, ResultGone
 from p2p.client.storing.block_sending import BlockSender
-from p2p.client.storing.known_blocks import KnownBlocks
 from p2p.client.storing.lanes import Block
 from p2p.client.storing.part_origins import Nearby
+from p2p.client.storing.verified_blocks import VerifiedBlocks
 from p2p.errors import BlocksVanished, FileRefused, NoPeerReached, PeerError, RingFull
 from p2p.files.catalogue import INPUTS, REMOVAL_KEPT_S, why_no_name
 from p2p.messages import files as f
@@ -237,26 +237,41 @@ class FileClient(JobClient, BlockSender):
         raise BlocksVanished(f"{name}: its blocks disappeared before the file was named: try again")
 
     def restore(self, entry: Entry, source: BinaryIO, on_progress: Callable[[int], Any] = int) -> int:
-        """Store a file's blocks again from a local copy; return the number of copies, as `put` does.
+        """Store a file's lost blocks again from a local copy; return the fewest copies that one of them got.
 
         The blocks keep their file id, and the name is not written. So this cannot undo a simultaneous put or
-        removal of that name, and jobs that were submitted with the file find its blocks.
+        removal of that name. The file is then read back, since other blocks may be damaged or lost by now.
+
+        Args:
+            on_progress: told how many more bytes have been read back.
 
         Raises:
             FileRefused: the source differs from the file.
             RingFull, NoPeerReached: no peer takes a block.
+            FileLost: the file still cannot be read.
         """
-        known = KnownBlocks(entry, source)
+        verified = VerifiedBlocks(entry, source)
 
         def read(number: int) -> tuple[bytes, bytes]:
-            return block_segment(entry.file, number, *known.pieces(number))
+            return block_segment(entry.file, number, *verified.pieces(number))
 
-        copies = entry.replicas
-        coming = (Block(number, partial(read, number), may_be_there=True) for number in range(entry.blocks))
-        for block, count in self._stored(entry.file, coming, entry.blocks, entry.replicas):
-            copies = min(copies, count)
-            on_progress(min(entry.block_bytes, entry.size_bytes - block.number * entry.block_bytes))
+        coming = (Block(number, partial(read, number)) for number in self._lost_blocks(entry))
+        stored = self._stored(entry.file, coming, entry.blocks, entry.replicas)
+        copies = min((count for _, count in stored), default=entry.replicas)
+        try:
+            self.get(entry, lambda _data: None, on_progress)
+        except FileLost as error:
+            text = f"{entry.name}: another block is lost or damaged: store the file again with --force"
+            raise FileLost(text) from error
         return copies
+
+    def _lost_blocks(self, entry: Entry) -> list[int]:
+        """Return the numbers of the blocks that no running peer holds."""
+        holders: list[tuple[str, ...]] = []
+        while len(holders) < entry.blocks:
+            question = f.AskHolders(number=0, file=entry.file, blocks=entry.blocks, first=len(holders))
+            holders += [row.addresses for row in self.ask(question, f.HoldersAre).rows]
+        return [number for number, addresses in enumerate(holders) if not addresses]
 
     def check_put(self, name: str, *, replaces: bool) -> None:
         """Raise what `put` would raise at once: the name is taken, or the ring gives no names now."""

@@ -5,16 +5,18 @@ from __future__ import annotations
 import io
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
-from p2p.client.files import FileClient, FileExists, FileRefused
+from p2p.client.files import FileClient, FileExists, FileLost, FileRefused
 from p2p.client.local_swarm import LocalSwarm
 from p2p.client.storing import many_files
 from p2p.client.storing.many_files import ToPut, put_all
 from p2p.messages.entries import Entry
 from tests.p2p.ring_puts import BLOCK, content, entry_of
+from tests.p2p.traces.test_swarm_traces import until
 
 DATA = content(2 * BLOCK + 1)
 THERE = entry_of("x", DATA, "1" * 40, 2)
@@ -93,8 +95,13 @@ def test_a_lost_file_is_not_replaced_by_other_content() -> None:
 class Recording(FileClient):
     """A client that collects the segments which it would send."""
 
-    def __init__(self) -> None:
+    def __init__(self, held=()) -> None:
         self.segments = []
+        self._held = held
+
+    def ask(self, question, _answer_type):
+        page = range(question.first, question.blocks)[:3]
+        return SimpleNamespace(rows=[SimpleNamespace(addresses=["a"] * (one in self._held)) for one in page])
 
     def _stored(self, file, coming, blocks, copies):
         for block in coming:
@@ -104,7 +111,7 @@ class Recording(FileClient):
     def check_put(self, *_, **__) -> None:
         pass
 
-    _check_place = _give_name = check_put
+    _check_place = _give_name = get = check_put
 
 
 def put_and_recorded(data: bytes, block_bytes: int) -> tuple[Entry, list[Any]]:
@@ -118,9 +125,24 @@ def put_and_recorded(data: bytes, block_bytes: int) -> tuple[Entry, list[Any]]:
 def test_restored_blocks_equal_those_of_the_put(size: int, block_bytes: int) -> None:
     data = content(size)
     entry, segments = put_and_recorded(data, block_bytes)
-    client, progress = Recording(), []
-    assert client.restore(entry, io.BytesIO(data), progress.append) == 2
-    assert (client.segments, sum(progress)) == (segments, size)
+    client = Recording()
+    assert client.restore(entry, io.BytesIO(data)) == 2
+    assert client.segments == segments
+
+
+def test_blocks_that_a_peer_holds_are_not_sent_again() -> None:
+    data = content(5 * BLOCK)
+    entry, segments = put_and_recorded(data, BLOCK)
+    client = Recording(held={0, 2, 3})
+    client.restore(entry, io.BytesIO(data))
+    assert client.segments == [segments[1], segments[4]]
+
+
+def test_a_file_that_cannot_be_read_back_does_not_count_as_restored() -> None:
+    client = Recording(held={0})
+    client.get = Mock(side_effect=FileLost("block 0 is damaged"))
+    with pytest.raises(FileLost, match="--force"):
+        client.restore(THERE, io.BytesIO(DATA))
 
 
 @pytest.mark.parametrize("changed_at", [0, 19_999, 20_000, 85_535, 150_000, 199_999])
@@ -154,6 +176,7 @@ def test_restoring_lost_files_undoes_no_put_or_removal_of_another_client(monkeyp
         monkeypatch.setattr(many_files, "_is_lost", changed_meanwhile)
         files = [ToPut(lambda: io.BytesIO(data), name, len(data)) for name in names]
         with FileClient.beside(jobs) as client:
+            until(lambda: [row.copies for row in client.files()] == [0, 0, 0])
             list(put_all(client, files, resumes=True, replicas=1))
             found = {row.name: client.read(row.name) for row in client.files()}
     assert found == {"lost": data, "replaced": b"newer"}

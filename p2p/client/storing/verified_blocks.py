@@ -17,10 +17,10 @@ from p2p.blocks import AFTER_BYTES
 from p2p.errors import FileRefused
 from p2p.messages.entries import Entry
 
-__all__ = ["KnownBlocks"]
+__all__ = ["VerifiedBlocks"]
 
 
-class KnownBlocks:
+class VerifiedBlocks:
     """The blocks of `entry`, read from a `source` that should have the same content."""
 
     def __init__(self, entry: Entry, source: BinaryIO) -> None:
