@@ -89,11 +89,15 @@ def missing(directory: Path, new: str = "") -> list[str]:
                 if not Launches(started[0].address, keys).has_checkpoint(noted["launch"]):
                     found.append("the saved files of a launch")
             if "parts" in noted:
-                found += _missing_of_ranges(swarm, noted, started[0].address, keys)
+                found += _missing_parts(swarm, noted, started[0].address, directory)
             if "detached" in noted:
                 from tools.release.compat import sample_detached
 
                 found += sample_detached.missing(directory, started[0].address, noted["detached"])
+            if "hints" in noted:
+                from tools.release.compat import sample_hints
+
+                found += sample_hints.missing(directory / noted["hints"])
             if new:
                 _store_more(swarm, noted, directory, new)
     return found
@@ -113,15 +117,18 @@ def _missing_of_datasets(directory: Path, noted: dict[str, Any], address: str) -
     return found if hosts == noted["hosts"] else [*found, "the hosts of the ring"]
 
 
-def _missing_of_ranges(swarm: Any, noted: dict[str, Any], address: str, keys: Path) -> list[str]:
+def _missing_parts(swarm: Any, noted: dict[str, Any], address: str, data: Path) -> list[str]:
+    from tools.release.compat import sample_urls
     from tools.release.compat.sample_ranges import parts_in
+
+    variables = {**os.environ, **sample_urls.variables(data)}
 
     def parts_of(job: str) -> list[str]:
         swarm.job(job).wait(LIMIT_S)
         with tempfile.TemporaryDirectory() as directory:
             output = Path(directory, "out")
-            words = ["result", job, "-o", str(output), "--peer", address, "--keys", str(keys)]
-            subprocess.run([sys.executable, "-m", "p2p", *words], timeout=LIMIT_S, check=False)
+            words = ["result", job, "-o", str(output), "--peer", address, "--keys", str(data / "keys")]
+            subprocess.run([sys.executable, "-m", "p2p", *words], env=variables, timeout=LIMIT_S, check=False)
             return parts_in(output)
 
     found = [f"the parts of job {job}" for job, parts in noted["parts"].items() if parts_of(job) != parts]

@@ -95,6 +95,19 @@ if hasattr(Step, "sides"):  # since 0.8.0
     JOBS["measured"] = Job(steps={"only": Step(mapper=len, only_measures=True)})
     JOBS["fused"] = Job(steps={"only": replace(_JOIN, sides=_SIDES)})
 
+if hasattr(Csv, "escape_only_in_quotes"):  # since 0.9.0
+    from mapreduce import Parquet
+
+    _PARQUET = Parquet(
+        ("a",),
+        where=[("day", "==", 1)],
+        trust_folders=True,
+        sampled_schemas=(("first", "last", b"schema"),),
+        opens_cut_files=False,
+    )
+    JOBS["parquet"] = Job(len, reader=_PARQUET)
+    JOBS["escaped"] = Job(len, reader=Csv(escapechar="\\", escape_only_in_quotes=True))
+
 
 def write(directory: Path) -> None:
     """Write a pickle for each job."""

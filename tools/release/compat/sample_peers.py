@@ -21,7 +21,7 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).parents[3]))  # behind the release at hand
 
-from tools.release.compat import sample_datasets, sample_detached, sample_ranges
+from tools.release.compat import sample_datasets, sample_detached, sample_ranges, sample_urls
 from tools.release.compat.opening import names_of_users, words_of
 from tools.release.compat.sample_launch import Launches
 
@@ -33,6 +33,7 @@ FILES = {
 REMOVED = "gone.txt"
 LEVEL_OF_0_5 = 24
 LEVEL_OF_0_8 = 27
+LEVEL_OF_0_9 = 28
 DONE_BEFORE = 4
 STAGES_OF_FUSED_JOIN = 2
 DAYS_S = 24 * 3600.0
@@ -53,6 +54,8 @@ def write(target: Path) -> None:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text, encoding="ascii")
         data.mkdir()
+        if LEVEL >= LEVEL_OF_0_9:
+            sample_urls.prepare(data)
         load = import_module("mapreduce.loading.finding").load  # a name that earlier releases know
         job, code, _ = load(str(Path(__file__).with_name("sample_words.py")), {})
         with LocalSwarm(peers=3, slots=1, data=data) as swarm:
@@ -73,6 +76,12 @@ def write(target: Path) -> None:
             if LEVEL >= LEVEL_OF_0_8:
                 more["parts"] = sample_ranges.store(swarm, source)
                 more["detached"] = _ended_script(swarm, data)
+            if LEVEL >= LEVEL_OF_0_9:
+                from tools.release.compat import sample_hints
+
+                more["parts"] |= sample_urls.store(swarm, source, data)
+                more["hints"] = "hints"
+                sample_hints.store(data / more["hints"])
             files = {name: (swarm.get(name) or b"").decode() for name in names_of_users(swarm)}
             half = submit("words/*.txt")
             _until(lambda: _done(half) >= DONE_BEFORE and len(list(data.glob("*/*/forgotten"))) == 3)

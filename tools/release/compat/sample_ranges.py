@@ -10,6 +10,7 @@ import gzip
 import os
 import tempfile
 import threading
+from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -77,8 +78,9 @@ def _parts_here(dataset: Any) -> list[str]:
         return parts_in(Path(directory, "out"))
 
 
-def _finished(swarm: Any, dataset: Any) -> str:
-    """Write a dataset, and return its job, whose result stays on the ring."""
+@contextlib.contextmanager
+def lasting_session(swarm: Any, **settings: Any) -> Iterator[None]:
+    """Run datasets on the ring, and let their results stay there."""
     from mapreduce import session
     from p2p.client.sending.submission import submit_job
 
@@ -86,13 +88,18 @@ def _finished(swarm: Any, dataset: Any) -> str:
         """No argument of a session keeps a result for more than an hour, and samples are opened later."""
         return submit_job(client, job, inputs, options | {"ttl_s": TTL_S}, *more, **named)
 
-    known = {row.job for row in swarm.jobs()}
     with (
-        tempfile.TemporaryDirectory() as directory,
         patch.dict(os.environ, RINGREDUCE_KEEP_RESULTS="1"),
         patch("p2p.client.swarm.submit_job", lasting),
-        session(on=swarm, ttl_s=TTL_S, on_message=lambda _: None),
+        session(on=swarm, ttl_s=TTL_S, on_message=lambda _: None, **settings),
     ):
+        yield
+
+
+def _finished(swarm: Any, dataset: Any) -> str:
+    """Write a dataset, and return its job, whose result stays on the ring."""
+    known = {row.job for row in swarm.jobs()}
+    with tempfile.TemporaryDirectory() as directory, lasting_session(swarm):
         dataset.write(Path(directory, "out"))
         parts = len(parts_in(Path(directory, "out")))
     (job,) = {row.job for row in swarm.jobs()} - known

@@ -1,4 +1,4 @@
-"""The functions of the datasets in `sample_ranges.py`."""
+"""The functions of the datasets in `sample_ranges.py` and `sample_urls.py`."""
 
 from collections.abc import Iterable, Iterator
 from random import Random
@@ -20,3 +20,8 @@ def firsts(key: str, values: Iterable[tuple[int, bytes]]) -> Iterator[tuple[str,
 def shouted(line: str) -> str:
     """Return a line in capitals."""
     return line.upper()
+
+
+def with_own_column(line: str) -> dict[str, int]:
+    """Return a row with a column that no other row has."""
+    return {"shared": 1, line: 2}
