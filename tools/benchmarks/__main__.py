@@ -65,8 +65,8 @@ TABLES: Mapping[str, Sequence[str]] = {
         f"{_LINKS} --sources ring --rate 20 --rings small --slowdown 4",
     ],
     "bytes": [
-        f"{_LINKS} --sources laptop --rate 200 --jobs search search-again convert sort join",
-        f"{_LINKS} --sources laptop --rate 10 --jobs index pagerank",
+        f"{_LINKS} --peers 4 --sources laptop --size 16MiB --rate 40",
+        f"{_LINKS} --peers 4 --sources laptop --size 96MiB --rate 200 --jobs search sort index",
     ],
     "overlap": [f"{_OVERLAP} --peer-factor 5", _OVERLAP],
     "growth": [f"{_GROWTH} --size 200MB", f"{_GROWTH} --size 2GB"],
