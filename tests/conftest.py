@@ -43,6 +43,24 @@ def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
     return argname if isinstance(val, bytes) else None
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _tools_are_not_part_of_the_program():
+    """Pack jobs as if pytest had not imported `tools/` for other tests.
+
+    Packing searches each module that the program has imported for changes to libraries. With all tools among
+    them, that takes about as long as a small job.
+    """
+    from mapreduce.packing.user_code.state import script_code
+
+    imported = script_code._imported_of_users
+
+    def without_them(modules: tuple[str, ...]) -> list[str]:
+        return [name for name in imported(modules) if not name.startswith("tools.")]
+
+    with mock.patch.object(script_code, "_imported_of_users", without_them):
+        yield
+
+
 @pytest.fixture(autouse=True)
 def _each_test_is_warned_anew():
     from mapreduce.system.warning_lines import forget_warnings

@@ -89,7 +89,8 @@ FOUND_BUGS = (
 OF_PLANTS = {(PLANTS[plant].story, seed) for plant, seed in NOTICED_BY.items()}
 OF_STORIES = {(story_of(seed), seed) for seed in range(len(NAMES) - 1)}
 OTHERS = sorted((OF_PLANTS | OF_STORIES) - FOUND_BUGS)
-IN_GATE = FOUND_BUGS.union(OTHERS[::10])
+LONG_STORIES = ("absence", "launch")  # one seed takes as long as five others
+IN_GATE = FOUND_BUGS.union(run for run in OTHERS[::10] if run[0] not in LONG_STORIES)
 PASSING = [
     pytest.param(*run, marks=pytest.mark.gate if run in IN_GATE else ())
     for run in sorted(FOUND_BUGS.union(OTHERS))
