@@ -203,7 +203,8 @@ def test_one_fault_is_enough_to_show_an_effect_of_one_key_in_a_middle_stage(user
 def test_what_discarded_work_appends_to_shared_files_is_undone_as_after_a_loss(user: User) -> None:
     (user.project / "notes.py").write_text(APPENDS)
     user.environment["RINGREDUCE_SLOTS"] = "1"  # else a task's file may come home with another's result
-    code, printed = user.chaos("--kills", "1", "python", "--share", ".", "notes.py")
+    # With this seed, the fault comes after the output is written.
+    code, printed = user.chaos("--kills", "1", "--seed", "1697", "python", "--share", ".", "notes.py")
     assert (code, "2 of 2 stages" in printed, "has succeeded" in printed) == (0, True, False)
 
 
