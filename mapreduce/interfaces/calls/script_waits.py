@@ -15,7 +15,7 @@ from contextlib import suppress
 from types import FrameType
 from typing import Any, NamedTuple
 
-from mapreduce.frames import current_frames
+from mapreduce.frames import caller_of, current_frames, locals_of
 from mapreduce.interfaces.calls.objects.object_kinds import PACKAGES, Kind, kind_of
 
 __all__ = ["BlockingCall", "interrupt_main_thread", "prepare_interrupts", "wait_of_main_thread"]
@@ -46,10 +46,10 @@ def wait_of_main_thread() -> BlockingCall | None:
     outermost = None
     while frame is not None and f"{frame.f_globals.get('__name__')}.".startswith(_LIBRARIES):
         outermost = frame
-        frame = frame.f_back
+        frame = caller_of(frame)
     if outermost is None:
         return None
-    variables = outermost.f_locals
+    variables = locals_of(outermost)
     subject = variables.get("self")
     cls: type = type(subject)
     is_shared = kind_of(cls) not in (None, Kind.MEMORY, Kind.PIPE, Kind.PROGRESS_LOCK)

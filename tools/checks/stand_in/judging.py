@@ -87,7 +87,7 @@ def shrink(
 def _compare(plan: Plan, right: _Ending, found: _Ending) -> Verdict:
     if found.exit_code:
         if not any(line.startswith((OUR_ERROR, "error: ")) for line in found.messages):
-            return Verdict("crash", found.messages)
+            return Verdict("crash", (f"exit code {found.exit_code}", *found.messages))
         return Verdict("needless refusal" if plan.must_use_ring else "error", found.messages)
     if differences := tuple(_differences(right, found)):
         return Verdict("silent difference", differences + found.messages)

@@ -17,7 +17,7 @@ from itertools import chain
 from types import CodeType, FrameType, FunctionType
 from typing import Any, NamedTuple
 
-from mapreduce.frames import current_frames
+from mapreduce.frames import caller_of, current_frames
 from mapreduce.packing.user_code.code import MAIN
 from mapreduce.packing.user_code.state.bytecode import (
     ASSIGNS,
@@ -55,7 +55,7 @@ def running_frames() -> Iterator[FrameType]:
                 is_users[module] = is_users_module(module)
             if is_users[module]:
                 yield frame
-            frame = frame.f_back
+            frame = caller_of(frame)
 
 
 def notebook_cells() -> list[CodeType]:
