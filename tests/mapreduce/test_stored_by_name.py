@@ -39,6 +39,11 @@ def test_the_jobs_of_each_release_open_as_they_were(path: Path) -> None:
     assert opened(path.read_bytes()) == JOBS[path.stem]
 
 
+def test_a_stored_parquet_reader_keeps_the_fields_that_equality_ignores() -> None:
+    reader = opened((STORED / "0.9.0/jobs/parquet.pickle").read_bytes()).steps["main"].reader
+    assert (reader.sampled_schemas, reader.opens_cut_files) == ((("first", "last", b"schema"),), False)
+
+
 def test_there_are_jobs_of_an_earlier_release() -> None:
     assert {path.stem for path in PICKLES} == set(JOBS)
 
