@@ -9,6 +9,10 @@ Python 3.11 may collect garbage whenever it allocates an object, which is unsafe
 
 So the collector is off during these reads. Later Pythons collect only between bytecodes.
 
+Python code can still run during a read, in two cases. An audit hook sees `sys._current_frames`, and a
+`gc.disable` of another thread in that moment is undone. A repeated `f_locals` frees the values that the frame
+has replaced since, which can crash if one has a finalizer. So do not read the locals of the user's frames.
+
 Shell: looks at the threads of this process.
 """
 
@@ -43,7 +47,7 @@ def locals_of(frame: FrameType) -> Mapping[str, Any]:
 
 
 def _without_collection(read: Callable[[], _T]) -> _T:
-    """Call `read`, which must run no bytecode."""
+    """Call `read`, which must not be written in Python."""
     if sys.version_info >= (3, 12):
         return read()
     results: list[object] = []

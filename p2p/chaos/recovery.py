@@ -81,7 +81,7 @@ class Observer:
             for row in listing.jobs:
                 if reason := self._weakness_of(row):
                     return reason
-            files = self._client.files()  # not the raw entries: that of an output has no blocks to copy
+            files = self._client.files()  # an output's raw entry would name a block that no peer holds
         except (PeerError, JobError) as error:
             return str(error)
         is_short = any(file.copies < min(file.replicas, len(self._ids)) for file in files)

@@ -28,8 +28,6 @@ WITH_ENDING_THREAD = """
 import gc, threading
 from mapreduce.interfaces.calls import script_waits
 from mapreduce.packing.user_code.state.script_code import running_frames
-from mapreduce.reports.traces import stack_readers
-from mapreduce.frames import current_frames
 
 def wait(started, may_end, depth):
     if depth:
@@ -58,17 +56,31 @@ for threshold in range(1, 80):
     end_thread()
 """
 
+# An audit hook runs bytecode, so the task's thread may get a turn there and switch the collector off.
+WITH_SWITCH_DURING_SAMPLE = """
+import gc, sys
+from mapreduce.reports.traces.stack_readers import PythonReader
 
-@pytest.mark.parametrize(
-    "walk",
-    [
-        "list(running_frames())",
-        "script_waits.wait_of_main_thread()",
-        "stack_readers._walk(current_frames().get(thread.ident))",
-    ],
-)
+def switch_off(event, _):
+    if event == "sys._current_frames":
+        gc.disable()
+        reader.switch(is_active=False, is_stopped=True)
+
+reader = PythonReader()
+sys.addaudithook(switch_off)
+reader.switch(is_active=True)
+reader.run()
+assert not gc.isenabled()
+"""
+
+
+@pytest.mark.parametrize("walk", ["list(running_frames())", "script_waits.wait_of_main_thread()"])
 def test_a_thread_that_ends_while_its_stack_is_read_causes_no_crash(walk: str) -> None:
     subprocess.run([sys.executable, "-c", WITH_ENDING_THREAD.format(walk=walk)], check=True, timeout=60)
+
+
+def test_a_collector_that_a_task_switches_off_during_a_sample_stays_off() -> None:
+    subprocess.run([sys.executable, "-c", WITH_SWITCH_DURING_SAMPLE], check=True, timeout=60)
 
 
 def test_a_thread_local_among_the_garbage_causes_no_deadlock() -> None:

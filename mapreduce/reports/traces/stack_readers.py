@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import os
 import struct
+import sys
 from _thread import allocate_lock, get_ident
 from collections.abc import Iterator
 from contextlib import suppress
@@ -22,7 +23,6 @@ from time import monotonic, process_time
 from types import FrameType
 from typing import Any
 
-from mapreduce.frames import caller_of, current_frames
 from mapreduce.reports.traces.rounds import repeat
 
 __all__ = ["CodeLocation", "NativeReader", "PythonReader", "Sample", "line_at", "reader_of_this_thread"]
@@ -136,7 +136,8 @@ class PythonReader:
         (wall_s, cpu_s), self._last, depth = self._last, (monotonic(), process_time()), 0
         if self._is_active:
             with suppress(MemoryError):
-                stack = _walk(current_frames().get(self._thread))
+                # `repeat` has paused collection, so these reads need no guard from `mapreduce.frames`.
+                stack = _walk(sys._current_frames().get(self._thread))
                 depth = len(stack)
                 del stack[KEPT_FRAMES // 2 : -KEPT_FRAMES // 2]
                 self._samples.append((tuple(stack), self._last[0] - wall_s, self._last[1] - cpu_s))
@@ -160,5 +161,5 @@ def _walk(frame: FrameType | None) -> list[CodeLocation]:
         code = frame.f_code
         line = frame.f_lineno or line_at(code.co_linetable, code.co_firstlineno, frame.f_lasti)
         stack.append((code.co_filename, line, code.co_qualname))
-        frame = caller_of(frame)
+        frame = frame.f_back
     return stack
