@@ -332,15 +332,22 @@ def test_install_covers_earlier_imports_and_the_process_backends_of_joblib() -> 
 @pytest.mark.parametrize("kind", ["ringreduce.Pool", "mp.Pool", "ProcessPoolExecutor"])
 def test_an_interrupted_map_frees_its_slots_and_the_pool_goes_on(kind: str, on_ring: list[str]) -> None:
     main = script(f"""
-        import ringreduce, signal
+        import ringreduce, signal, traceback
 
         def hang(script):
             if script:
                 os.kill(script, signal.SIGINT)
             threading.Event().wait()
 
+        # An earlier exception could strike after `map` and before `list`, where no pool sees it.
+        def interrupt_once_waiting(_, frame):
+            if "waiter.acquire(True" in traceback.extract_stack(frame)[-1].line:
+                raise KeyboardInterrupt
+            signal.setitimer(signal.ITIMER_REAL, 0.01)
+
         if __name__ == "__main__":
-            signal.signal(signal.SIGINT, signal.default_int_handler)
+            signal.signal(signal.SIGINT, interrupt_once_waiting)
+            signal.signal(signal.SIGALRM, interrupt_once_waiting)
             with {kind}() as pool:
                 try:
                     list(pool.map(hang, [os.getpid(), 0, 0, 0, 0, 0]))
