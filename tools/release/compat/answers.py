@@ -30,6 +30,13 @@ _COMPAT = {"0.3.0": "0.3", "0.5.0": "0.5", "0.6.0": "0.6"}
 _PRODUCT_TESTS = ("tests/mapreduce", "tests/membership", "tests/p2p")  # the others test the repository
 _RENAMED = ('"_slots_for_slices"', '"slots_for_slices"')  # the tests of slices replace it, to play many slots
 _IMPORT_OF_EXAMPLES = re.compile(r"\b(from|import) mapreduce\.examples\b")
+# Old tests call `os.pidfd_open`, which some builds of Python lack.
+_SUPPLY_PIDFD_OPEN = """
+import os
+from tests.process_ends import pidfd_open
+
+vars(os).setdefault("pidfd_open", pidfd_open)
+"""
 
 
 def check_answers(release: str, pytest_options: Sequence[str]) -> bool:
@@ -66,7 +73,9 @@ def _write_suite(released: Path, suite: Path) -> None:
     public = PublicTests(released)
     for path in (released / "tests").rglob("*.py"):
         (suite / path.relative_to(released)).write_text(public.source(path), "utf-8")
-    shutil.copy(ROOT / "tests/conftest.py", suite / "tests")  # it resets internal state between tests
+    conftest = (ROOT / "tests/conftest.py").read_text("utf-8")  # it resets internal state between tests
+    (suite / "tests/conftest.py").write_text(conftest + _SUPPLY_PIDFD_OPEN, "utf-8")
+    shutil.copy(ROOT / "tests/process_ends.py", suite / "tests")
     for path in suite.rglob("*.py"):
         source = _IMPORT_OF_EXAMPLES.sub(r"\1 released_examples", path.read_text("utf-8"))
         path.write_text(source.replace(*_RENAMED), "utf-8")
