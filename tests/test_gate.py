@@ -15,14 +15,17 @@ from tools.release import check
 from tools.release.environments import ROOT
 
 
+def write_program(path: Path, script: str) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"#!/bin/sh\n{script}\n")
+    path.chmod(0o755)
+
+
 def run_gate(tmp_path: Path, exit_codes: dict[str, int], *stages: str) -> subprocess.CompletedProcess[str]:
     """Run stages in a project whose programs only print their names and exit with these codes."""
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
-    programs = tmp_path / ".venv" / "bin"
-    programs.mkdir(parents=True)
     for name, exit_code in exit_codes.items():
-        (programs / name).write_text(f"#!/bin/sh\necho {name} ran\nexit {exit_code}\n")
-        (programs / name).chmod(0o755)
+        write_program(tmp_path / ".venv" / "bin" / name, f"echo {name} ran; exit {exit_code}")
     command = ["bash", ".ci/run", *stages]
     return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
 
@@ -45,6 +48,41 @@ def test_the_gate_refuses_an_unknown_stage(tmp_path: Path) -> None:
     done = run_gate(tmp_path, {"mypy": 0}, "types", "typos")
     assert (done.returncode, done.stdout) == (2, "")
     assert "there is no stage 'typos'" in done.stderr
+
+
+INSTALLS = 'mkdir -p "$5/bin" && cp conda-python "$5/bin/python3"'  # its fifth argument is the prefix
+
+
+@pytest.mark.parametrize(
+    ("is_optimised", "micromamba", "expected"),
+    [
+        pytest.param(False, INSTALLS, "conda", id="unoptimised"),
+        pytest.param(True, INSTALLS, "system", id="optimised"),
+        pytest.param(False, None, "system", id="no micromamba"),
+        pytest.param(False, f"{INSTALLS}; exit 1", "system", id="installation fails midway"),
+    ],
+)
+def test_the_gate_replaces_an_unoptimised_python_if_it_can(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_optimised: bool, micromamba: str | None, expected: str
+) -> None:
+    programs = tmp_path / "bin"
+    write_program(
+        programs / "python3",
+        f'case "$2" in *optimizations*) exit {int(not is_optimised)} ;; *version*) echo 3.11 ;; '
+        "*) echo system ran ;; esac",
+    )
+    write_program(tmp_path / "conda-python", "echo conda ran")
+    if micromamba:
+        write_program(programs / "micromamba", micromamba)
+    write_program(programs / "timeout", 'shift; "$@"')
+    for name in ("bash", "cat", "cp", "dirname", "grep", "mkdir", "renice", "rm", "tee"):
+        (programs / name).symlink_to(shutil.which(name))
+    (tmp_path / "README.md").write_text("python3 -m venv pytest\n")
+    monkeypatch.setenv("PATH", str(programs))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+
+    done = run_gate(tmp_path, {}, "python", "quick")
+    assert (done.returncode, re.findall(r"(?m)^(\w+) ran$", done.stdout)) == (0, [expected])
 
 
 def test_the_release_check_runs_on_after_a_failure(
