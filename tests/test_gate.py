@@ -23,7 +23,7 @@ def write_program(path: Path, script: str) -> None:
 
 def run_gate(tmp_path: Path, exit_codes: dict[str, int], *stages: str) -> subprocess.CompletedProcess[str]:
     """Run stages in a project whose programs only print their names and exit with these codes."""
-    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
+    shutil.copytree(ROOT / ".ci", tmp_path / ".ci", dirs_exist_ok=True)
     for name, exit_code in exit_codes.items():
         write_program(tmp_path / ".venv" / "bin" / name, f"echo {name} ran; exit {exit_code}")
     command = ["bash", ".ci/run", *stages]
@@ -75,14 +75,15 @@ def test_the_gate_replaces_an_unoptimised_python_if_it_can(
     if micromamba:
         write_program(programs / "micromamba", micromamba)
     write_program(programs / "timeout", 'shift; "$@"')
-    for name in ("bash", "cat", "cp", "dirname", "grep", "mkdir", "renice", "rm", "tee"):
+    for name in ("bash", "cat", "cp", "dirname", "grep", "mkdir", "renice", "rm", "tee", "touch"):
         (programs / name).symlink_to(shutil.which(name))
     (tmp_path / "README.md").write_text("python3 -m venv pytest\n")
     monkeypatch.setenv("PATH", str(programs))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
 
-    done = run_gate(tmp_path, {}, "python", "quick")
-    assert (done.returncode, re.findall(r"(?m)^(\w+) ran$", done.stdout)) == (0, [expected])
+    for stages in (["python", "quick"], ["quick"]):  # the second repeats a stage, as after a failure
+        done = run_gate(tmp_path, {}, *stages)
+        assert (done.returncode, re.findall(r"(?m)^(\w+) ran$", done.stdout)) == (0, [expected])
 
 
 def test_the_release_check_runs_on_after_a_failure(
