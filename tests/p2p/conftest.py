@@ -56,7 +56,7 @@ def ringreduce(keys_directory: Path) -> Run:
             [sys.executable, "-m", "p2p.cli", *arguments],
             capture_output=True,
             text=True,
-            timeout=120,  # a detached script that saves in two lives takes nearly 30 s
+            timeout=120,  # a detached script that restarts from a checkpoint takes nearly 30 s
             env=environment,
             check=False,
         )
