@@ -116,7 +116,8 @@ class User:
         self.environment |= {"RINGREDUCE_PEER": address, "RINGREDUCE_JOIN": address}
 
     def start(self, *words: str) -> subprocess.Popen[str]:
-        command = [sys.executable, "-m", "ringreduce", "chaos", *words]
+        seed = [] if "--seed" in words else ["--seed", "1"]
+        command = [sys.executable, "-m", "ringreduce", "chaos", *seed, *words]
         return subprocess.Popen(
             command, cwd=self.project, env=self.environment, stdout=subprocess.PIPE, text=True
         )
@@ -179,9 +180,7 @@ def test_a_job_that_reads_back_what_it_appends_differs_by_itself(user: User) -> 
 def test_a_job_that_must_not_run_twice_differs_after_a_loss(user: User) -> None:
     log = "os.path.join(os.environ['XDG_CACHE_HOME'], '..', 'tmp', line)"  # each run has a new one
     statement = f"open({log}, 'a').write('x')"
-    code, printed = user.job(
-        "--kills", "1", "--seed", "1", statement=statement, value=f"os.path.getsize({log})"
-    )
+    code, printed = user.job("--kills", "1", statement=statement, value=f"os.path.getsize({log})")
     assert (code, "FAIL: the job differs after a loss" in printed) == (1, True)
 
 
@@ -196,7 +195,7 @@ def test_a_planted_bug_of_the_ring_differs_after_a_loss(user: User, bug: str, si
 
 
 def test_one_fault_is_enough_to_show_an_effect_of_one_key_in_a_middle_stage(user: User) -> None:
-    code, printed = user.chaos("--kills", "1", "--seed", "1", "python", "-c", INSERTS)
+    code, printed = user.chaos("--kills", "1", "python", "-c", INSERTS)
     assert (code, "differs after a loss" in printed, "rowrow" in printed) == (1, True, True)
 
 
@@ -237,7 +236,7 @@ def test_a_job_that_fails_calmly_gets_no_faults(user: User) -> None:
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_nothing_is_left_if_the_command_ends_while_a_peer_is_frozen(user: User, number: int) -> None:
     before = user.files()
-    with user.start("wordcount", "in", "--peers", "3", "--kills", "3", "--seed", "1") as process:
+    with user.start("wordcount", "in", "--peers", "3", "--kills", "3") as process:
         assert process.stdout is not None
         assert any(": freeze " in line for line in process.stdout)
         process.send_signal(number)
