@@ -43,10 +43,10 @@ __all__ = [
 ]
 
 RELEASE: Final = "0.9.0"
-LEVEL: Final = 28
+LEVEL: Final = 29
 """Of this code."""
-PREVIOUS_LEVEL: Final = 27
-"""Of release 0.8.0, the oldest whose peers may be in one ring with ours."""
+PREVIOUS_LEVEL: Final = 28
+"""Of release 0.9.0, the oldest whose peers may be in one ring with ours."""
 
 MAX_NAMED = 4
 

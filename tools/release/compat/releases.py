@@ -19,8 +19,9 @@ COMMITS = {
     "0.6.0": "2122eba9",
     "0.7.0": "5e29c6e5",
     "0.8.0": "65aa821a",
+    "0.9.0": "c6c2ab3c",
 }
-PREVIOUS = "0.8.0"
+PREVIOUS = "0.9.0"
 """The release whose rings upgrade peer by peer."""
 
 
