@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from membership.view import Member, NodeId, Status, View
 from p2p.files.absences import REJOIN_S, REPAIR_AFTER_META, Absences
 
@@ -108,3 +110,32 @@ def test_a_long_wait_outlasts_the_peers_record() -> None:
     absences.update(View.of([*others, dead]), present, 10.0)
     absences.update(View.of(others), present, 100_000.0)
     assert absences.awaited == {"d": 200_010.0}
+
+
+@pytest.mark.parametrize("up_s", [REJOIN_S, WAIT_S - 1, WAIT_S, 10 * WAIT_S])
+def test_a_peer_that_never_reports_earns_no_new_wait_however_long_it_was_up(up_s: float) -> None:
+    observer = Observer()
+    observer.awaits(10, "abct")
+    assert observer.awaits(200, "abct", unreported="d") == "d"
+    assert observer.awaits(200 + up_s, "abct", unreported="d") == ""
+    assert observer.awaits(200 + up_s, "abct") == ""
+
+
+def test_a_return_without_a_report_neither_shortens_nor_extends_the_wait() -> None:
+    observer = Observer()
+    observer.awaits(10, "abct")
+    observer.awaits(20, "abct", unreported="d")
+    assert observer.absences.awaited == {"d": 10 + WAIT_S}
+
+
+def test_a_new_peer_ends_the_wait_for_a_silent_peer_but_not_for_a_report() -> None:
+    observer = Observer()
+    assert observer.awaits(10, "abt", silent="c", unreported="d") == "cd"
+    assert observer.awaits(20, "abtn", silent="c", unreported="d") == "d"
+
+
+def test_a_peer_is_new_only_once() -> None:
+    observer = Observer("abcdtn")
+    observer.awaits(10, "abcdt")
+    observer.awaits(500, "abct")
+    assert observer.awaits(510, "abctn") == "d"
