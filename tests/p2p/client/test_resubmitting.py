@@ -112,3 +112,39 @@ def test_a_lost_upload_ends_a_job_only_when_it_is_idle(
     resubmission.draft.uploads = ["a"]
     resubmission.run(client, follow)
     assert len(client.submitted) == runs
+
+
+def test_a_quorum_that_returns_restarts_the_grace_period() -> None:
+    watch = LossWatch()
+    lost = Condition.QUORUM_LOST
+    for now, condition in ((0, lost), (5, Condition.NONE), (20, lost), (25, lost)):
+        watch.see(view(condition), members("abc"), now)
+    assert (watch.has_lost_quorum(29), watch.has_lost_quorum(30)) == (False, True)
+
+
+def test_a_lock_and_a_peer_are_remembered_when_later_news_lack_them() -> None:
+    watch = LossWatch()
+    locking = view(Condition.NONE)
+    locking.uses_locks = True
+    watch.see(locking, members("abc"), 0.0)
+    watch.see(view(Condition.QUORUM_LOST), members("a"), 1.0)
+    assert (watch.uses_locks, set(watch.members)) == (True, set("abc"))
+
+
+@pytest.mark.parametrize(
+    ("condition", "stages", "is_idle"),
+    [(Condition.NONE, (), True), (Condition.NONE, ("map",), False), (Condition.QUORUM_LOST, (), False)],
+)
+def test_a_job_that_advances_or_lacks_its_quorum_is_not_idle(
+    condition: Condition, stages: tuple[str, ...], is_idle: bool
+) -> None:
+    watch = LossWatch()
+    watch.see(MagicMock(condition=condition, running=(), stages=()), [], 0.0)
+    watch.see(MagicMock(condition=condition, running=(), stages=stages), [], 60.0)
+    assert watch.is_idle(60.0) == is_idle
+
+
+def test_one_step_with_a_single_attempt_or_one_waiting_peer_is_an_obstacle() -> None:
+    steps = {"first": MagicMock(max_attempts=None), "second": MagicMock(max_attempts=1)}
+    assert obstacle_of_job(MagicMock(steps=steps, max_attempts=4), with_defaults({}), [])
+    assert obstacle_of_ring([*members("ab"), MagicMock(meta=((ALONE_META, "wait"),))])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
+from itertools import product
 from typing import Any
 
 import pytest
@@ -194,3 +195,36 @@ def test_one_round_of_copies_and_one_of_drops_bring_any_item_to_rest(seed: int) 
         assert verdict(holders, peers, **about) is None
         assert len(holders) == replicas
         assert len(set(map(peers.zone, holders))) == min(replicas, len(set(map(peers.zone, peers.present))))
+
+
+@pytest.mark.parametrize("recorded", ["", "c", "dc"])
+def test_ranks_do_not_depend_on_a_peers_view(recorded: str) -> None:
+    views = [peers_of("abcde"), peers_of("abc", awaited="d"), peers_of("abcd", d=LEAVES)]
+    views += [peers_of("abcd", **{name: (FULL, "1")}) for name in "abcd"]
+    for key in "klmnop":
+        expected = verdict("abc", peers_of("abc"), key=key, recorded=recorded)
+        assert isinstance(expected, Drop)
+        for peers, targets, cramped in product(views, ("ab", "bc", "ca"), "abc"):
+            assert verdict("abc", peers, cramped, key=key, recorded=recorded, places=targets) == expected
+
+
+def test_a_silent_peer_neither_counts_nor_gets_a_copy() -> None:
+    view = View.of([Member(NodeId(name), f"{name}:1") for name in "abc"], silent=nodes("a"))
+    peers = Peers.of(view, nodes("abc"), ())
+    assert verdict("abc", peers, recorded="ab") is None
+    assert verdict("b", peers, places="ab").targets == ("c",)
+
+
+def test_no_drop_relies_on_an_awaited_peer() -> None:
+    peers = peers_of("abcd", awaited="a", unreported="a")
+    assert verdict("abcd", peers, recorded="abc") == Drop(("d",))
+
+
+def test_the_only_copy_goes_to_one_peer_even_without_room() -> None:
+    peers = peers_of("abc", awaited="a", a=LEAVES)
+    assert verdict("a", peers, cramped="bc", places="bc").targets == ("b",)
+
+
+def test_a_peer_of_weight_zero_drops_nothing_while_too_few_others_hold_the_item() -> None:
+    members = [Member(NodeId(name), f"{name}:1", weight=int(name == "c")) for name in "abc"]
+    assert verdict("abc", Peers.of(View.of(members), nodes("abc"), ())) is None

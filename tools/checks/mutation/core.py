@@ -29,6 +29,8 @@ SAFETY_CORE = (
     "mapreduce/engines/ring/leader/grants.py",
     "mapreduce/engines/ring/leader/suitability.py",
     "mapreduce/engines/ring/worker/worker_job.py",
+    "mapreduce/engines/ring/replicas/run_places.py",
+    "mapreduce/records/outputs/task_folders.py",
     "p2p/files/catalogue.py",
     "p2p/transfers/inbound.py",
     "p2p/jobs/groups.py",
@@ -38,6 +40,7 @@ SAFETY_CORE = (
     "p2p/files/naming.py",
     "p2p/files/absences.py",
     "p2p/files/replication.py",
+    "p2p/files/block_repair.py",
     "p2p/jobs/results/result_keeper.py",
     "p2p/storage/votes.py",
 )

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from unittest.mock import patch
+from math import inf
+from unittest.mock import MagicMock, Mock, patch
 
 import pytest
 
+from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import CancelPush, Push, RunTask, TaskOutput
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.ring.leader.reducers import Reducers
@@ -204,3 +206,22 @@ def test_beside_tasks_without_records_only_one_that_hangs_gets_a_backup(advances
         for name in swarm.peers:
             report(swarm, name, Live(advances=second if advances else 0))
     assert swarm.commit().totals.speculated == backups
+
+
+@pytest.mark.parametrize(
+    ("part_bytes", "needed_bytes"),
+    [(None, 400 + 2 * 400), (0, 300), (500, 300 + 2 * 1_500)],
+    ids=["no task has finished", "parts are empty", "parts are larger than partitions"],
+)
+def test_a_guest_needs_room_for_the_output_too(part_bytes: int | None, needed_bytes: int) -> None:
+    guest = Mock(node=node(0), idle=1, link_bytes_per_s=MB)
+    keeper = Mock(partition_bytes=lambda _: 100, can_reduce=lambda *_: False)
+    peers = MagicMock(get=lambda _: None)
+    stage = Reducers(0, Mock(count=4), peers, keeper, lambda *_: True, JobsConfig())
+    if part_bytes is not None:
+        with patch(f"{Reducers.__module__}.bytes_read", return_value=100):
+            stage.finished(node(1), Mock(size_bytes=part_bytes), 0.0)
+    keeper.free_bytes = {guest.node: needed_bytes - 1}
+    assert stage.backup_fetch_s(guest, 1) == inf
+    keeper.free_bytes = {guest.node: needed_bytes + 1}
+    assert stage.backup_fetch_s(guest, 1) < inf

@@ -11,7 +11,7 @@ from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, StageKind
 from mapreduce.engines.ring.replicas.holdings import bits_of
 from mapreduce.engines.ring.replicas.placement import DRAINING, FULL, Row, Rows
-from mapreduce.engines.ring.replicas.run_places import lacking_runs, run_duties
+from mapreduce.engines.ring.replicas.run_places import lacking_runs, run_duties, with_ample_room
 from membership.features import LEVEL, PREVIOUS_LEVEL, said_of_us
 from membership.view import NodeId
 from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan
@@ -134,3 +134,17 @@ def test_a_reduce_task_that_fails_on_its_only_holder_is_tried_on_another_peer() 
     swarm.outcome = lambda order, name: failure if name == B else output_of(order)
     swarm.push_s = lambda _push, _sender: 1.0
     assert swarm.commit().totals.failed_attempts == 1
+
+
+@pytest.mark.parametrize("zones", [[(A,), (C,)], [(B,), (C,)]])
+def test_a_row_with_a_peer_that_is_short_of_room_gets_all_runs(zones: list[Row]) -> None:
+    assert run_duties(Rows(((A, B),)), 1, C, zones) == {A: (0,), B: (0,)}
+    assert lacking_runs((A, B), 0b11, {A: 0b01, C: 0b11}, zones) == {A: 0b10, B: 0b11}
+
+
+@pytest.mark.parametrize(("peer", "share_bytes"), [(A, 200), (B, 100), (D, 100)])
+def test_a_peer_needs_room_for_three_times_its_rows_and_at_least_one(peer: NodeId, share_bytes: int) -> None:
+    rows = Rows(((A, B), (C, A)))
+    zones = ((peer,), (E,))
+    assert with_ample_room(zones, rows, 200, {peer: 3 * share_bytes}) == zones
+    assert with_ample_room(zones, rows, 200, {peer: 3 * share_bytes - 1}) == ((E,),)
