@@ -44,11 +44,14 @@ REPAIR_AFTER_S: Final = 300
 REJOIN_S: Final = 10.0
 
 
-@dataclass(slots=True)
+@dataclass
 class _Absence:
     since: float
     is_gone: bool = False
     cut_short_at: float = inf
+
+    def __post_init__(self) -> None:
+        self.cut_short_for_jobs_at = self.cut_short_at
 
 
 class Absences:
@@ -70,6 +73,7 @@ class Absences:
         self._present: set[NodeId] = set()
         self._staying: set[NodeId] = set()
         self._ends: dict[NodeId, float] = {}
+        self._ends_for_jobs: dict[NodeId, float] = {}
 
     def update(self, view: View, present: Collection[NodeId], now: float) -> None:
         """Take a change of the members, or of those that answer, stay and have reported."""
@@ -101,6 +105,11 @@ class Absences:
             for node, absence in self._absent.items()
         }
         self._ends = {node: end for node, end in ends.items() if end > now}
+        ends = {
+            node: min(absence.since + self._limit_s(node, view), absence.cut_short_for_jobs_at)
+            for node, absence in self._absent.items()
+        }
+        self._ends_for_jobs = {node: end for node, end in ends.items() if end > now}
 
     def _note_gone(self, staying: Collection[NodeId], now: float) -> None:
         before = {node for node, absence in self._absent.items() if absence.is_gone}
@@ -132,9 +141,14 @@ class Absences:
         """When the wait for each awaited peer ends."""
         return self._ends
 
+    @property
+    def awaited_by_jobs(self) -> dict[NodeId, float]:
+        """When jobs stop waiting for each peer. A second absence does not end these waits."""
+        return self._ends_for_jobs
+
     def next_deadline(self) -> float:
         """When to be updated again."""
-        return min(self._ends.values(), default=inf)
+        return min([*self._ends.values(), *self._ends_for_jobs.values()], default=inf)
 
 
 def _wait_s(member: Member) -> float:

@@ -139,3 +139,10 @@ def test_a_peer_is_new_only_once() -> None:
     observer.awaits(10, "abcdt")
     observer.awaits(500, "abct")
     assert observer.awaits(510, "abctn") == "d"
+
+
+def test_a_second_absence_does_not_end_the_wait_of_jobs() -> None:
+    observer = Observer()
+    observer.awaits(10, "abct")
+    observer.awaits(20, "abt")
+    assert observer.absences.awaited_by_jobs == {"d": 10 + WAIT_S, "c": 20 + WAIT_S}
