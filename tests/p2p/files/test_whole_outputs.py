@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from mapreduce.packing.specs.spec import RingOutput
 from p2p.bounds import MAX_NAME_CHARS
 from p2p.files import history, outputs
-from p2p.files.catalogue import Catalogue
+from p2p.files.catalogue import REMOVAL_KEPT_S, Catalogue
 from p2p.files.name_files import DIGEST_BYTES, NameFiles
 from p2p.messages import files as f
 from p2p.messages.entries import Entry, OutputPart, OutputParts
@@ -291,3 +291,27 @@ def test_a_peer_that_has_left_is_not_missed(ring: MemorySwarm) -> None:
     stop(ring, "b")
     ring.run(5)
     assert missed(ring, "a") == ""
+
+
+def test_nothing_is_due_once_a_removal_may_be_forgotten() -> None:
+    assert outputs.DUE_FOR_S + outputs.SKEW_S < REMOVAL_KEPT_S
+
+
+def test_an_output_owns_its_success_marker() -> None:
+    assert Catalogue([plain("out/_SUCCESS"), output("a", 1)]).file("out/_SUCCESS") is None
+
+
+def test_an_amended_output_follows_the_old_one_and_is_no_longer_its_jobs() -> None:
+    changed = outputs.amended(own("a", RingOutput(name="out", follows=5)), plain("out/part-00001"))
+    assert (changed.version, changed.output.job, changed.output.promise) == (5, "", "")
+    assert [one.name for one in outputs.new_files(changed)] == ["out/part-00001"]
+    assert len(list(outputs.new_files(output("a", 3)))) == 3
+    assert changed.file != outputs.amendment_id(plain("out/part-00002"))
+
+
+@pytest.mark.parametrize(("version", "as_of_s"), [(6, 0.0), (5, 100 - outputs.SKEW_S)])
+def test_a_jobs_output_is_recognised_although_clocks_differ(version: int, as_of_s: float) -> None:
+    wanted = RingOutput(name="out", follows=5)
+    known = replace(own("a", wanted), version=version, as_of_s=as_of_s)
+    assert outputs.is_written(wanted, JOB, 100.0, known)
+    assert not outputs.is_written(wanted, "d" * 32, 100.0, known)

@@ -225,3 +225,8 @@ def test_a_held_call_ends_with_its_program() -> None:
     owner.abandon(None, OSError())
     assert [type(effect) for effect in effects_of(owner)] == [Fail]
     assert owner.is_idle
+
+
+@pytest.mark.parametrize("seed", range(100, 115))
+def test_each_call_ends_once_in_a_random_history(seed: int) -> None:
+    CallWorld(seed).run()

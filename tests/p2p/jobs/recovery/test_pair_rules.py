@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from itertools import product
 from random import Random
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -16,13 +18,17 @@ from membership.features import said_of_us
 from membership.view import Member, NodeId, Status, View
 from p2p.jobs.groups import first_group, next_members, shortfall
 from p2p.jobs.recovery.pair_rules import (
+    REPLACED,
     Move,
     Standing,
     generation_after,
+    hides_result,
     is_present,
     may_replace,
     obstacle,
     on_meeting,
+    result_digest,
+    was_one_of_two,
 )
 from p2p.messages.keys import DISK_META, JOB_KEY
 
@@ -160,3 +166,89 @@ def test_a_new_keeper_avoids_the_zones_of_the_survivors() -> None:
             one.node
             for one in next_members(job, Group(key=job, place=GroupPlace(0, 0), members=(A, B, C)), 2, view)
         ] == ["a", "b", "f"]
+
+
+@pytest.mark.parametrize(
+    ("status", "uses_locks", "alone", "cancels", "may_continue"),
+    [
+        (JobStatus.RUNNING, True, "", False, False),
+        (JobStatus.RUNNING, True, "", True, True),
+        (JobStatus.RUNNING, False, "wait", False, False),
+        (JobStatus.RUNNING, True, "wait", True, False),
+        (JobStatus.COMMITTED, True, "wait", False, True),
+    ],
+)
+def test_no_branch_runs_with_locks_or_against_the_operators_word(
+    status: JobStatus, uses_locks: bool, alone: str, cancels: bool, may_continue: bool
+) -> None:
+    me = member("a", alone=alone)
+    vote = Record(generation=0, epoch=0, members=(A, B))
+    record = replace(born(JOB, "00", 0.0), status=status, lock_members=(A, B) if uses_locks else ())
+    view = View.of([me, member("b", Status.DEAD)])
+    assert (not obstacle(vote, record, me, view, cancels=cancels)) == may_continue
+    assert obstacle(replace(vote, sealed_to=(B,)), record, me, view, cancels=cancels)
+
+
+def test_no_end_is_lost_to_a_worse_one() -> None:
+    worst_first = [JobStatus.RUNNING, JobStatus.FAILED, JobStatus.CANCELLED, JobStatus.COMMITTED]
+    for (own_rank, own), (rank, other) in product(enumerate(worst_first), repeat=2):
+        assert may_replace(own, other) == (rank >= own_rank)
+
+
+def test_of_two_running_branches_the_one_with_more_tasks_wins() -> None:
+    earlier = branch(A, B, 1, JobStatus.RUNNING, 5)
+    later = branch(B, A, 2, JobStatus.RUNNING, 4)
+    assert on_meeting(earlier, later) is Move.MERGE
+    assert on_meeting(earlier, replace(later, absent=())) is Move.RETIRE
+
+
+def test_a_result_replaces_other_bytes_only_if_it_says_so() -> None:
+    def ended(*digests: bytes, events: Any = (), status: JobStatus = JobStatus.COMMITTED) -> Any:
+        last = Mock(winners=[Mock(digest=digest) for digest in digests])
+        return Mock(status=status, stages=[Mock(winners=[]), last], events=events)
+
+    lost = result_digest(ended(b"a", b"b"))
+    assert hides_result(ended(b"a", b"c"), lost)
+    assert hides_result(ended(b"b", b"a"), lost)
+    assert hides_result(ended(b"c", events=[Mock(kind=REPLACED, text=""), Mock(text=lost)]), lost)
+    assert not hides_result(ended(b"c", events=[Mock(kind=REPLACED, text=lost)]), lost)
+    assert not hides_result(ended(b"a", b"b"), lost)
+    assert not hides_result(ended(b"c"), "")
+    assert not hides_result(ended(b"c", status=JobStatus.RUNNING), lost)
+
+
+def standing(me: AcceptorId, generation: int, *members: AcceptorId, **more: Any) -> Standing:
+    group = Group(key=JOB_KEY + JOB, place=GroupPlace(generation * LEAST_LEAP, 0), members=members)
+    return Standing(job=JOB, acceptor=me, group=group, **more)
+
+
+B_WITHOUT_VOTE = Standing(job=JOB, acceptor=B)
+B_ALONE = branch(B, A, 2, JobStatus.RUNNING, 0)
+MEETINGS = {
+    "the absent peer has no vote": (standing(A, 1, A, absent=("b",)), B_WITHOUT_VOTE, Move.MERGE, Move.REPLY),
+    "a stranger has no vote": (standing(A, 1, A), B_WITHOUT_VOTE, Move.NONE, Move.NONE),
+    "one generation": (standing(A, 1, A, B), standing(B, 1, A, B), Move.NONE, Move.NONE),
+    "the merge has not arrived": (standing(A, 3, A, B), B_ALONE, Move.RESEND, Move.REPLY),
+    "a restart": (standing(A, 3, A, uses_locks=True), B_ALONE, Move.REPLY, Move.RETIRE),
+    "locks may be held": (standing(A, 1, A, C, uses_locks=True), B_ALONE, Move.NONE, Move.NONE),
+    "locks needed both": (standing(A, 1, A, B, uses_locks=True), B_ALONE, Move.REPLY, Move.MERGE),
+}
+
+
+@pytest.mark.parametrize("case", MEETINGS)
+def test_both_sides_of_a_meeting_know_their_move(case: str) -> None:
+    one, other, *moves = MEETINGS[case]
+    assert [on_meeting(one, other), on_meeting(other, one)] == moves
+
+
+def test_a_record_that_hides_a_result_is_merged_by_one_member() -> None:
+    moves = [on_meeting(standing(me, 3, B, A, C), B_ALONE, hides=True) for me in (A, C)]
+    assert moves == [Move.MERGE, Move.NONE]
+
+
+@pytest.mark.parametrize("third", [Status.ALIVE, Status.SUSPECT, Status.DEAD])
+def test_only_a_living_newcomer_may_be_the_replacement_of_a_partner(third: Status) -> None:
+    view = View.of([member("a"), member("b", Status.DEAD), member("c", third)])
+    assert was_one_of_two(view, [C.node]) == (third is Status.ALIVE)
+    assert not was_one_of_two(view, [])
+    assert not was_one_of_two(view, [C.node], [NodeId("d"), NodeId("e")])
