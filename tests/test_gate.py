@@ -117,3 +117,20 @@ def test_the_gate_has_a_tenth_of_the_seeds_and_those_that_found_bugs() -> None:
     parameters = seeds(range(20), found_bugs=[7, 99])
     assert [one.values[0] for one in parameters] == [*range(20), 99]
     assert [one.values[0] for one in parameters if one.marks] == [0, 1, 7, 99]
+
+
+def test_the_commands_for_the_parts_run_the_tests_of_each_safety_argument() -> None:
+    pages = ROOT / "docs" / "internals"
+    patterns = re.findall(r"(?m)^pytest .*'not slow' (tests/.*)$", (pages / "contributing.md").read_text())
+    expanded = subprocess.check_output(["bash", "-c", f"echo {' '.join(patterns)}"], cwd=ROOT, text=True)
+    paths = [ROOT / name for name in expanded.split()]
+    files = [file for path in paths for file in (path.rglob("test_*.py") if path.is_dir() else [path])]
+    sources = [file.read_text() for file in files]
+    quick = "".join(source for source in sources if not re.search(r"\npytestmark = .*slow", source))
+    imports = re.findall(r"\nfrom (\S+) import (.*)", quick)
+    imported = {module for module, _ in imports}
+    imported |= {f"{module}.{name}" for module, names in imports for name in names.split(", ")}
+    argued = re.findall(r"`([\w/]+)\.py` \(\*argument", (pages / "architecture.md").read_text())
+    assert argued
+    # tests/mapreduce/engines/kept reaches the planner through whole jobs.
+    assert {name.replace("/", ".") for name in argued} - imported <= {"mapreduce.engines.kept.reuse_planning"}

@@ -10,7 +10,15 @@ from types import SimpleNamespace
 import pytest
 
 from membership.view import NodeId
-from p2p.core.ring_clock import ANYHOW_S, MAJORITY_AFTER_S, UNSURE_S, RingClock
+from p2p.core.ring_clock import (
+    ALONE_S,
+    ANYHOW_S,
+    COMPARE_EVERY_S,
+    MAJORITY_AFTER_S,
+    TOLERANCE_S,
+    UNSURE_S,
+    RingClock,
+)
 from p2p.messages.ring import ClockIs
 from p2p.process import clock_file
 from p2p.process.clock_file import ClockFile, clock_of
@@ -152,3 +160,45 @@ def test_a_jump_of_the_wall_clock_just_before_a_power_cut_does_not_move_ring_tim
     now = at(2.0, 9_020.0, "second")
     clock = clock_file.clock_of(tmp_path, others_known=2)
     assert (clock.at(now), clock.is_sure) == (5_020.0, False)
+
+
+@pytest.mark.parametrize(("others", "wait_s"), [("b", ANYHOW_S), ("bc", MAJORITY_AFTER_S), ("bcd", ALONE_S)])
+def test_a_majority_of_clocks_waits_for_the_rest_and_a_half_is_none(others: str, wait_s: float) -> None:
+    clock = RingClock(TIME_S, 0.0, others_known=3)
+    assert not after(clock, wait_s - 1, dict.fromkeys(others, 0.0)).is_sure
+    assert after(clock, wait_s, dict.fromkeys(others, 0.0)).is_sure
+
+
+@pytest.mark.parametrize(("others", "is_joining"), [([], True), ([NodeId("b")], False)])
+def test_a_clock_stays_unsure_while_a_seed_or_a_peer_may_answer(
+    others: list[NodeId], is_joining: bool
+) -> None:
+    clock = RingClock(TIME_S, 0.0)
+    clock.look(others, ALONE_S, is_joining=is_joining, has_data=True)
+    assert not clock.is_sure
+
+
+def test_one_sure_clock_outweighs_all_unsure_ones() -> None:
+    clock = after(RingClock(TIME_S - DAY_S, 0.0, others_known=4), 0.0, {"b": -DAY_S})
+    clock.receive(ClockIs(time_s=TIME_S, is_sure=True), NodeId("c"), 0.0)
+    told = clock.look([NodeId("b"), NodeId("c")], 0.0, is_joining=False, has_data=False)
+    assert told == [(name, ClockIs(time_s=TIME_S, is_sure=True)) for name in "bc"]
+
+
+def test_an_unsure_peer_passes_on_its_own_clock_so_that_none_counts_twice() -> None:
+    clock = after(RingClock(TIME_S + DAY_S, 0.0, others_known=4), 0.0, {"b": 0.0})
+    replies = clock.receive(ClockIs(time_s=TIME_S, is_sure=False, asks=True), NodeId("c"), 0.0)
+    assert replies == [("c", ClockIs(time_s=TIME_S + DAY_S, is_sure=False))]
+
+
+@pytest.mark.parametrize("others", [{"b": DAY_S}, {"b": 1 - TOLERANCE_S}])
+def test_a_sure_clock_ignores_one_that_is_ahead_and_a_small_difference(others: dict[str, float]) -> None:
+    assert error_s(after(RingClock(TIME_S, 0.0, is_sure=True), 1.0, others, sure=True)) == 0.0
+
+
+def test_a_sure_clock_is_compared_with_each_other_in_turn() -> None:
+    clock = after(RingClock(TIME_S, 0.0, is_sure=True), 0.0, {"b": 0.0, "c": 0.0}, sure=True)
+    looks = [
+        clock.look("bc", turn * COMPARE_EVERY_S, is_joining=False, has_data=True) for turn in (1, 1.5, 2)
+    ]
+    assert [[name for name, message in sent if message.asks] for sent in looks] == [["b"], [], ["c"]]

@@ -16,8 +16,6 @@ from p2p.messages.questions import Refused
 from tests.p2p.memory_swarm import Asker, MemorySwarm
 from tests.p2p.ring_puts import entry_of, put
 
-pytestmark = [pytest.mark.slow, pytest.mark.gate]
-
 WEEKS_S = 3 * REMOVAL_KEPT_S
 
 

@@ -111,8 +111,6 @@ def test_the_output_of_an_expired_job_with_the_same_id_is_not_taken_for_a_new_on
     assert not outputs.is_due(wanted, JOB, 10.0, old)  # a repeated submission of the old job
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 def test_a_publisher_that_has_stalled_changes_nothing(ring: MemorySwarm) -> None:
     start(ring, "abc")
     assert publish(ring, "a", output("b", 1)) == publish(ring, "b", output("b", 1)) == ""
@@ -123,8 +121,6 @@ def test_a_publisher_that_has_stalled_changes_nothing(ring: MemorySwarm) -> None
     assert listed(ring, "b") == []
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 def test_the_time_of_a_name_never_falls(ring: MemorySwarm) -> None:
     start(ring, "a")
     publish(ring, "a", replace(output("a", 1), as_of_s=4e9))
@@ -132,16 +128,12 @@ def test_the_time_of_a_name_never_falls(ring: MemorySwarm) -> None:
     assert ask(ring, "a", f.AskFile(number=1, name="out", is_raw=True)).entry.as_of_s == 4e9
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 def test_an_output_that_is_published_late_has_a_version_below_later_changes(ring: MemorySwarm) -> None:
     start(ring, "a")
     publish(ring, "a", replace(output("a", 1), as_of_s=0.5))
     assert version(ring, "a") == 501  # any change since then is higher, also on the other side of a cut
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 def test_single_parts_are_put_and_removed_once(ring: MemorySwarm) -> None:
     start(ring, "abc")
     publish(ring, "a", output("a", 3))
@@ -152,8 +144,6 @@ def test_single_parts_are_put_and_removed_once(ring: MemorySwarm) -> None:
     assert [read(ring, "a", f"out/part-0000{part}") for part in range(3)] == ["a", "f", ""]
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 def test_a_peer_that_has_missed_an_output_does_not_serve_the_old_parts(ring: MemorySwarm) -> None:
     start(ring, "abc")
     publish(ring, "a", output("a", 1))
@@ -163,8 +153,6 @@ def test_a_peer_that_has_missed_an_output_does_not_serve_the_old_parts(ring: Mem
     assert read(ring, "c", "out/part-00000") == "b"
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 def test_an_entry_that_has_lost_its_list_is_not_stored(ring: MemorySwarm) -> None:
     start(ring, "ab")
     files = ring.nodes["a"].engine.parts.ring_files
@@ -173,8 +161,6 @@ def test_an_entry_that_has_lost_its_list_is_not_stored(ring: MemorySwarm) -> Non
     assert files.catalogue.known("out") is None
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 def test_a_file_that_was_put_across_a_cut_under_the_name_of_a_part_is_kept_as_a_conflict(
     ring: MemorySwarm,
 ) -> None:
@@ -230,8 +216,6 @@ def test_an_output_that_was_changed_is_not_due_for_a_later_end_of_its_job() -> N
     assert outputs.is_due(RingOutput(name="out", follows=7), JOB, 20.0, change)  # its id is used again
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize(("change", "left"), [(name, "e"), (remove, "")])
 def test_a_change_to_an_output_outlasts_its_later_publication_across_a_cut(
     ring: MemorySwarm, change: Callable[..., str], left: str
@@ -248,8 +232,6 @@ def test_a_change_to_an_output_outlasts_its_later_publication_across_a_cut(
     assert read(ring, "a", "out/part-00000") == read(ring, "b", "out/part-00000") == left
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 def test_a_removal_of_plain_parts_that_loses_to_an_output_is_logged(ring: MemorySwarm) -> None:
     warnings: list[str] = []
     start(ring, "ab")
@@ -271,8 +253,6 @@ def missed(ring: MemorySwarm, at: str) -> str:
     return one.node if one else ""
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 def test_a_peer_that_goes_on_alone_names_the_other_until_that_is_given_up(ring: MemorySwarm) -> None:
     start(ring, "ab")
     assert missed(ring, "a") == ""
@@ -284,8 +264,6 @@ def test_a_peer_that_goes_on_alone_names_the_other_until_that_is_given_up(ring: 
     assert missed(ring, "a") == ""
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 def test_a_peer_that_has_left_is_not_missed(ring: MemorySwarm) -> None:
     start(ring, "ab")
     stop(ring, "b")

@@ -271,3 +271,11 @@ def test_an_edit_of_a_plugin_that_an_entry_point_loads_is_noticed(tmp_path: Path
     for number in ("1", "22"):
         (tmp_path / "plugin.py").write_text(f"def answer(): return {number}")
         assert subprocess.check_output(command, text=True).split()[0] == number
+
+
+def test_a_part_that_the_store_has_lost_is_computed_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    job = rr.Job(words)
+    run(job)
+    answers = iter([False])
+    monkeypatch.setattr(KeptDirectory, "has", lambda *_: next(answers, True))
+    assert run(job) == (7, 8)

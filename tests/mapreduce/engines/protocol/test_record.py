@@ -36,6 +36,7 @@ from mapreduce.engines.protocol.record import (
     JobRecord,
     JobStatus,
     StageKind,
+    StageTallies,
     born,
 )
 from membership.view import NodeId
@@ -384,3 +385,11 @@ def test_the_head_of_a_record_says_what_the_whole_record_says() -> None:
         head = unpack_head(pack_record(one))
         assert {name: getattr(one, name) for name in head.__struct_fields__} == structs.asdict(head)
         assert head.__struct_fields__ == one.__struct_fields__[: len(head.__struct_fields__)]
+
+
+def test_a_task_that_runs_again_is_tallied_once() -> None:
+    record = led(maps())
+    record = then(replace(record, stages=(replace(record.stages[0], tallies=StageTallies()),)), commit(0))
+    again = then(record, Lost(stage=0, tasks=(LostTask(task=0, attempt=100),)), commit(0, 200))
+    assert again.stages[0].winners[0].attempt == 200
+    assert again.stages[0].tallies.total["n"] == 1

@@ -142,3 +142,9 @@ def test_peers_reduce_ranges_and_deliver_one_part_even_with_huge_keys():
                 is_equal = written(rows) == expected
                 assert is_equal
                 assert session.reports[-1]["reduce_tasks"] >= 3
+
+
+def test_partitions_of_the_session_rule_out_ranges():
+    with on_peers(8, partitions=2) as session:
+        assert len(written(SEEDS.flat_map(range).sort())) == 2
+        assert not any(step["name"].endswith("-rows") for step in session.reports[-1]["steps"])

@@ -54,8 +54,6 @@ def send_and_read(ring: MemorySwarm, client: CountingClient, folder: Path, data:
     return sent
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.usefixtures("first")
 @pytest.mark.parametrize(
     ("data", "blocks"),
@@ -80,8 +78,6 @@ def test_the_old_blocks_stay_on_their_holders_after_a_join(
     assert max(send_and_read(ring, client, tmp_path, DATA + b"more")) <= SEGMENT
 
 
-@pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("damaged", [slice(0, 1), slice(1, 2), slice(0, 2)], ids=["one", "other", "both"])
 def test_a_damaged_relative_is_not_used(
     ring: MemorySwarm, client: CountingClient, first: Blob, tmp_path: Path, damaged: slice

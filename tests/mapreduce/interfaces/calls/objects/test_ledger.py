@@ -244,3 +244,18 @@ def test_a_retry_may_log_otherwise_and_keeps_its_place_in_the_record():
     assert ledger.applied("call", apply.number, b"", Trace.CHANGED) == [Reply(ASKER, b"")]
     assert ledger.ask("call", ASKER, request("Queue.put()")) == [Reply(ASKER, b"recorded")]
     assert not ledger.objection("call")
+
+
+@pytest.mark.parametrize(
+    ("operation", "trace", "is_lasting"),
+    [("Lock.acquire()", Trace.ACQUIRED, False), ("Lock.release()", Trace.RELEASED, True)],
+    ids=["it takes a lock", "it releases another call's lock"],
+)
+def test_a_change_counts_as_lasting_from_when_it_is_asked(
+    operation: str, trace: Trace, is_lasting: bool
+) -> None:
+    ledger = ObjectLedger()
+    (order,) = ledger.ask("call", ASKER, request(operation))
+    assert ledger.has_lasting_changes("call") == is_lasting
+    ledger.applied("call", order.number, b"", trace)
+    assert ledger.has_lasting_changes("call") == is_lasting
