@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 Row = list[str]
 
 DELIMITERS = ";\t|,^~\x01"  # the last is Hive's
+# Comes before any advice that takes the first line for a header or a title: that would drop a row of data.
+NO_HEADER = "if the file has no header, name its columns with Csv(header=(…))"
 # So many lines behind the header are looked at.
 LINES_BEHIND = 2
 _SEPARATOR = re.compile(r'"?sep=([^\w\s"]|\t)"?(?:\1|\s)*', re.IGNORECASE)
@@ -151,8 +153,8 @@ def _named(row: Row, at: int, number_repeated: bool) -> tuple[str, ...]:
         if name in names and name and not number_repeated:
             raise HeaderError(
                 at,
-                f"the header names column {name!r} twice; Csv(number_repeated=True) calls the second one "
-                f"{name + '_2'!r}",
+                f"the header names column {name!r} twice; {NO_HEADER}; if this line is the header, "
+                f"Csv(number_repeated=True) calls the second one {name + '_2'!r}",
             )
         number = 1
         given = name
@@ -196,8 +198,8 @@ def _check(row: Row, at: int, written: str, behind: Sequence[str], delimiter: st
         names = ", ".join(repr(name) for name in row if name.strip())
         raise HeaderError(
             at,
-            f"this line names {names} and leaves other columns without a name; if it is a title, read "
-            f"with Csv(skip_lines={at + 1}); if it is the header, name all columns, as in "
+            f"this line names {names} and leaves other columns without a name; {NO_HEADER}; if this line "
+            f"is a title, read with Csv(skip_lines={at + 1}); if it is the header, name all columns, as in "
             f"Csv(skip_lines={at + 1}, header=('id', 'name'))",
         )
     fields = [field for one in (row, *rows) for field in one[1:]]
@@ -228,5 +230,6 @@ def _check_delimiter(name: str, at: int, behind: Sequence[str], delimiter: str) 
             raise HeaderError(
                 at,
                 f"the header is one column, {name!r}; if {other!r} separates the fields, read with "
-                f"Csv(delimiter={other!r}); otherwise with Csv(skip_lines={at + 1}, header=({name!r},))",
+                f"Csv(delimiter={other!r}); {NO_HEADER}; if this line names the only column, read with "
+                f"Csv(skip_lines={at + 1}, header=({name!r},))",
             )

@@ -30,7 +30,7 @@ from mapreduce.errors import InputError
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.readers.batches import Batch
 from mapreduce.records.readers.field_types import plain_number
-from mapreduce.records.readers.headers import Beginning, strict_rows
+from mapreduce.records.readers.headers import NO_HEADER, Beginning, strict_rows
 from mapreduce.records.readers.headers import Row as Fields
 from mapreduce.records.readers.rows import Row
 
@@ -296,7 +296,7 @@ class Parser:
             return f"{problem}; to read the other fields, name them too; {SKIP}"
         if len(row) > self._width:
             remedy = "if this is the header, read with Csv(skip_lines=N) for the N lines above it"
-            return f"{problem}; {remedy}; {SKIP}"
+            return f"{problem}; {NO_HEADER} and fill_short_rows=True; {remedy}; {SKIP}"
         return (
             f"{problem}; if short rows lack their last fields, read with Csv(fill_short_rows=True); "
             f"if the last N lines are not rows, read with Csv(footer_lines=N); {SKIP}"
