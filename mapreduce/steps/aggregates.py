@@ -84,7 +84,7 @@ class _Partial:
         for number, (how, name) in enumerate(self._wanted):
             state = {"count": array_of(self.rows(count))} if name is None else states[how, name]
             if how == "sum" and not numbers(state["count"], np.int64).any():
-                # The sums of a blank column are blank too, so that they do not decide the result's type.
+                # The sums of a blank column are blank too, so that they can give way; see `_deciding`.
                 blank = {part: pa.nulls(count, column.type) for part, column in state.items()}
                 state = blank | {"count": state["count"]}
             columns |= {f"#{number}.{part}": column for part, column in state.items()}
@@ -159,10 +159,11 @@ class AggregateColumns(Reduction):
         return table
 
     def _deciding(self, prefix: str, sums: dict[str, Any]) -> dict[str, Any]:
-        """Leave out the sums of blank columns, unless there are no others."""
-        if filled := {part: column for part, column in sums.items() if prefix + part in self._filled}:
-            return filled
-        return {"decimal": sums["decimal"]} if "decimal" in sums else sums
+        """Leave out the sums of blank columns, where they do not mix: decimals mix with no others."""
+        if "decimal" not in sums:
+            return sums
+        filled = {part: column for part, column in sums.items() if prefix + part in self._filled}
+        return filled or {"decimal": sums["decimal"]}
 
     def reduce(self, chunks: Iterator[Sorted]) -> Iterator[pa.Table]:
         table = None

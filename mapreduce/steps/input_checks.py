@@ -77,14 +77,16 @@ def _without_stale_files(
 ) -> Sequence[InputSource]:
     """Drop the Parquet files that belong only to earlier versions of a table."""
     parquet_files: list[InputSource] = []
+    typed: set[str] = set()
     for _, reader, files in _files_by_reader(job, sources):
         if type(reader) is readers.Parquet:
             parquet_files += files
+            typed.update(reader.folder_types or ())
     if not parquet_files:
         return sources
     from mapreduce.records.readers.lake_tables import live_files
 
-    live = live_files(list(dict.fromkeys(parquet_files)), set(named), remarks, warn)
+    live = live_files(list(dict.fromkeys(parquet_files)), set(named), remarks, warn, typed)
     stale = set(parquet_files) - set(live)
     if not stale:
         return sources

@@ -227,7 +227,7 @@ class Swarm(Ring):
 
     def plan_reuse(self, job: Job, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
         """Return what a run would reuse. Call it as `dataset.explain()`."""
-        job, code = for_swarm(*configured(job, options), None)
+        job, code = for_swarm(*configured(job, options, inputs), None)
         options["code"] = code
         with self._client(self._runs) as client:
             return planned_reuse(client, job, bundle(code), inputs, options).planned

@@ -67,7 +67,7 @@ def keeping(job: Job, inputs: Sequence[str], options: RunOptions, tell: Any) -> 
 
 def plan_only(job: Job, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
     """Return what a run would reuse."""
-    job, code = configured(job, options)
+    job, code = configured(job, options, inputs)
     kept = KeptJob(job, None if options["inline"] else code or pack(job), inputs, options)
     with WorkDirectory() as work:
         sources = sources_to_plan(job, inputs, work, hidden=options["hidden"])

@@ -69,7 +69,7 @@ def run(job: Job, inputs: Sequence[str] = (), **given: Unpack[RunOptions]) -> Re
         TypeError: there is no such option, or it has another type.
     """
     options = checked(given)
-    job, options["code"] = configured(job, options)
+    job, options["code"] = configured(job, options, inputs)
     _check_request(job, inputs, options)
     cluster = _cluster(job, options)
     finishers = None

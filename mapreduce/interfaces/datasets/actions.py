@@ -25,13 +25,14 @@ from mapreduce.interfaces.datasets.groundwork import (
     needing_jobs,
     reads_stdin,
 )
-from mapreduce.interfaces.datasets.nodes import Form, Joined, Kept, Mapped, Node, Read, in_order
+from mapreduce.interfaces.datasets.nodes import Form, Grouped, Joined, Kept, Mapped, Node, Read, in_order
 from mapreduce.interfaces.datasets.rechecking import is_kept
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.job import Keep
 from mapreduce.packing.specs.step_inputs import Items, Window
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.records.columns import require_arrow
+from mapreduce.records.columns.none_results import check_returns, holding_none_warnings, none_warnings
 from mapreduce.records.columns.plain_rows import rows_among_pairs
 from mapreduce.records.columns.table import Table
 from mapreduce.records.values.pickled import pickling
@@ -39,6 +40,7 @@ from mapreduce.reports.report.result import Result
 from mapreduce.system.whole_files import discard
 
 __all__ = [
+    "check_gives_rows",
     "counters",
     "data_frame",
     "flowing_rows",
@@ -51,6 +53,16 @@ __all__ = [
 
 # `take` reads items in tasks of at most so many.
 TAKEN_ITEMS = 4096
+
+
+def check_gives_rows(*ends: Node) -> None:
+    """Raise `JobDefinitionError` if rows are to come from a function of tables that can only return None."""
+    for node in in_order(ends):
+        if isinstance(node, Mapped) and node.stage.call.takes_tables:
+            check_returns(node.stage.call.function, node.stage.call.place)
+        elif isinstance(node, Grouped):
+            for call in getattr(node.step.reducer, "table_calls", ()):
+                check_returns(call.function, call.place)
 
 
 def _rows_in(blocks: Iterator[tuple[int, bytes]], flow: Flow, opens_pickles: bool) -> Iterator[Any]:
@@ -70,6 +82,7 @@ def flowing_rows(session: Session, node: Node) -> Iterator[Any]:
 
     That needs a thread, which a debugger could not use, and a job that runs once and needs no other.
     """
+    check_gives_rows(node)
     keeps = any(isinstance(one, Kept) and not is_kept(session.kept, one) for one in in_order([node]))
     if session.options.get("inline") or keeps or needing_jobs(session, [node]):
         return rows(session, node)
@@ -129,6 +142,8 @@ def table(session: Session, node: Node, *, keeps_dtypes: bool = False) -> Any:
     """See `Dataset.to_arrow`."""
     import pyarrow as pa
 
+    check_gives_rows(node)
+
     def close(compiler: Compiler, flows: list[Flow]) -> Flow:
         return compiler.closed(compiler.as_tables(replace(flows[0], keeps_dtypes=keeps_dtypes)))
 
@@ -176,7 +191,7 @@ def take(session: Session, node: Node, count: int, *, pickled: bool = False) -> 
         return compiler.first_rows(flows[0], count - len(found))
 
     first = _first_node(node)
-    with Groundwork(session, [node], pickled=pickled) as work:
+    with Groundwork(session, [node], pickled=pickled) as work, holding_none_warnings() as counts:
         window = Window(0, 1) if isinstance(first, Read) and not reads_stdin([first]) else None
         while len(found) < count:
             rights = dict(work.rights)
@@ -195,6 +210,8 @@ def take(session: Session, node: Node, count: int, *, pickled: bool = False) -> 
             if window is None or window.stop >= window.total:
                 break
             window = Window(window.stop, 2 * window.stop + 1)
+    for line in none_warnings(counts):
+        session.tell(line)
     return found
 
 

@@ -417,16 +417,27 @@ class TableChain:
             tables = _tables(stage, tables)
         return tables
 
+    @property
+    def table_calls(self) -> list[Call]:
+        """The user's functions of tables in this chain."""
+        return [stage.call for stage in self.stages if stage.call.takes_tables]
+
 
 def _tables(stage: Stage, tables: Iterator[Any]) -> Iterator[Any]:
+    from mapreduce.records.columns.none_results import count_result
     from mapreduce.records.columns.reduction import called
+    from mapreduce.system.return_values import can_only_return_none
 
     call = stage.call
     prepared = stage.prepared()
+    # Actions that need its rows have refused such a function, so it runs for its side effects.
+    counts = call.takes_tables and not can_only_return_none(call.function)
 
     @wraps(prepared, updated=())
     def function(table: Any) -> Any:
         result = prepared(table)
+        if counts:
+            count_result(task.counters, call.place, result)
         index: Any = getattr(result, "index", None)
         if None in getattr(index, "names", ()) and len(index) and index.dtype.kind not in "iu":
             warn(f"{call.place}: the unnamed index of its table is dropped; reset_index() keeps the labels")
@@ -439,7 +450,7 @@ def _tables(stage: Stage, tables: Iterator[Any]) -> Iterator[Any]:
         if stage.counts_layouts:
             count_layout(str(call), table.schema)
         try:
-            yield from called(function, table)
+            yield from called(function, table, counts=False)
         except Exception as error:
             error.add_note(f"in {call.place}")
             raise

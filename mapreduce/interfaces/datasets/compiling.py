@@ -36,6 +36,7 @@ from itertools import count
 from typing import Any
 
 from mapreduce.interfaces.datasets.chains import Chain, Gives, PicklingReducer, Stage, TableChain
+from mapreduce.interfaces.datasets.columns.guessed import Untyped, giving_way
 from mapreduce.interfaces.datasets.file_batches import FileBatches
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.nodes import (
@@ -276,7 +277,8 @@ class Compiler:
             case Joined():
                 return self._looked_up(node, parents[0])
             case United():
-                return self._united(parents)
+                pairs = zip(parents, node.parents, strict=True)
+                return self._united([self._untyped(flow, giving_way(one, node)) for flow, one in pairs])
             case Kept():
                 return self._kept(node, parents)
         raise AssertionError(f"unknown node {type(node).__name__}")
@@ -286,6 +288,13 @@ class Compiler:
     def as_tables(self, flow: Flow) -> Flow:
         """Return the same rows in columns."""
         return flow if flow.has_tables else self._mapped(flow, "tables")
+
+    def _untyped(self, flow: Flow, names: tuple[str, ...]) -> Flow:
+        if not (names and flow.has_tables):
+            return flow
+        return self._then(
+            flow, Stage(Call("map_tables", Untyped(names), label="union()", is_ours=True)), True, {}
+        )
 
     def _stays_in_columns(self, flow: Flow, node: Node) -> bool:
         """Choose between a node's two ways."""

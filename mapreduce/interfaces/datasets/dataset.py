@@ -587,6 +587,7 @@ class Dataset(Generic[T_co]):
         """
         check_rows("take", n)
         check_order(self._node, "take")
+        actions.check_gives_rows(self._node)
         return actions.take(current_session(), self._node, n)
 
     def show(self, n: int = 10) -> None:
@@ -603,6 +604,7 @@ class Dataset(Generic[T_co]):
 
         check_rows("show", n)
         check_order(self._node, "show")
+        actions.check_gives_rows(self._node)
         print(rows_text(actions.take(current_session(), self._node, n), known.columns_of(self._node)))
 
     def collect(self, *, pickled: bool = False) -> list[T_co]:
@@ -615,6 +617,7 @@ class Dataset(Generic[T_co]):
             pickled: True fetches the rows as pickles, so they may be of any class even if the session does
                 not allow that. Opening a pickle can run code, so you must trust the workers.
         """
+        actions.check_gives_rows(self._node)
         return list(actions.rows(current_session(), self._node, pickled=pickled))
 
     def __iter__(self) -> Iterator[T_co]:
@@ -631,7 +634,7 @@ class Dataset(Generic[T_co]):
         >>> rr.items(["a", "b", "c"]).count()
         3
         """
-        return sum(counted["rows"] for counted in self._of(verbs.counted(self._node)).collect())
+        return sum(counted["rows"] for counted in actions.rows(current_session(), verbs.counted(self._node)))
 
     def reduce(self: Dataset[T], f: Callable[[T, T], T]) -> T:
         """Combine all rows into one value, and return it, as `functools.reduce` does.

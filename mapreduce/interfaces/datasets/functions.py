@@ -101,6 +101,11 @@ class Call:
         """What errors call it."""
         return f"{self} at {self.where}"
 
+    @property
+    def takes_tables(self) -> bool:
+        """Whether it is a user's function of tables."""
+        return self.method in ("map_tables", "group_tables") and not self.is_ours
+
     def prepared(self) -> Callable[[Any], Any]:
         """Return a function of one argument. Call this in the task."""
         try:

@@ -84,11 +84,13 @@ class Node:
     find_columns: Callable[[], Columns | None] | None = None
     needs_folders_of: tuple[Read, ...] = ()
     sorting: Sorting | None = None
+    guessed_columns: frozenset[str] = frozenset()  # of the files before it; see `columns.guessed`
 
     def __post_init__(self) -> None:
         if self.parents:
             self.keeps_types = any(parent.keeps_types for parent in self.parents)
             self.sorting = self.parents[0].sorting
+            self.guessed_columns = frozenset().union(*(parent.guessed_columns for parent in self.parents))
 
 
 @dataclass(eq=False, repr=False, kw_only=True)

@@ -82,12 +82,14 @@ class SettledCsv:
         numbers_in_text: the columns that are inferred as text, although most of their fields are numbers.
         folders: a value of each column that folders name, and no header has.
         dates_in_text: a field of each column that is inferred as text, and holds dates other than ISO's.
+        guessed: These columns are floats only because they have no values.
     """
 
     reader: Csv
     numbers_in_text: Mapping[str, NumbersInText] = field(default_factory=dict)
     folders: Mapping[str, str] = field(default_factory=dict)
     dates_in_text: Mapping[str, str] = field(default_factory=dict)
+    guessed: tuple[str, ...] = ()
 
 
 def settled_csv(session: Session, paths: Sequence[str], reader: Csv, *, finds_delimiter: bool) -> SettledCsv:
@@ -345,7 +347,8 @@ class _TableSample:
         reader = replace(reader, types=types | declared or None, inferred=tuple(inferred), all_columns=header)
         in_text = {name: found for name, column in inferred.items() if (found := column.numbers_in_text())}
         dates = {name: column.date_in_text for name, column in inferred.items() if column.date_in_text}
-        return SettledCsv(reader, in_text, folders, dates)
+        guessed = tuple(name for name, column in inferred.items() if column.is_blank and self._has_all_rows)
+        return SettledCsv(reader, in_text, folders, dates, guessed)
 
     def _warn_of_doubts(self, columns: Sequence[ColumnSample]) -> None:
         doubts = list(filter(None, map(self._doubt, columns)))

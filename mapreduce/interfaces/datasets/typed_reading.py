@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.interfaces.datasets.chains import Stage
+from mapreduce.interfaces.datasets.columns.guessed import with_guesses
 from mapreduce.interfaces.datasets.columns.in_folders import FolderColumns
 from mapreduce.interfaces.datasets.columns.known import UNKNOWN, Columns
 from mapreduce.interfaces.datasets.dataset import Dataset, Row, read
@@ -101,7 +102,8 @@ def read_csv(
     node.numbers_in_text = settled.numbers_in_text
     node.dates_in_text = settled.dates_in_text
     is_declared = not settled.folders.keys().isdisjoint([*(reader.columns or ()), *(reader.types or ())])
-    return Dataset(_in_folders(node, settled.folders, always=folder_columns or is_declared))
+    node = _in_folders(node, settled.folders, always=folder_columns or is_declared)
+    return Dataset(with_guesses(node, settled.guessed))
 
 
 def read_json(

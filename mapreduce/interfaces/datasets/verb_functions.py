@@ -310,6 +310,11 @@ class TableReducer:
     def __name__(self) -> str:
         return str(getattr(self.call.function, "__name__", "…"))
 
+    @property
+    def table_calls(self) -> list[Call]:
+        """The user's function, as in `TableChain`."""
+        return [self.call]
+
     def __call__(self, table: Any) -> Iterator[Any]:
         from mapreduce.interfaces.datasets.chains import Stage, TableChain
 

@@ -99,6 +99,7 @@ def write(
     checked(options.of_run())
     paths = [with_home(path) for path, _ in outputs]
     datasets = [node for _, node in outputs]
+    actions.check_gives_rows(*datasets)
     _check_places(paths, out_format, compress, overwrite)
     if out_format == "lines":
         _warn_of_misleading_names(session, paths, compress)
@@ -455,6 +456,7 @@ def write_files(session: Session, node: Node, directory: str, *, overwrite: bool
     """See `Dataset.write_files`. The files pass through this machine, one block at a time."""
     from mapreduce.records.outputs.named_files import NamedFiles, checked_file
 
+    actions.check_gives_rows(node)
     output = NamedFiles(directory, overwrite=overwrite)
     _announce_detour(session, [directory], "write parts, or let your function upload each file")
     output.write(actions.rows(session, own(node, "map", checked_file, "write_files()")))

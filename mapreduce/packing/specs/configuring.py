@@ -6,16 +6,18 @@ Shell: packs jobs.
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import fields, is_dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import UsageError
 from mapreduce.job import Job, Step
+from mapreduce.packing.specs.step_inputs import OwnInputs, own_inputs
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.code_packing import pack, repack
 from mapreduce.packing.user_code.parameters import check_param_names
+from mapreduce.records.columns.checks import check_table_results
 from mapreduce.records.inputs.split_planning import paths_of
 from mapreduce.system.spelling import closest
 
@@ -62,14 +64,16 @@ def _undeclared(job: Job, params: Mapping[str, Any]) -> list[str]:
     ]
 
 
-def configured(job: Job, options: JobOptions) -> tuple[Job, Code | None]:
-    """Return a job, and its packed `code` option if there is one, as the options change them.
+def configured(job: Job, options: JobOptions, inputs: Sequence[str] = ()) -> tuple[Job, Code | None]:
+    """Return a job, and its packed `code` option if there is one, as the options and inputs change them.
 
     Raises:
         UsageError: a step's reader decodes no text.
         JobDefinitionError: there is no such encoding or error handler, or `on_bad_record` is neither "fail"
-            nor "skip:N".
+            nor "skip:N", or the output would come from a function of tables that can only return None.
     """
+    if options.get("output") is not None:
+        check_table_results(job)
     code = options["code"]
     decoding = _given(
         encoding=options["encoding"], errors=options["errors"], record_delimiter=options["record_delimiter"]
@@ -77,6 +81,7 @@ def configured(job: Job, options: JobOptions) -> tuple[Job, Code | None]:
     if decoding and options["records"] is not None:
         raise UsageError(f"{next(iter(decoding))}= has no effect on records=, which are not decoded")
     steps = {name: _step_with(name, step, decoding, options) for name, step in job.steps.items()}
+    steps = {name: _for_inputs(job, step, inputs, options) for name, step in steps.items()}
     given = job
     if any(steps[name] is not step for name, step in job.steps.items()):
         job = replace(job, steps=steps)
@@ -108,6 +113,21 @@ def for_swarm(job: Job, code: Code | None, limit: int | None, records: Any = Non
 
 def _given(**values: Any) -> dict[str, Any]:
     return {name: value for name, value in values.items() if value is not None}
+
+
+def _for_inputs(job: Job, step: Step, inputs: Sequence[str], options: JobOptions) -> Step:
+    """Return a step whose Parquet readers know the types of Delta partitions."""
+    sides = getattr(step.reader, "sides", (step.reader,))
+    if step.after or not any(hasattr(reader, "folder_types") for reader in sides):
+        return step
+    if isinstance(step.inputs, OwnInputs) and not inputs:  # a dataset has listed its files already
+        return step
+    from mapreduce.steps.declared_folders import with_declared_folders
+
+    owners = {own_inputs(one).owner for one in job.steps_with_sides.values() if one.inputs}
+    replaces_own = inputs and not job.needs_inputs and len(owners) == 1
+    paths = own_inputs(step).paths if step.inputs and not replaces_own else inputs
+    return with_declared_folders(job, step, paths, hidden=bool(options.get("hidden")))
 
 
 def _step_with(name: str, step: Step, decoding: Mapping[str, str], options: JobOptions) -> Step:

@@ -7,6 +7,7 @@ from typing import Any
 from mapreduce.errors import JobDefinitionError
 from mapreduce.job import ARROW, Job, Step, batch_kind, identity
 from mapreduce.records.columns import require_arrow
+from mapreduce.records.columns.none_results import check_returns, name_of
 
 
 def is_arrow(function: Any) -> bool:
@@ -51,6 +52,15 @@ def runs_on_arrow(job: Job, step: Step) -> bool:
     if step.operation is None:
         return step.uses_tables
     return step.operation.use_arrow and has_typed_rows(job, step)
+
+
+def check_table_results(job: Job) -> None:
+    """Raise `JobDefinitionError` if one of a job's functions of tables can only return None."""
+    for name, step in job.steps_with_sides.items():
+        for function in filter(is_arrow, (step.mapper, step.combiner, step.reducer)):
+            check_returns(function, f"{name_of(function)} in step {name!r}")
+            for call in getattr(function, "table_calls", ()):
+                check_returns(call.function, call.place)
 
 
 def check_table_step(where: str, step: Step) -> None:

@@ -12,6 +12,8 @@ from collections.abc import Mapping
 
 from xxhash import xxh3_64_intdigest
 
+from mapreduce.records.columns.none_results import none_warnings
+
 __all__ = ["RUNS_AGAIN", "add_layout", "layout_warnings", "without_layouts"]
 
 # Where layouts of this aspect differ, the job is discarded and its successor warns.
@@ -35,7 +37,7 @@ def add_layout(counters: Counter[str], place: str, subject: str, aspect: str, la
 
 
 def layout_warnings(counters: Mapping[str, int]) -> list[str]:
-    """Return a line for each subject whose layouts differed, given the counters of a job."""
+    """Return a line for each subject whose layouts differed in a job, and the job's `none_warnings`."""
     found: dict[str, str] = {}
     for stem in sorted({name[:-1] for name in counters if name.startswith(_PREFIX)}):
         layouts, total, squares = (counters.get(f"{stem}{power}", 0) for power in range(3))
@@ -45,7 +47,7 @@ def layout_warnings(counters: Mapping[str, int]) -> list[str]:
         if aspect == RUNS_AGAIN:
             return []
         found.setdefault(subject, _TEXTS.get(aspect, "differs between tasks"))
-    return [f"warning: {subject} {text}" for subject, text in found.items()]
+    return [f"warning: {subject} {text}" for subject, text in found.items()] + none_warnings(counters)
 
 
 def without_layouts(counters: Mapping[str, int]) -> dict[str, int]:

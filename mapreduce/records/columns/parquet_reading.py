@@ -21,7 +21,7 @@ from mapreduce.errors import Cause, InputError
 from mapreduce.plan import Split
 from mapreduce.records.columns.arrays import ROW_BYTES, Numbers, decoded, filtered, size_of, table_of
 from mapreduce.records.columns.conditions import Condition, check_condition, may_meet, meeting
-from mapreduce.records.columns.conversion import with_constants
+from mapreduce.records.columns.conversion import ARROW_TYPES, with_constants
 from mapreduce.records.columns.plain_rows import missing_column
 from mapreduce.records.columns.schemas import empty_table, imported
 from mapreduce.records.inputs.damage import damaged, raise_if_out_of_memory
@@ -75,6 +75,11 @@ def read_parquet(
         present = dict.fromkeys([*stored, *constants])
         of_all_files = {field.name: field.type for field in _decoded_types(reader.optional_columns)}
         lacking = {column: kind for column, kind in of_all_files.items() if column not in present}
+        null_folders = {
+            column: ARROW_TYPES[kind]
+            for column, kind in (reader.folder_types or {}).items()
+            if column in constants and constants[column] is None and kind in ARROW_TYPES
+        }
         in_order = dict.fromkeys([*of_all_files, *present])
         seen.update(in_order)
         wanted = list(reader.columns or in_order)
@@ -97,7 +102,7 @@ def read_parquet(
             else:
                 row_of = partial(add, row)
                 table = table.select(wanted)
-            yield row_of, size_bytes, _with_types(decoded(table, but=encoded), lacking)
+            yield row_of, size_bytes, _with_types(decoded(table, but=encoded), lacking | null_folders)
 
 
 @contextmanager

@@ -8,10 +8,12 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.job import Step, identity
 from mapreduce.records.columns.arrays import Numbers, regrouped
 from mapreduce.records.columns.conversion import tables_among
+from mapreduce.records.columns.none_results import count_result, name_of
 from mapreduce.records.columns.ordering import Sorted, check_key, sort
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.columns.schemas import concatenated
@@ -105,10 +107,17 @@ class UserReduction(Reduction):
         return table if (np.diff(found.order) > 0).all() else found.rows()
 
 
-def called(function: Callable[..., Any] | None, table: pa.Table, key: Names = ()) -> Iterator[pa.Table]:
-    """Call a function marked `@batch("arrow")`, and yield the tables that it returns or yields."""
+def called(
+    function: Callable[..., Any] | None, table: pa.Table, key: Names = (), *, counts: bool = True
+) -> Iterator[pa.Table]:
+    """Call a function marked `@batch("arrow")`, and yield the tables that it returns or yields.
+
+    With `counts`, its result is counted for `none_results`. A dataset counts its `table_calls` itself.
+    """
     assert function is not None
     result = function(Table(table))
+    if counts and not hasattr(function, "table_calls"):
+        count_result(task.counters, f"{name_of(function)} in step {task.step!r}", result)
     if is_table(result):
         result = [result]
     elif result is not None and (isinstance(result, (dict, str, bytes)) or not isinstance(result, Iterable)):

@@ -7,9 +7,10 @@ that holds all its values.
 pandas marks a gap in any column with NaN, so a table with only such gaps has floats there. Floats therefore
 give way to any type but integers, and `conformed` checks that they were all NaN.
 
-A *blank* column has no values: its table has no rows, or only nulls there. Its type may be a mere guess, as
-for a CSV file with only a header. So it gives way wherever it would change or refuse the values that it
-meets. A schema marks such columns in their fields' metadata (`marked_schema`), which outputs never have.
+A *blank* column has no values: its table has no rows, or only nulls there. Its type counts like any other, so
+that no filter changes the type of a result. It gives way only to values that it does not mix with. A schema
+marks such columns in their fields' metadata (`marked_schema`), which outputs never have. A column without a
+declared type has Arrow's type null, and takes any type.
 """
 
 from __future__ import annotations
@@ -139,25 +140,27 @@ def unified(schemas: Iterable[pa.Schema], key: Names = ()) -> pa.Schema:
             name = field.name
             known = kinds.get(name, field.type)
             if is_blank(field):
-                kinds[name] = _with_blank(known, field.type, known if name in filled else None)
+                kinds[name] = _with_blank(known, field.type, known if name in filled else None, name in key)
             elif name in filled:
                 kinds[name] = _common(name, known, field.type, name in key)
             else:
-                kinds[name] = _with_blank(known, field.type, field.type)
+                kinds[name] = _with_blank(known, field.type, field.type, name in key)
                 filled.add(name)
     blank = {name for name, kind in kinds.items() if name not in filled and not types.is_null(kind)}
     return with_marks(pa.schema(list(kinds.items())), blank)
 
 
-def _with_blank(one: pa.DataType, other: pa.DataType, of_values: pa.DataType | None) -> pa.DataType:
+def _with_blank(
+    one: pa.DataType, other: pa.DataType, of_values: pa.DataType | None, is_key: bool
+) -> pa.DataType:
     """Return the type of two columns, of which at most one has values. A blank one can only widen it."""
     try:
-        common = _common("", one, other, is_key=False)
+        common = _common("", one, other, is_key and of_values is not None)
     except BadValue:
         return one if of_values is None else of_values
-    if of_values is None or common == of_values or _family(common) == _family(of_values):
-        return common
-    return of_values
+    if of_values is not None and _must_be_gaps(of_values, common):  # floats need not be NaN here
+        return of_values
+    return common
 
 
 def _common(name: str, one: pa.DataType, other: pa.DataType, is_key: bool) -> pa.DataType:

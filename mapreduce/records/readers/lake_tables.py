@@ -14,8 +14,12 @@ import glob
 import os
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from datetime import date, datetime
+from decimal import Decimal
 from functools import cache
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
 from mapreduce.errors import InputError
@@ -25,6 +29,9 @@ from mapreduce.records.inputs.names import is_url, one_line, shown, without_secr
 from mapreduce.records.inputs.remarks import Remark, Remarks
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.readers.folders import folder_columns, folder_type
+
+if TYPE_CHECKING:
+    from mapreduce.records.readers.parquet import Parquet
 
 DELTA = "Delta"
 ICEBERG = "Iceberg"
@@ -39,10 +46,43 @@ MAX_REMOTE_FOLDERS = 32
 # Names of data files, around a UUID. Spark names plain files like those of Delta tables.
 _ICEBERG_OR_HUDI_FILE = re.compile(r"/\d{5}-\d+-[-0-9a-f]{36,}\.parquet|_\d+-\d+-\d+_\d{14,17}\.parquet")
 _DELTA_FILE = re.compile(r"/part-\d{5}-[-0-9a-f]{36}[-.]c\d{3}")
+_PARTITION_TYPES: dict[str, type] = {
+    **dict.fromkeys(("byte", "short", "integer", "long"), int),
+    **dict.fromkeys(("float", "double"), float),
+    **dict.fromkeys(("timestamp", "timestamp_ntz"), datetime),
+    "boolean": bool,
+    "date": date,
+    "decimal": Decimal,
+}
+
+
+def with_partition_types(reader: Parquet, files: Sequence[InputSource]) -> Parquet:
+    """Add to `folder_types` what the logs of the files' Delta tables agree on. The user's types stay."""
+    finder = _Finder()
+    tables = {finder.table_of(file.path.rpartition("/")[0]) for file in files if "=" in file.name}
+    declared: dict[str, set[type]] = {}
+    for root in sorted(table[1] for table in tables if table and table[0] == DELTA):
+        with suppress(Exception):  # `live_files` reports a missing package or a bad log
+            from deltalake import DeltaTable
+
+            for name, kind in _partition_types(DeltaTable(root)).items():
+                declared.setdefault(name, set()).add(kind)
+    agreed = {name: kinds.pop() for name, kinds in declared.items() if len(kinds) == 1}
+    return replace(reader, folder_types={**agreed, **(reader.folder_types or {})}) if agreed else reader
+
+
+def _partition_types(table: Any) -> dict[str, type]:
+    partitioned = table.metadata().partition_columns
+    fields = [one for one in table.schema().fields if one.name in partitioned]
+    return {one.name: _PARTITION_TYPES.get(one.type.type.partition("(")[0], str) for one in fields}
 
 
 def live_files(
-    sources: Sequence[InputSource], named: Collection[str], remarks: Remarks, warn: Callable[[str], Any]
+    sources: Sequence[InputSource],
+    named: Collection[str],
+    remarks: Remarks,
+    warn: Callable[[str], Any],
+    typed: Collection[str] = (),
 ) -> list[InputSource]:
     """Return the sources without those that are not in the current version of their table.
 
@@ -51,6 +91,7 @@ def live_files(
         named: the inputs as the user gave them.
         remarks: of the listing. The one about a table's log is removed if the log was used.
         warn: takes a line for the user.
+        typed: These columns are in the `folder_types` of a reader.
 
     Raises:
         InputError: they belong to a table that cannot be read correctly.
@@ -79,7 +120,7 @@ def live_files(
         elif kind != DELTA:
             raise InputError(f"{where}, which ringreduce cannot read: {OLD_ROWS}; {_EXPORT}")
         else:
-            live = _delta_files(root, where, warn)
+            live = _delta_files(root, where, warn, typed)
             stale.update(file.path for file in files if file.path not in live)
     kept = [source for source in sources if source.path not in stale]
     if not kept:
@@ -152,7 +193,7 @@ def _kind_by_markers(
     return ICEBERG if has_data and matches(f"{glob.escape(root)}/metadata/*.metadata.json*") else ""
 
 
-def _delta_files(root: str, where: str, warn: Callable[[str], Any]) -> set[str]:
+def _delta_files(root: str, where: str, warn: Callable[[str], Any], typed: Collection[str]) -> set[str]:
     """Return the paths of the files in a Delta table's current version."""
     try:
         from deltalake import DeltaTable
@@ -163,15 +204,16 @@ def _delta_files(root: str, where: str, warn: Callable[[str], Any]) -> set[str]:
         paths = [unquote(path) for path in table.get_add_actions().column("path").to_pylist()]
         partitioned = table.metadata().partition_columns
         problem = _unsupported(table, paths, partitioned)
-        strings = [one.name for one in table.schema().fields if getattr(one.type, "type", "") == "string"]
+        untyped = {name: kind for name, kind in _partition_types(table).items() if name not in typed}
     except Exception as error:  # its errors have no common base
         raise InputError(f"{where}, and {OLD_ROWS}, but its log cannot be read: {one_line(error)}") from None
     if problem:
         raise InputError(f"{where} with {problem}, which ringreduce cannot read; {_EXPORT}")
-    for name in (name for name in partitioned if name in strings):
-        if any(folder_type(folder_columns(path)[name] or "") is not str for path in paths):
-            remedy = f"read it with Parquet(folder_types={{{name!r}: str}})"
-            warn(f"{where} whose column {name!r} is text; {remedy}")
+    for name, kind in untyped.items():  # as when two tables of one reader disagree
+        texts = filter(None, (folder_columns(path)[name] for path in paths))
+        if any(folder_type(text) is not kind for text in texts):
+            remedy = f"read it with Parquet(folder_types={{{name!r}: {kind.__name__}}})"
+            warn(f"{where} whose column {name!r} does not get its declared type; {remedy}")
     live = {f"{root}/{path}" for path in paths}
     if not is_url(root) and (lost := min((path for path in live if not os.path.exists(path)), default="")):
         raise InputError(f"{where} that lacks its file {shown(lost)}")

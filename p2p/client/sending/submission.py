@@ -271,7 +271,7 @@ def _packed(
 ) -> PackedJob:
     """Pack a job's code, and write its input from memory or standard input to files that `stack` removes."""
     records = options["records"]
-    job, code = configured(job, options)
+    job, code = configured(job, options, inputs)
     files: Sequence[InputSource] = ()
     if options["lines"] is not None or records is not None:
         from mapreduce.packing.specs.given_records import from_memory

@@ -44,6 +44,7 @@ from mapreduce.records.inputs.planned import reading_split
 from mapreduce.records.inputs.remarks import Remarks
 from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.readers.folders import folder_columns, folder_values
+from mapreduce.records.readers.lake_tables import live_files, with_partition_types
 from mapreduce.records.readers.rows import plain_name
 from mapreduce.system.compatibility import keeps_parquet_columns_apart
 from mapreduce.system.warning_lines import warn
@@ -70,6 +71,7 @@ def columns_of_parquet(reader: Parquet, paths: Sequence[str]) -> Columns | None:
     if not schemas:
         return None
     try:
+        reader = with_partition_types(reader, files)
         in_folders = folder_values(files[0].name, reader.columns, reader.folder_types)
     except InputError:  # the action reports it
         return None
@@ -116,13 +118,17 @@ def _is_one_ring_file(session: Session, paths: Sequence[str]) -> bool:
 def with_optional_columns(reader: Parquet, paths: Sequence[str], on_peers: Iterable[Names]) -> Parquet:
     """Return a reader that gives null for the columns that its file lacks, and another one has.
 
-    It also gets its `sampled_schemas`.
+    It also gets its `sampled_schemas`, and the types of Delta partitions.
 
     Args:
         reader, paths: of a step.
         on_peers: what `layouts_on_peers` has found. These columns have no known type.
     """
-    files = [] if keeps_parquet_columns_apart() else _files(paths)
+    files = _files(paths)
+    with suppress(InputError):  # the action reports it
+        reader = with_partition_types(reader, files)
+    if keeps_parquet_columns_apart():
+        files = []
     layouts = list(on_peers)
     if len(files) + len(layouts) < 2:
         return reader
@@ -199,8 +205,6 @@ def _warn_of_spellings(
 
 def _files(paths: Sequence[str]) -> list[InputSource]:
     """Return the files that a job would read, as far as this process can open them."""
-    from mapreduce.records.readers.lake_tables import live_files
-
     readable = [path for path in paths if not needs_peers(path) and path != "-"]
     try:
         files = expand(readable)

@@ -1,4 +1,4 @@
-"""A column without values takes the type of what it meets."""
+"""A column without values keeps a declared type, and otherwise takes the type of what it meets."""
 
 from __future__ import annotations
 
@@ -46,9 +46,7 @@ BLANKS: dict[str, Callable[[], Any]] = {
     "header": lambda: from_text("blank.csv", "id,amount\n"),
     "gaps": lambda: from_text("blank.csv", "id,amount\n,\n"),
     "json": lambda: from_text("blank.jsonl", '{"id": null, "amount": null}\n'),
-    "no floats": lambda: nulls(0, pa.float64()),
     "null text": lambda: nulls(2, pa.string()),
-    "null decimals": lambda: nulls(2, pa.decimal128(9, 2)),
     "null dates": lambda: nulls(2, pa.date32()),
 }
 RESULTS = {name: (name, "amount") for name in ("sum", "mean", "min", "max", "count")}
@@ -80,8 +78,60 @@ def test_a_blank_table_acts_as_one_of_the_right_types(kind: str, meeting: str) -
     assert with_types(meet(blank, orders).to_arrow().to_pylist()) == with_types(meet(typed, orders).collect())
 
 
-def test_a_blank_file_among_others_changes_no_value() -> None:
-    nulls(0, pa.float64())
+@pytest.mark.parametrize("rows", [0, 2])
+@pytest.mark.parametrize("kind", [pa.float64(), pa.decimal128(30, 2)], ids=str)
+def test_a_declared_type_counts_without_values(kind: Any, rows: int) -> None:
+    whole = from_table("whole.parquet", pa.table({"id": [1, 2], "amount": [3, 4]}))
+    blank = nulls(rows, kind)
+    both = whole.union(
+        from_table(
+            "amounts.parquet", pa.table({"id": pa.nulls(rows, "int64"), "amount": pa.nulls(rows, kind)})
+        )
+    )
+    assert both.to_arrow()["amount"].type == both.sort("id").to_arrow()["amount"].type == kind
+    results = both.aggregate(RESULTS, by="id", partitions=3).to_arrow()
+    assert results["max"].type == kind
+    assert results["sum"].type == (kind if kind == pa.float64() else pa.int64())
+    for broadcast in (False, True):  # keys of these types do not mix
+        assert whole.join(blank, "id", how="left", broadcast=broadcast).to_arrow()["id"].type == pa.int64()
+
+
+def test_a_filter_changes_no_type() -> None:
+    pq.write_table(pa.table({"day": [1], "fee": [3]}), "1.parquet")
+    pq.write_table(pa.table({"day": [2], "fee": [0.25]}), "2.parquet")
+    by_reader = rr.read_parquet("*.parquet", where=[("day", "==", 1)])
+    assert repr(through_parquet(by_reader)) == "[{'day': 1, 'fee': 3.0}]"
+    assert (
+        rr.read_parquet("*.parquet").filter(lambda row: row["day"] == 1).to_arrow()["fee"].type
+        == pa.float64()
+    )
+
+
+def test_of_an_empty_csv_file_only_the_declared_types_count() -> None:
+    Path("blank.csv").write_text("id,amount,tip\n")
+    blank = rr.read_csv("blank.csv", types={"amount": float})
+    both = from_text("orders.csv", "id,amount\n1,5\n").union(blank)
+    assert both.to_arrow().schema.types == [pa.int64(), pa.float64(), pa.float64()]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "verb",
+    [
+        lambda rows: rows.keep(),
+        lambda rows: rows.select("amount"),
+        lambda rows: rows.union(rows),
+        lambda rows: rows.map_tables(lambda table: table),
+        lambda rows: rows.aggregate({"total": ("sum", "amount")}),
+    ],
+)
+def test_a_guessed_type_gives_way_behind_other_verbs(verb: Callable[[Any], Any]) -> None:
+    both = verb(from_text("orders.csv", "id,amount\n1,5\n")).union(verb(BLANKS["gaps"]()))
+    assert set(both.to_arrow().schema.types) == {pa.int64()}
+
+
+def test_a_blank_file_whose_types_do_not_mix_changes_no_value() -> None:
+    nulls(0, pa.string())
     pq.write_table(pa.Table.from_pylist(ORDERS), "orders.parquet")
     rows = rr.read_parquet("*.parquet")
     assert with_types(through_parquet(rows)) == with_types(ORDERS)
