@@ -19,6 +19,7 @@ __all__ = [
     "is_innocent",
     "is_of_loading",
     "may_retry",
+    "of_extra_slot",
 ]
 
 INPUT_GONE = FailureKind.INPUT_GONE
@@ -37,7 +38,7 @@ def is_innocent(failure: Failure) -> bool:
 
 
 def is_discarded(failure: Failure) -> bool:
-    """Whether `ringreduce chaos` has dropped an attempt's result, as if its peer were lost."""
+    """Whether an attempt is treated as lost: `ringreduce chaos` dropped it, or it had an extra slot."""
     return failure.kind == FailureKind.DISCARDED
 
 
@@ -63,6 +64,14 @@ def blame_disk(failure: Failure) -> Failure:
     if not any(words in text for words in _NO_SPACE_TEXTS):
         return failure
     return replace(failure, message=f"{failure.message}; {NO_ROOM}", stated_cause=Cause.NO_ROOM)
+
+
+def of_extra_slot(failure: Failure) -> Failure:
+    """Return the failure of an attempt in an extra slot: discarded, if its neighbours may be the cause."""
+    if failure.kind not in _RETRIED or is_for_lack_of_room(failure):
+        return failure
+    message = f"{failure.message} (in an extra slot, so the attempt does not count)"
+    return replace(failure, kind=FailureKind.DISCARDED, message=message)
 
 
 def final_failure(

@@ -18,6 +18,11 @@ the slots while these change hands, and leaves room for a short job while they d
 
 A job first waits for `PATIENCE_S` in total. Meanwhile a slot may become free, or its leader may move the task
 to an idle peer. An attempt that needs more than one core, or any other resource, gets no extra slot.
+
+An attempt may fail only because it runs beside another, which holds a port, a device or the memory. So a
+failure in an extra slot is reported as discarded, which the leader does not count, and the rest of that stage
+waits for this peer's ordinary slots. That bounds the free attempts: one for each stage and peer. A step with
+`max_attempts=1` must not be repeated, so it gets no extra slot.
 """
 
 from __future__ import annotations
@@ -76,7 +81,7 @@ class ExtraSlots:
 
     def due_at(self, job: WorkerJob, *, taken: int) -> float:
         """Return when a waiting job gets an extra slot, if `taken` are in use and nothing changes."""
-        if job.needs not in ({}, {CPU: 1}) or taken >= EXTRA_SLOTS:
+        if job.needs not in ({}, {CPU: 1}) or taken >= EXTRA_SLOTS or not job.may_use_extra_slot:
             return inf
         has_waited_at = self._waiting[job].reaches_at(PATIENCE_S)
         if self.ran_s(job) < SHORT_S:

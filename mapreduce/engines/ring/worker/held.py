@@ -47,6 +47,7 @@ class Held:
         number: how often its task was tried.
         is_here: what it reads lies here.
         awaits_link: it has a slot and waits for blocks; or it is being pushed, and no push of it has failed.
+        is_extra: it was begun in an extra slot.
         read_waits: how often it has waited for a block in the middle of its input.
         acked: by place, what it has acknowledged.
         owed: by place, what it has yet to acknowledge; a push of it waits or is under way.
@@ -62,6 +63,7 @@ class Held:
     piece: Piece | None
     is_here: bool = True
     awaits_link: bool = False
+    is_extra: bool = False
     read_waits: int = 0
     phase: Phase = Phase.QUEUED
     output: TaskOutput | None = None

@@ -36,7 +36,13 @@ from mapreduce.engines.protocol.effects import (
     TaskOutput,
     WorkerEffect,
 )
-from mapreduce.engines.protocol.failures import INPUT_GONE, NO_ROOM, is_for_lack_of_room
+from mapreduce.engines.protocol.failures import (
+    INPUT_GONE,
+    NO_ROOM,
+    is_discarded,
+    is_for_lack_of_room,
+    of_extra_slot,
+)
 from mapreduce.engines.protocol.generations import is_another_generation
 from mapreduce.engines.protocol.messages import (
     AskOffer,
@@ -145,6 +151,7 @@ class WorkerJob:
         self._copied: OrderedDict[int, bool] = OrderedDict()  # copy orders: whether they are done
         self._perhaps_silent: frozenset[NodeId] = frozenset()
         self._granted = False
+        self._failed_in_extra_slot = False  # in the present stage
         self._fetch_plan_at = inf
         self._status = ""
         self.out: list[WorkerEffect] = []
@@ -243,6 +250,7 @@ class WorkerJob:
         self._cancel(self._outgoing.drop(also_copies=also_copies))
         self.hands.clear()
         self.reports.clear()
+        self._failed_in_extra_slot = False
         self._status = ""
 
     def _find_own(self, view: View) -> None:
@@ -352,6 +360,14 @@ class WorkerJob:
         """Whether it is a carrier whose code and packages are here."""
         return self.is_carrier and self._stage is not None
 
+    @property
+    def may_use_extra_slot(self) -> bool:
+        """Whether its tasks may be repeated, and none of this stage has failed in an extra slot here."""
+        if self.plan is None or self._graph is None or self._stage is None or self._failed_in_extra_slot:
+            return False
+        step = self.plan.steps[self._graph[self._stage.index].step]
+        return self.is_carrier or (step.max_attempts or self.plan.max_attempts) > 1
+
     def run_next(self, *, is_extra: bool = False) -> bool:
         """Begin the attempt that has waited longest; False when none is ready.
 
@@ -364,6 +380,8 @@ class WorkerJob:
         assert self._stage is not None
         if self.is_isolated:
             self.reports.tell_all(self.heard_at)  # due at once, since the attempt may kill this peer
+        # A script never gets an ordinary slot, and a batch's attempts are counted by its client.
+        held.is_extra = is_extra and not (self.is_launch or self.is_carrier)
         order = self._stage.order(held)
         self.out.append(replace(order, is_extra=True) if is_extra else order)
         return True
@@ -405,6 +423,9 @@ class WorkerJob:
         if is_gone and piece is not None and self._me in piece.holders and not piece.job:
             # It was to be read from our own store: the leader should not count on our copy any more.
             self.say_missing(piece.stage, (piece.part,), (piece.attempt,))
+        if held.is_extra:
+            failure = of_extra_slot(failure)
+            self._failed_in_extra_slot |= is_discarded(failure)
         failure = reportable_failure(failure)
         failed = Failed(**self._head, task=held.task, attempt=attempt, failure=failure, missing=(*missing,))
         self.reports.failed(failed, now)

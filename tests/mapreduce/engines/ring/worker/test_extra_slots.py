@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from mapreduce.engines.protocol.effects import Stalled
-from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
+from mapreduce.engines.protocol.outcome import Failure, FailureKind
+from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan
 
 HOUR_S = 3600.0
 
@@ -16,11 +17,11 @@ class OnePeer:
         self.task_s: dict[str, float] = {}
         self.swarm.duration = lambda order, _: self.task_s[order.setup.job]
 
-    def submit(self, *, tasks: int, task_s: float, priority: int = 0) -> str:
+    def submit(self, *, tasks: int, task_s: float, **options: int) -> str:
         """Submit a job, and let two seconds pass."""
         job = str(len(self.task_s)) * 32
         self.task_s[job] = task_s
-        self.swarm.submit(plan(tasks=tasks, partitions=1, replicas=1, priority=priority), job=job)
+        self.swarm.submit(plan(tasks=tasks, partitions=1, replicas=1, **options), job=job)
         self.swarm.run_for(2.0)
         return job
 
@@ -85,3 +86,39 @@ def test_when_the_extra_slots_are_taken_too_a_job_is_told_by_whom() -> None:
     (told,) = [one.text for one in peer.swarm.announced if isinstance(one, Stalled) and one.job == short]
     assert told.endswith("waiting for a slot on n0, which runs jobs 000000000000, 111111111111, 222222222222")
     assert peer.running == 3
+
+
+@pytest.mark.parametrize("kind", [FailureKind.USER_CODE, FailureKind.DIED])
+def test_a_task_that_fails_in_an_extra_slot_waits_for_an_ordinary_one(kind: FailureKind) -> None:
+    peer = OnePeer(1)
+    busy = Failure(kind=kind, message="the device is busy")
+    peer.swarm.outcome = lambda order, _: busy if order.is_extra else output_of(order)
+    peer.submit(tasks=1, task_s=8.0)
+    record = peer.swarm.commit(peer.submit(tasks=2, task_s=0.1))
+    assert record.totals.failed_attempts == 0
+    (told,) = [event.text for event in record.events if event.kind == "failed"]
+    assert "the device is busy" in told
+
+
+def test_a_task_that_always_fails_has_all_its_attempts_in_ordinary_slots() -> None:
+    peer = OnePeer(1)
+    first = peer.submit(tasks=1, task_s=8.0)
+    were_extra = []
+
+    def outcome(order, _):
+        if order.setup.job == first:
+            return output_of(order)
+        were_extra.append(order.is_extra)
+        return Failure(kind=FailureKind.USER_CODE, message="a bug")
+
+    peer.swarm.outcome = outcome
+    assert peer.swarm.finish(peer.submit(tasks=1, task_s=0.1, max_attempts=2)).failure
+    assert were_extra == [True, False, False]
+
+
+def test_a_job_with_one_attempt_gets_no_extra_slot() -> None:
+    peer = OnePeer(1)
+    peer.submit(tasks=1, task_s=8.0)
+    job = peer.submit(tasks=1, task_s=3.0, max_attempts=1)
+    assert peer.running == 1
+    peer.swarm.commit(job)
