@@ -80,7 +80,7 @@ class JobsConfig:
     finish_wait_s: float = 5.0
     linger_s: float = 10.0
     orphan_s: float = 10.0
-    forget_s: float = 24 * 3600.0
+    forget_s: float = 7 * 24 * 3600.0
     jobs_most: int = 64
     lock_renew_s: float = 0.5
     lock_hold_s: float = 8.0

@@ -1,8 +1,8 @@
 """Decides how long a peer keeps each job's data.
 
-An ended job is kept for its time to live. A job that was vetted but never founded, or that was found on disk
-at start, is kept for a while. After expiry only the job's id remains, so that late messages do not resurrect
-it.
+An ended job is kept for its time to live. A job that was vetted but never founded is kept briefly. One that
+was found on disk at start may be waiting for other peers, so it stays for a week (`ORPHAN_S`), or until its
+end is known. After expiry only the job's id remains, so that late messages do not resurrect it.
 
 *Silence does not mean that a job has ended*: its group may have lacked a majority all along. While this
 peer's vote says that the job is running, it keeps the spec and the data from before its restart. Data written
@@ -60,6 +60,7 @@ from functools import partial
 from math import inf
 from typing import Protocol
 
+from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import DropJob
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.protocol.stages import StageGraph
@@ -85,7 +86,8 @@ from p2p.tasks.runner import TaskRunner
 
 __all__ = ["JobLifetimes", "Remains"]
 
-ORPHAN_S = 3600.0
+ORPHAN_S = JobsConfig().forget_s
+BARE_SPEC_S = 3600.0  # usually of a refused submission, and private; a job's keepers can send it again
 SPEC_AGAIN_S = 30.0
 LISTENS_S = 3.0
 MAX_EXPIRING = 256
@@ -155,12 +157,12 @@ class JobLifetimes:
             self._queue.guard(key, partial(self._restore_vote, key), now)
 
     def _restore_job(self, job: str, now: float) -> None:
-        self._expiry[job] = now + ORPHAN_S
+        stages = {stage for stage, _ in self._store.held(job)}
+        self._expiry[job] = now + (BARE_SPEC_S if stages == {SPEC_STAGE} else ORPHAN_S)
         self._records.load(job)
         if self._records.stored_number(job):
             self.record_arrived(job, now)
         # Outputs of other stages remain if this peer missed the announcement of the end, or crashed.
-        stages = {stage for stage, _ in self._store.held(job)}
         plan = self._table.plan(job) if self._records.stored_number(job) else None
         if plan is None or stages - {SPEC_STAGE, LEASE_STAGE, StageGraph(plan).result_stage}:
             self._worker.on_stored(job, now)  # the worker asks whether the job is over

@@ -65,6 +65,24 @@ def test_who_submits_again_a_job_that_is_over_does_not_shorten_the_life_of_its_r
         peer.engine.close()
 
 
+@pytest.mark.parametrize("had_leader", [False, True])
+def test_a_peer_without_a_vote_keeps_the_outputs_of_a_waiting_job_for_a_week(
+    tmp_path: Path, had_leader: bool
+) -> None:
+    peer = Alone(tmp_path, status=None)
+    try:
+        peer.engine.parts.store.put(JOB, 0, 0, 1, b"output")
+        peer.engine.parts.lifetimes.start(peer.now)
+        if had_leader:
+            peer.hear(Beat(job=JOB, ballot=1, spec_digest="00" * 32, stage=0, version=0), "b")
+        peer.leave_alone(6.9 * 86_400)
+        assert peer.engine.parts.store.holds(JOB, 0, 1)
+        peer.leave_alone(0.2 * 86_400)
+        assert not peer.engine.parts.store.holds(JOB, 0, 1)
+    finally:
+        peer.engine.close()
+
+
 def test_a_leader_that_slept_while_its_job_ended_does_not_make_its_result_immortal(tmp_path: Path) -> None:
     peer = with_a_part(tmp_path)
     try:
