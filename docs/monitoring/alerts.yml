@@ -25,6 +25,26 @@ groups:
           summary: "{{ $value }} peers are dead."
           description: "See 'ringreduce members' and 'ringreduce why NODE'."
 
+      - alert: RingreducePeerAbsent
+        expr: max by (peer, host, address) (ringreduce_absent_peer) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Peer {{ $labels.peer }} is absent: {{ $labels.host }} {{ $labels.address }}"
+          description: >-
+            Start it. Run 'ringreduce forget-absent' only if all absent peers are lost for good:
+            it gives up the work and file changes that only they have.
+
+      - alert: RingreduceMajorityMissing
+        expr: max(ringreduce_majority_missing) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A peer reaches no majority, so it cannot store or remove files."
+          description: >-
+            Start the peers that 'ringreduce health' names, or repair the network. Run 'ringreduce forget-absent'
+            only if they are lost for good: if they return, a job may run twice and removed files may reappear.
+
       - alert: RingreducePeerCutOff
         expr: max by (peer) (ringreduce_peer_cut_off) == 1
         for: 2m
@@ -92,7 +112,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} files have too few copies."
-          description: "Add peers or free disk space; see 'ringreduce ls'."
+          description: "Start absent peers, add peers or free disk space; see 'ringreduce health'."
 
       - alert: RingreduceFilesUnavailable
         expr: ringreduce_files_unavailable > 0
@@ -100,4 +120,4 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} files cannot be read."
-          description: "Bring back the peers that held their blocks."
+          description: "Start the absent peers that 'ringreduce health' names."

@@ -351,6 +351,8 @@ class JobWatches(JobPart):
 
     def _tell(self, watch: _Watch, clients: Iterable[_Client], now: float) -> None:
         view = self._dated(watch.view, now)
+        if view is not None:
+            view = replace(view, shortfall=self._context.shortfall_of(view, now))
         is_sure = view is not None or watch.answered.issuperset(
             self._context.member_ids() - {self._context.me}
         )

@@ -222,19 +222,20 @@ def _to_stdout(data: bytes, *, flushes: bool = False) -> None:
 def ls(prefix: str, format: str, **given: Any) -> None:
     """List the files on the ring, or those whose names begin with PREFIX.
 
-    `copies` shows actual and wanted copies of the least replicated block. If missing copies wait for an
-    absent peer, a warning says for how long.
+    `copies` shows actual and wanted copies of the least replicated block. Only copies on peers that answer
+    count. If some are missing, warnings name the absent peers and say how long repairs wait.
     """
     from mapreduce.system.peer_names import named
     from mapreduce.system.plain_text import plain
-    from p2p.cli.health import wait_text
+    from p2p.client.shortfall import LOST_FILES_ADVICE, ring_warnings
     from p2p.files.history import CONFLICTS
 
     prefix = ring_name(prefix)
     with _client(given) as client:
         rows = client.files(prefix)
-        if any(row.copies < row.replicas for row in rows) and (answer := client.ask_members()).awaited:
-            click.echo(plain(named(f"warning: {wait_text(answer)}")), err=True)
+        if any(row.answering_copies < row.replicas for row in rows):
+            for line in ring_warnings(client.ask_members()):
+                click.echo(plain(named(f"warning: {line}")), err=True)
     if not prefix:
         if lost := sum(row.name.startswith(CONFLICTS) for row in rows):
             files = "1 file has" if lost == 1 else f"{lost} files have"
@@ -243,10 +244,9 @@ def ls(prefix: str, format: str, **given: Any) -> None:
             )
         # Names that begin with "." are the ring's own (inputs that were brought for a job), or meant so.
         rows = [row for row in rows if not row.name.startswith(".")]
-    if unreadable := sum(not row.copies for row in rows):
+    if unreadable := sum(not row.answering_copies for row in rows):
         click.echo(
-            f"warning: {counted(unreadable, 'file')} cannot be read (0 copies): start the absent peers, "
-            "or use 'put --force' or 'rm' if their disks are lost",
+            f"warning: {counted(unreadable, 'file')} cannot be read (0 copies): {LOST_FILES_ADVICE}",
             err=True,
         )
     if format == "json":
@@ -256,7 +256,7 @@ def ls(prefix: str, format: str, **given: Any) -> None:
                     "name": row.name,
                     "size_bytes": row.size_bytes,
                     "blocks": row.blocks,
-                    "copies": row.copies,
+                    "copies": row.answering_copies,
                     "replicas": row.replicas,
                     "made_at": row.made_at_s,
                     "expires_at": row.expires_at_s or None,
@@ -272,7 +272,7 @@ def ls(prefix: str, format: str, **given: Any) -> None:
             {
                 "size": f"{row.size_bytes:,}",
                 "blocks": row.blocks,
-                "copies": f"{row.copies}/{row.replicas}",
+                "copies": f"{row.answering_copies}/{row.replicas}",
                 "name": row.name,
             }
             for row in rows

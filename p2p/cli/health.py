@@ -9,13 +9,13 @@ import click
 
 from mapreduce.interfaces.cli.console import Command
 from mapreduce.system.peer_names import named
-from mapreduce.system.plain_text import left_text, plain
+from mapreduce.system.plain_text import plain
 from p2p.cli.options import Where, peer_options
 
 if TYPE_CHECKING:
     from p2p.messages.questions import MembersAre
 
-__all__ = ["closed_ports", "health", "wait_text"]
+__all__ = ["closed_ports", "health"]
 
 
 @click.command(cls=Command)
@@ -35,15 +35,16 @@ def health(live: bool, min_peers: int, format: str, **where_to: Any) -> int:
     A peer is not ready while it drains, while its disk fails, while it is cut off from its ring, and
     while it is left out because of a closed data port. A key of any role is enough.
 
-    A ring without room for new work gets a warning, which says what to free. So does one that waits for an
-    absent peer before it replaces that peer's copies.
+    Warnings name absent peers, a missing majority, unreadable files and a lack of room, each with its remedy.
+    They do not change the exit code.
     """
     from p2p.client.host_names import missing_text
+    from p2p.client.shortfall import ring_warnings, shortfall_fields
     from p2p.client.space import shortage, space_of, what_to_free
     from p2p.errors import NoPeerReached
 
     with Where(**where_to).ring_client() as client:
-        answer = client.ask_members()
+        answer = client.ask_members() if live else client.ask_shortfall()
         no_room = "" if live else shortage(answer.members)
         if no_room:
             no_room += f": {what_to_free(space_of(client, answer.members, is_hasty=True))}"
@@ -55,12 +56,14 @@ def health(live: bool, min_peers: int, format: str, **where_to: Any) -> int:
     warnings = [f"peer {node} {text}" for node, text in closed.items() if node != answer.me]
     if no_room:
         warnings.append(no_room)
-    if answer.awaited and not live:
-        warnings.append(wait_text(answer))
+    if not live:
+        warnings += ring_warnings(answer)
     if format == "json":
         if missing := missing_text(answer.members):  # as text, the client has already shown it
             warnings.append(missing)
         told = {"healthy": not problems, "id": answer.me, "peers": peers, "problems": problems}
+        if not live:
+            told |= shortfall_fields(answer.shortfall)
         click.echo(json.dumps(told | {"warnings": warnings} if warnings else told))
     elif problems:
         click.echo(plain(named(f"not ready: peer {answer.me}: {'; '.join(problems)}")))
@@ -70,16 +73,6 @@ def health(live: bool, min_peers: int, format: str, **where_to: Any) -> int:
         for line in warnings:
             click.echo(plain(named(f"warning: {line}")), err=True)
     return NoPeerReached.exit_code if problems else 0
-
-
-def wait_text(answer: MembersAre) -> str:
-    """Say for which absent peers repairs wait, and for how long."""
-    absent = " and ".join(f"peer {node}" for node in sorted(answer.awaited))
-    left = left_text(max(answer.awaited.values()))
-    return (
-        f"files and results lack their copies on {absent}: the ring waits for a restart before it replaces"
-        f" them ({left}); 'ringreduce forget-absent' ends the wait, with a key of role peer"
-    )
 
 
 def closed_ports(answer: MembersAre) -> dict[str, str]:

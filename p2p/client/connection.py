@@ -200,6 +200,10 @@ class Client:
         """Ask a peer for its view of the ring."""
         return self.ask(AskMembers(number=0), MembersAre)
 
+    def ask_shortfall(self) -> MembersAre:
+        """Like `ask_members`, and have the peer count the files that lack copies."""
+        return self.ask(AskMembers(number=0, counts_files=True), MembersAre)
+
     def outlast(self) -> bool:
         """With patience or a new route, wait until a peer answers and turn to it; return whether one has."""
         has_new_route = self._find_route()
@@ -414,10 +418,11 @@ class Client:
         return messages
 
     def _note_members(self, answer: MembersAre) -> None:
-        from p2p.client.host_names import hear_of
+        from p2p.client.host_names import hear_of, hear_of_absent
 
         self._is_new_to_hosts = False
         hear_of(answer.members)
+        hear_of_absent(answer.shortfall.absent, answer.members)
         self.contact.members[:] = answer.members
         self.contact.learned[:] = [one.address for one in answer.members if one.status.in_ring][:MAX_PEERS]
 

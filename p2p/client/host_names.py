@@ -18,11 +18,20 @@ from mapreduce.system.plain_text import plain
 from mapreduce.system.warning_lines import warn
 from membership.view import Member
 from p2p.errors import BadConfig
+from p2p.messages.shortfall import PeerRow
 from p2p.transport import saved_ring
 from p2p.transport.addresses import parse_address
 from p2p.transport.saved_ring import SavedHost
 
-__all__ = ["hear_of", "hosts_at", "members_called", "missing_text", "names_of", "without_repeats"]
+__all__ = [
+    "hear_of",
+    "hear_of_absent",
+    "hosts_at",
+    "members_called",
+    "missing_text",
+    "names_of",
+    "without_repeats",
+]
 
 
 def hosts_at(addresses: Collection[str]) -> list[SavedHost]:
@@ -35,18 +44,19 @@ def hosts_at(addresses: Collection[str]) -> list[SavedHost]:
     return []
 
 
-def names_of(members: Sequence[Member]) -> dict[str, str]:
-    """Return the names of the members that have one, by id."""
-    saved = {host.address: host.name for host in hosts_at({one.address for one in members})}
-    sharing = Counter(host for host, _ in {(host_of(one), one.address) for one in members})
+def names_of(members: Sequence[Member], absent: Sequence[PeerRow] = ()) -> dict[str, str]:
+    """Return the names of the members and absent peers that have one, by id."""
+    peers = [PeerRow(node=one.id, address=one.address, host=host_of(one)) for one in members]
+    peers += absent
+    saved = {host.address: host.name for host in hosts_at({one.address for one in peers})}
+    sharing = Counter(host for host, _ in {(one.host, one.address) for one in peers})
     names: dict[str, str] = {}
-    for member in members:
-        host = host_of(member)
-        if member.address in saved:
-            names[member.id] = saved[member.address]
-        elif host and not parse_address(member.address).is_loopback:
-            is_unique = sharing[host] == 1 and host not in saved.values()
-            names[member.id] = plain(host) if is_unique else member.address
+    for peer in peers:
+        if peer.address in saved:
+            names[peer.node] = saved[peer.address]
+        elif peer.host and not parse_address(peer.address).is_loopback:
+            is_unique = sharing[peer.host] == 1 and peer.host not in saved.values()
+            names[peer.node] = plain(peer.host) if is_unique else peer.address
     return names
 
 
@@ -77,6 +87,12 @@ def hear_of(members: Sequence[Member]) -> None:
     text = missing_text(members)
     if text and not any(map(saved_ring.is_locked, list(saved_ring.in_use))):  # else the absence is planned
         warn(text)
+
+
+def hear_of_absent(absent: Sequence[PeerRow], members: Sequence[Member]) -> None:
+    """Have messages name these peers too. After a restart of the ring, they are not among its members."""
+    if located := [peer for peer in absent if peer.address]:
+        peer_names.learn(names_of(members, located))
 
 
 def without_repeats(warnings: Sequence[str], absence: str, members: Sequence[Member]) -> list[str]:

@@ -41,6 +41,7 @@ from p2p.client.results import ResultGone, SwarmResult
 from p2p.errors import NoPeerReached, PeerError
 from p2p.messages import jobs as q
 from p2p.messages.questions import AskMembers, MembersAre
+from p2p.messages.shortfall import Shortfall
 from p2p.reasons import Condition
 
 if TYPE_CHECKING:
@@ -130,6 +131,7 @@ class _ViewDiffer:
     def __init__(self) -> None:
         self.waiting_for = ""
         self._line = ""
+        self._shortfall: Shortfall | None = None
         self._told: set[EventRecord] = set()
 
     def events_of(self, view: q.JobView) -> Iterator[JobEvent]:
@@ -143,7 +145,9 @@ class _ViewDiffer:
             self.waiting_for = view.waiting_for
             yield JobEvent(kind="waiting", text=view.waiting_for or "it makes progress again", view=view)
         line = progress_line(view)
-        if line != self._line or view.task_status or view.running:  # displays skip early events
+        has_changed = line != self._line or view.shortfall != self._shortfall
+        if has_changed or view.task_status or view.running:  # displays skip early events
+            self._shortfall = view.shortfall
             self._line = line
             yield JobEvent(kind="progress", text=line, at_s=time.time(), view=view)
 

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from mapreduce.plan import LAUNCH_STEP, task_name
 from mapreduce.reports.traces.live import outlook, stage_share, unpack_live
+from p2p.client.shortfall import summary
 from p2p.messages.jobs import JobView
 
 if TYPE_CHECKING:
@@ -59,4 +60,5 @@ def running_progress(view: JobView | None) -> Progress | None:
         job_fraction=job.share_done,
         left_s=None if view.waiting_for else job.left_s,
         tasks=tuple(RunningTask(task_name(kind, one.task), one.peer, live) for one, live in lives),
+        shortfall=summary(view.shortfall),
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.system.failpoints import before_sending
 from membership.consensus.effects import RegisterEvent
@@ -12,6 +12,10 @@ from membership.view import NodeId, View
 from p2p.core.ring_clock import RingClock
 from p2p.core.service import Effect, Reply, Say
 from p2p.transport.interface import Connection
+
+if TYPE_CHECKING:
+    from p2p.messages.jobs import JobView
+    from p2p.messages.shortfall import Shortfall
 
 __all__ = ["Context"]
 
@@ -64,6 +68,7 @@ class Context:
         self.warn = warn or log
         self.perform_early: Callable[[Sequence[Effect], float], None] | None = None  # set by the loop
         self.absent_voters: Callable[[], Sequence[NodeId]] = tuple  # remembered, and not in the ring
+        self.shortfall_of: Callable[[JobView, float], Shortfall | None] = lambda _view, _now: None
         self._out: list[Effect] = []
         self._number = swim.me.session * NUMBERS_A_LIFE % NUMBERS
 

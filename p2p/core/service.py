@@ -17,6 +17,7 @@ from msgspec import Struct
 from membership.swim.effects import Announce, Event, Knock, Persist, Send
 from membership.view import NodeId
 from p2p.messages.roles import Role
+from p2p.messages.shortfall import Shortfall
 from p2p.transport.interface import BulkArrival, Connection
 
 __all__ = ["Effect", "EngineService", "LeftHere", "Origin", "Reply", "Say", "Service", "Timer"]
@@ -126,6 +127,9 @@ class EngineService(Service, Protocol):
 
     def awaited(self) -> Mapping[NodeId, float]:
         """Until when repairs wait for each absent peer."""
+
+    def shortfall(self, now: float, counts_files: bool, /) -> Shortfall:
+        """What the ring lacks."""
 
     def drain(self, now: float, /) -> Sequence[Effect]:
         """Prepare to leave: start nothing new, and hand over the stored data."""

@@ -66,7 +66,7 @@ class Observer:
         Raises:
             NoPeerReached: none answers, or it is cut off from its ring; the next call then tries another.
         """
-        answer = client.ask_members()
+        answer = client.ask_shortfall()
         current, *others = client.addresses
         if answer.cut_off and others:
             self.addresses = (*others, current)

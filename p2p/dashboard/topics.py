@@ -25,9 +25,10 @@ from membership.ring import Ring
 from membership.ring_types import CIRCLE
 from membership.view import Member, View
 from p2p.client.jobs import JobUnknown
+from p2p.client.shortfall import job_warnings, ring_warnings
 from p2p.client.traces import LogCursor, TraceClient
 from p2p.dashboard.observer import Observer, ObservingClient
-from p2p.errors import NoPeerReached, PeerError
+from p2p.errors import PeerError
 from p2p.messages.jobs import Follow, JobIs, JobRow, JobView
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.metrics.families import MARKS, SPACE_COUNTERS, Samples
@@ -102,6 +103,7 @@ class Topic:
             "cluster": answer.cluster,
             "seen_by": answer.me,
             "address": self._client.addresses[0],
+            "warnings": list(map(named, ring_warnings(answer))),
             "members": [row | {"name": name_of(row["id"])} for row in _member_rows(answer.members)],
         }
 
@@ -121,7 +123,8 @@ class Topic:
         return sorted(filter(None, answers), key=lambda answer: answer.me)
 
     def _files(self) -> object:
-        files = [file for file in self._client.files() if not file.name.startswith(".")]  # as `ls` does
+        listed = [file for file in self._client.files() if not file.name.startswith(".")]  # as `ls` does
+        files = [replace(file, copies=file.answering_copies, silent_copies=0) for file in listed]
         files.sort(key=lambda file: file.copies >= file.replicas)
         fields = ("name", "size_bytes", "blocks", "copies", "replicas", "made_at_s", "expires_at_s")
         return {
@@ -162,23 +165,22 @@ class Topic:
     def _metrics(self) -> bytes:
         samples = Samples()
         try:
-            members = self._members()
+            ring = self._client.ask_shortfall()
             jobs = self._client.jobs().jobs
         except PeerError:
             samples.add("up", 0)
             return samples.text()
         samples.add("up", 1)
-        samples.add_ring(members)
+        samples.add_ring(ring.members)
+        samples.add_shortfall(ring.shortfall)
         samples.add_jobs(jobs)
         running_first = sorted(jobs, key=lambda job: job.state.is_final)[:MAX_JOBS_WITH_METRICS]
         questions = [(self._client.addresses[0], Follow(number=0, job=job.job)) for job in running_first]
         for answer in self._client.gather(questions, JobIs):
             if answer is not None and answer.view is not None:
                 samples.add_job(answer.view)
-        for peer in self._ask_each(members):
+        for peer in self._ask_each(ring.members):
             samples.add_peer(peer)
-        with contextlib.suppress(NoPeerReached):
-            samples.add_files(self._client.files())
         return samples.text()
 
 
@@ -210,6 +212,7 @@ def _status_of(view: JobView) -> dict[str, Any]:
         "state": view.state,
         "leader": {"peer": view.leader, "ballot": view.ballot, "began_at_s": began[-1]} if began else None,
         "waiting_for": named(view.waiting_for),
+        "warnings": list(map(named, job_warnings(view))),
         "risk": view.risk,
         "traceback": view.failure.details if view.failure is not None else "",
     }

@@ -11,6 +11,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas.placement import why_no_holder
+from membership.view import NodeId
 from p2p.core.context import Context
 from p2p.files import outputs
 from p2p.files.block_keeper import BlockKeeper
@@ -93,24 +94,27 @@ class NameAnswers:
         found = (catalogue.entries if question.is_raw else catalogue.files)(question.prefix, question.after)
         page = list(islice(found, f.FILES_AT_A_TIME))
         time_s = self._context.clock.at(now)
+        here = self._context.member_ids()
         return f.FilesAre(
             number=question.number,
-            rows=tuple([self._row(entry, time_s) for entry in page]),
+            rows=tuple([self._row(entry, here, time_s) for entry in page]),
             more=next(found, None) is not None,
             absent=self._confirming.missed(),
             outputs_above=catalogue.outputs_above(question.after),
             outputs_open=catalogue.outputs_above(page[-1].name) if page else (),
         )
 
-    def _row(self, entry: Entry, time_s: float) -> f.FileRow:
-        here = [member.id for member in self._context.view.ring_members]
+    def _row(self, entry: Entry, here: set[NodeId], time_s: float) -> f.FileRow:
+        silent = self._context.view.silent
+        copies = self._blocks.holdings.copies(entry, here)
         return f.FileRow(
             name=entry.name,
             file=entry.file,
             size_bytes=entry.size_bytes,
             blocks=entry.blocks,
             replicas=entry.replicas,
-            copies=self._blocks.holdings.copies(entry, here),
+            copies=copies,
+            silent_copies=copies - self._blocks.holdings.copies(entry, here - silent) if silent else 0,
             made_at_s=entry.made_at_s,
             expires_at_s=entry.expires_at_s,
             age_s=max(0.0, time_s - entry.made_at_s),

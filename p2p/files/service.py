@@ -31,7 +31,7 @@ from mapreduce.engines.ring.replicas.placement import (
     holders_ring,
     with_reserves,
 )
-from membership.view import NodeId
+from membership.view import Member, NodeId, View
 from p2p.blobs import family_of
 from p2p.core.context import Context
 from p2p.core.part import JobPart
@@ -51,8 +51,10 @@ from p2p.files.name_files import NameFiles
 from p2p.files.name_writing import NameWriting
 from p2p.files.naming import Named, Namings, Step, Told
 from p2p.files.questions import HeldQuestions, Question
+from p2p.files.roster import Roster
 from p2p.files.scrub_file import SCRUB_FILE
 from p2p.files.scrubbing import Scrubber
+from p2p.files.shortfall import Shortfalls
 from p2p.files.voter_file import VoterFile
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
@@ -92,6 +94,7 @@ class RingFiles(JobPart):
         names: entries on disk; None: they are kept in memory only.
         rng: the only source of randomness.
         give_up_dead: makes jobs stop counting the dead members, and returns them.
+        counted_dead: returns the dead members that jobs still count.
     """
 
     handles = frozenset[type](_FROM_CLIENTS).union(one.message for one in f.FILE_PEER_KINDS)
@@ -107,6 +110,7 @@ class RingFiles(JobPart):
         names: NameFiles | None,
         rng: random.Random,
         give_up_dead: Callable[[float], list[NodeId]],
+        counted_dead: Callable[[View], list[Member]],
         now: float,
     ) -> None:
         self._context = context
@@ -145,6 +149,10 @@ class RingFiles(JobPart):
         )
         self._namings = Namings(rng, context.fresh_number, self.blocks.lacking)
         self._answers = NameAnswers(context, self.catalogue, self.blocks, self.confirming)
+        roster = Roster(None if names is None else names.directory)
+        self.shortfalls = Shortfalls(
+            context, self.catalogue, self.blocks, self.confirming, roster, counted_dead
+        )
         self._compare_at = now
         self._known_peers: frozenset[NodeId] = frozenset()
         self._marks_at = now
@@ -180,7 +188,7 @@ class RingFiles(JobPart):
             case f.BeginPut() | f.NameFile() | f.AskFiles() | f.AskFile():
                 self._questions.take(question, connection, now)
             case f.ForgetAbsent():
-                absent = self.confirming.forget_absent(now)
+                absent = [*self.confirming.forget_absent(now), *self.shortfalls.forget_absent()]
                 absent = sorted({*absent, *self._give_up_dead(now), *self.blocks.end_waits(now)})
                 self._context.answer(connection, f.AbsentForgotten(number=number, nodes=tuple(absent)))
             case f.AskPlaces(file=file, first=first):
@@ -237,6 +245,8 @@ class RingFiles(JobPart):
                 self.blocks.on_holds(message, sender, now)
             case f.CompareBlocks():
                 self.blocks.on_compare(message, sender, now)
+                if message.ends_waits:
+                    self.shortfalls.forget_absent()
             case f.CopyEqual():
                 self.blocks.puts.on_copy_equal(message, now)
             case f.AskBlocks():
@@ -439,6 +449,7 @@ class RingFiles(JobPart):
                 self._context.send(node, f.CompareNames(state=self.catalogue.state))
         if now >= self._marks_at:
             self._say_marks(now)
+            self.shortfalls.save()
         self.blocks.jobs_read(self._inputs.tick(now))
         self.blocks.tick(now)
         self._scrubber.tick(now)

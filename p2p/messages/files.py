@@ -151,6 +151,14 @@ class FileRow(Struct, frozen=True, kw_only=True, array_like=True):
     age_s: Finite = -1.0
     left_s: Finite = -1.0
     output: Version = 0
+    silent_copies: UInt = (
+        0  # they count in `copies`, so that a short silence makes no client send a file again
+    )
+
+    @property
+    def answering_copies(self) -> int:
+        """The copies on peers that answer."""
+        return self.copies - self.silent_copies
 
 
 class HeldFile(Struct, frozen=True, kw_only=True, array_like=True):

@@ -34,6 +34,7 @@ from membership.bounds import Few, Finite, Many, MaybeNode, Text, UInt
 from membership.consensus.acceptor_id import AcceptorId
 from p2p.bounds import MAX_PATH_BYTES, Addresses, AnyStage, Chunk, CountOrNone, Paths
 from p2p.messages.roles import Role
+from p2p.messages.shortfall import Shortfall
 from p2p.messages.wire import Kind, exchange
 from p2p.reasons import Condition, SubmitReason
 
@@ -119,6 +120,7 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
         risk: why the job might not survive the loss of another peer; "" if it would, or nobody leads it.
         uses_locks: a task has asked for a lock.
         may_yield, task_folder: as in its plan.
+        shortfall: The peer that answers a client adds what the ring lacks, if the job may wait for that.
     """
 
     job: Hex
@@ -150,6 +152,7 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
     uses_locks: bool = False
     may_yield: bool = False
     task_folder: TaskFolder | None = None
+    shortfall: Shortfall | None = None
 
 
 class JobRow(Struct, frozen=True, kw_only=True, array_like=True):

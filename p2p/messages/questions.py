@@ -17,6 +17,7 @@ from membership.bounds import Most, Text, UInt
 from membership.view import Member
 from p2p.bounds import State
 from p2p.messages.roles import Role
+from p2p.messages.shortfall import Shortfall
 from p2p.messages.wire import Kind, exchange
 
 __all__ = ["COMMON_KINDS", "AskMembers", "MembersAre", "Refused"]
@@ -26,9 +27,10 @@ _Counts = Annotated[Mapping[Text, UInt], Meta(max_length=4_096)]
 
 
 class AskMembers(Struct, frozen=True, kw_only=True, array_like=True):
-    """Ask for a peer's view of the members."""
+    """Ask for a peer's view of the members. `counts_files` asks for `Shortfall.files` too."""
 
     number: UInt
+    counts_files: bool = False
 
 
 class MembersAre(Struct, frozen=True, kw_only=True, array_like=True):
@@ -50,6 +52,7 @@ class MembersAre(Struct, frozen=True, kw_only=True, array_like=True):
     counters: _Counts
     cut_off: Text = ""
     awaited: _Counts = {}
+    shortfall: Shortfall = Shortfall()
 
 
 class Refused(Struct, frozen=True, kw_only=True, array_like=True):

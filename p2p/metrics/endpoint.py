@@ -135,6 +135,7 @@ class MetricsEndpoint(Timer):
         state, at_s = self._snapshot
         samples = Samples()
         samples.add_ring(state.members)
+        samples.add_shortfall(state.shortfall)
         samples.add_peer(state)
         samples.add("peer_last_turn_timestamp_seconds", at_s, peer=state.me)
         return samples.text()

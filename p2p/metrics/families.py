@@ -17,9 +17,9 @@ from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
 from mapreduce.system.plain_text import plain_lines
 from membership.features import release_of
 from membership.view import Member, Status
-from p2p.messages.files import FileRow
 from p2p.messages.jobs import JobRow, JobView
 from p2p.messages.questions import MembersAre
+from p2p.messages.shortfall import Shortfall
 from p2p.reasons import Condition
 
 __all__ = ["CONTENT_TYPE", "HELP", "MARKS", "PREFIX", "SPACE_COUNTERS", "Samples"]
@@ -33,6 +33,9 @@ HELP: Mapping[str, str] = {
     "up": "1 if the dashboard reaches a peer.",
     "members": "Peers by membership status.",
     "slots": "Task slots of all peers in the ring.",
+    "absent_peer": "Address and host of a peer that the ring misses; always 1.",
+    "absent_peers": "Peers that the ring misses, including those from before a restart.",
+    "majority_missing": "1 if too few peers are here to store or remove files.",
     "peer_info": "Address, zone and version of the peer; always 1.",
     "peer_slots": "Tasks that the peer can run at a time.",
     "peer_tasks": "Attempts that run on the peer or wait there for a slot.",
@@ -73,8 +76,8 @@ HELP: Mapping[str, str] = {
     "job_cpu_seconds_total": "CPU time of committed tasks.",
     "files": "Files on the ring.",
     "files_size_bytes": "Size of all files on the ring, without copies.",
-    "files_under_replicated": "Files with a block that has too few copies.",
-    "files_unavailable": "Files with a block that no live peer holds.",
+    "files_under_replicated": "Listed files with a block that has too few copies on peers that answer.",
+    "files_unavailable": "Listed files with a block that has no copy on a peer that answers.",
 }
 
 _PEER_COUNTERS = {
@@ -165,12 +168,17 @@ class Samples:
         self.add("job_shuffle_bytes_total", totals.shuffle_bytes, **labels)
         self.add("job_cpu_seconds_total", totals.cpu_ms / 1000, **labels)
 
-    def add_files(self, files: Sequence[FileRow]) -> None:
-        """Add the numbers of files."""
-        self.add("files", len(files))
-        self.add("files_size_bytes", sum(file.size_bytes for file in files))
-        self.add("files_under_replicated", sum(file.copies < file.replicas for file in files))
-        self.add("files_unavailable", sum(file.copies == 0 for file in files))
+    def add_shortfall(self, shortfall: Shortfall) -> None:
+        """Add what the ring lacks, and the numbers of files if they were counted."""
+        self.add("absent_peers", len(shortfall.absent))
+        for peer in shortfall.absent:
+            self.add("absent_peer", 1, peer=peer.node, address=peer.address, host=peer.host)
+        self.add("majority_missing", shortfall.lacks_majority)
+        if shortfall.files is not None:
+            self.add("files", shortfall.files.total)
+            self.add("files_size_bytes", shortfall.files.size_bytes)
+            self.add("files_under_replicated", shortfall.files.under_replicated)
+            self.add("files_unavailable", shortfall.files.unreadable)
 
     def collect(self) -> Iterable[Metric]:
         """Return the metric families, as a collector of `prometheus_client` does."""

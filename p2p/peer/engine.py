@@ -54,6 +54,7 @@ from p2p.messages.relay import AskRelay, Relayed
 from p2p.messages.results import AskKept, KeepRecord, Released, TimeIsOver
 from p2p.messages.ring import ClockIs
 from p2p.messages.shares import ShareClosed, SharePacket
+from p2p.messages.shortfall import Shortfall
 from p2p.peer.child_events import route_child_event
 from p2p.peer.handover import Handover
 from p2p.peer.parts import EngineParts
@@ -594,6 +595,10 @@ class PeerEngine:
         """See `EngineService.awaited`."""
         blocks = self.parts.ring_files.blocks
         return {node: end for node, end in blocks.absences.awaited.items() if node not in blocks.staying}
+
+    def shortfall(self, now: float, counts_files: bool) -> Shortfall:
+        """See `EngineService.shortfall`."""
+        return self.parts.ring_files.shortfalls.report(now, counts_files)
 
     def left_here(self) -> LeftHere:
         """See `EngineService.left_here`."""

@@ -126,9 +126,8 @@ class Peer:
         self._cut_off = CutOff(self.wire.version)
         self._held_back: list[Arrival] = []
         self._decides_at = -inf
-        awaited = dict if self.engine is None else self.engine.awaited
         self.answers = RingQueries(
-            self.cluster, self.swim, lambda: self._refusals.counts, self.counters, self.cut_off, awaited
+            self.cluster, self.swim, lambda: self._refusals.counts, self.counters, self.cut_off, self.engine
         )
         self._draining = Draining(self.swim, self.engine)
         self._services: tuple[Service, ...] = (

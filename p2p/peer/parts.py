@@ -56,6 +56,7 @@ from p2p.jobs.faults import JobFaults
 from p2p.jobs.knowledge import FinalRecords, JobKnowledge
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.locks import JobLocks
+from p2p.jobs.recovery.pair_rules import counted_dead
 from p2p.jobs.recovery.pairs import JobPairs
 from p2p.jobs.recovery.restarts import JobRestarts
 from p2p.jobs.results.lifetimes import JobLifetimes
@@ -231,10 +232,21 @@ class EngineParts:
         repairs = self.bulk.repairs
         rng = random.Random(session)
         self.ring_files = RingFiles(
-            context, table, is_over, store, transfers, repairs, names, rng, self._give_up_dead, now
+            context,
+            table,
+            is_over,
+            store,
+            transfers,
+            repairs,
+            names,
+            rng,
+            self._give_up_dead,
+            counted_dead,
+            now,
         )
         blocks = self.ring_files.blocks
         context.absent_voters = self.ring_files.confirming.absent
+        context.shortfall_of = self.ring_files.shortfalls.of_job
         holder = ResultHolder(
             context, table, store, transfers, self.arrivals, self.lifetimes, records, self._keep_only
         )

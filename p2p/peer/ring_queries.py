@@ -18,7 +18,7 @@ from membership.swim import effects as events
 from membership.swim.effects import Event
 from membership.swim.swim import Swim
 from membership.view import Member, NodeId
-from p2p.core.service import Effect, Origin, Reply, Service
+from p2p.core.service import Effect, EngineService, Origin, Reply, Service
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.messages.ring import (
     AskWhere,
@@ -31,6 +31,7 @@ from p2p.messages.ring import (
     WhyIs,
     WhyLine,
 )
+from p2p.messages.shortfall import Shortfall
 from p2p.transport.interface import Connection
 
 __all__ = ["RingQueries", "describe"]
@@ -58,7 +59,7 @@ class RingQueries(Service):
         refused: gives the counters of refusals.
         counters: gives all other counters.
         cut_off: says why this peer is cut off from its ring, "" if it is not.
-        awaited: gives the time at which the wait for each absent peer ends.
+        engine: knows what the ring lacks and waits for.
     """
 
     handles = frozenset({AskMembers, AskWhere, AskWhy, Watch})
@@ -68,7 +69,7 @@ class RingQueries(Service):
     _refused: Callable[[], Mapping[str, int]]
     _counters: Callable[[], Mapping[str, int]]
     _cut_off: Callable[[float], str]
-    _awaited: Callable[[], Mapping[NodeId, float]] = dict
+    _engine: EngineService | None = None
 
     def __post_init__(self) -> None:
         self._ring = Ring()
@@ -122,6 +123,8 @@ class RingQueries(Service):
     def members(self, question: AskMembers, now: float) -> MembersAre:
         """Return this peer's view of the ring, and its counters."""
         view = self._swim.view
+        engine = self._engine
+        awaited = {} if engine is None else engine.awaited()
         return MembersAre(
             number=question.number,
             cluster=self._cluster,
@@ -132,7 +135,8 @@ class RingQueries(Service):
             refused=dict(self._refused()),
             counters=dict(self._counters()),
             cut_off=self._cut_off(now),
-            awaited={node: ceil(end - now) for node, end in self._awaited().items() if end > now},
+            awaited={node: ceil(end - now) for node, end in awaited.items() if end > now},
+            shortfall=Shortfall() if engine is None else engine.shortfall(now, question.counts_files),
         )
 
     def _where(self, question: AskWhere) -> WhereIs:

@@ -57,6 +57,7 @@ class Progress:
         job_fraction: the share of the whole job that is done, 0 to 1.
         left_s: an estimate of the seconds until the job ends; None while there is none.
         tasks: the attempts that have run for half a second or more.
+        shortfall: While the job waits, this names what its ring lacks, such as absent peers. Else it is "".
     """
 
     stage: str
@@ -75,6 +76,7 @@ class Progress:
     job_fraction: float = 0.0
     left_s: float | None = None
     tasks: tuple[RunningTask, ...] = ()
+    shortfall: str = ""
 
     @property
     def fraction(self) -> float:
@@ -108,6 +110,8 @@ def _job_facts(progress: Progress) -> list[str]:
     facts = []
     if progress.stages > 1:
         facts += [f"stage {progress.stage_number} of {progress.stages}", f"job {progress.job_fraction:.0%}"]
+    if progress.shortfall:
+        facts.append(plain(named(progress.shortfall)))
     return facts if progress.left_s is None else [*facts, left_text(progress.left_s)]
 
 

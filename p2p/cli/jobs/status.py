@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import shutil
 import sys
+import textwrap
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -26,7 +27,9 @@ from mapreduce.reports.traces.stage_limits import limit_of
 from mapreduce.reports.traces.trace import AttemptRecord, JobTrace, Leadership, StageTrace, TraceEvent
 from mapreduce.system.peer_names import name_of, named
 from mapreduce.system.plain_text import counted, left_text, plain, seconds_text, size_text
+from p2p.client.host_names import hear_of_absent
 from p2p.client.jobs import JobUnknown
+from p2p.client.shortfall import job_warnings, shortfall_fields
 from p2p.reasons import Condition
 
 if TYPE_CHECKING:
@@ -41,6 +44,7 @@ WATCH_INTERVAL_S = 1.0
 KEYS_SHOWN = 3
 EVENTS_WATCHED = 5
 LEADERS_SHOWN = 5
+RING_CHARS = 70
 _STAGE_FIELDS = (
     *("quantiles", "heavy_keys", "skew", "peers"),
     *("claimed_at_home", "claimed_elsewhere", "copying", "copied_to", "holders"),
@@ -56,6 +60,8 @@ def snapshots(client: TraceClient, job: str, *, watch: bool) -> Iterator[StatusS
         return
     while True:
         view = client.view_unless_expired(job)
+        if view is not None and view.shortfall is not None:
+            hear_of_absent(view.shortfall.absent, client.contact.members)
         yield view, client.trace(job, view)
         if not watch or view is None or view.state.is_final:
             return
@@ -131,6 +137,7 @@ def _fields(view: JobView | None, trace: JobTrace) -> dict[str, Any]:
         "counters": trace.counters,
         "condition": (view.condition if view else Condition.NONE).value,
         "waiting_for": view.waiting_for if view else "",
+        **shortfall_fields(view.shortfall if view else None),
         "risk": view.risk if view else "",
         "task_status": view.task_status if view else "",
         "share_done": trace.share_done,
@@ -195,6 +202,11 @@ def _group_lines(view: JobView) -> Iterator[str]:
     yield f"group    {', '.join(view.members)}  (epoch {view.epoch})"
     if view.waiting_for:
         yield f"waits    {view.waiting_for}"
+    for text in job_warnings(view):
+        # A watched screen cuts long lines, and must not show a command without its danger.
+        yield from (
+            f"ring     {line}" for line in textwrap.wrap(named(text), RING_CHARS, break_on_hyphens=False)
+        )
     if view.risk:
         yield f"at risk  another loss could stop it: {view.risk}"
     if view.task_status:

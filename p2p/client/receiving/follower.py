@@ -17,8 +17,10 @@ from mapreduce.reports.report.progress import Progress
 from mapreduce.system.peer_names import named
 from mapreduce.system.warning_lines import PREFIX
 from p2p.client.contact import Contact
+from p2p.client.host_names import hear_of_absent
 from p2p.client.jobs import JobEvent, JobHandle
 from p2p.client.receiving.worker_logs import WorkerLogs
+from p2p.client.shortfall import job_warnings
 from p2p.errors import PeerError
 from p2p.messages.jobs import JobView, LogEntry
 from p2p.reasons import Condition
@@ -61,6 +63,7 @@ class Follower:
         self._had_leader = False
         self._has_told_of_wait = False
         self._last_move = ""
+        self._shortfall_lines: list[str] = []
         self._queued_line = ""
         self._queued_at = inf
         self._logs: WorkerLogs | None = None
@@ -73,8 +76,13 @@ class Follower:
 
     def show(self, event: JobEvent) -> None:
         """Show one of the handle's events, if it is worth it."""
+        view = event.view
+        if view is not None and view.shortfall is not None:
+            hear_of_absent(view.shortfall.absent, self._client.contact.members)
         if event.kind in self._kinds:
             self._tell_of(event)
+        if view is not None and event.kind == "progress" and "waiting" in self._kinds:
+            self._tell_of_shortfall(view)
         if self._on_progress is not None and event.kind in ("progress", "waiting"):
             progress = event.progress
             if progress is not None:
@@ -126,6 +134,13 @@ class Follower:
         elif self._has_told_of_wait and view.failure is None:
             self._has_told_of_wait = False
             self._tell(line)
+
+    def _tell_of_shortfall(self, view: JobView) -> None:
+        lines = [] if view.state.is_final else job_warnings(view)
+        for line in lines:
+            if line not in self._shortfall_lines:
+                self._tell_once(line)
+        self._shortfall_lines = lines or self._shortfall_lines  # a job may stall often in one absence
 
     def _tell_once(self, line: str, within_s: float = REPEAT_AFTER_S) -> bool:
         """Tell a line unless another job has just done so. Return whether it was told."""

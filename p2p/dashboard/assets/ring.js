@@ -71,6 +71,7 @@ function ringPage({ ring, jobs = [], peers = {}, files }) {
   ];
   return [
     h("div.head", h("h1", "Ring"), figures("facts", [["Cluster", ring.cluster], ["As seen by", code(ring.seen_by)]])),
+    ring.warnings?.length > 0 && notice("warn", "Missing", h("span.lines", ring.warnings.join("\n"))),
     figures("tiles", [
       ["Peers alive", `${members.filter(({ status }) => status === "alive").length} / ${members.filter(({ status }) => status !== "left").length}`],
       ["Slots", count(sum(inRing.map(({ slots }) => slots)))],

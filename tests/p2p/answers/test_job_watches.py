@@ -78,6 +78,9 @@ class Desk:
         message = iq.JobRead(number=0, job=JOB, leader=LEADER, view=said)
         self.watches.on_read(message, sender, self.now)
 
+    def shortfall_of(self, _view: object, _now: float) -> None:
+        return None
+
     def pass_time(self, seconds: float) -> None:
         """Let some time go by, in which the client goes on following."""
         self.now += seconds

@@ -25,6 +25,7 @@ from p2p.cli.options import Where
 from p2p.client.swarm import Swarm
 from p2p.errors import BadAddress
 from p2p.messages.jobs import JobView
+from p2p.messages.shortfall import Shortfall
 
 ROOT = Path(__file__).parents[3]
 
@@ -266,9 +267,10 @@ def test_our_option_behind_one_of_pythons_is_named() -> None:
 
 def test_ls_warns_of_the_listed_files_that_have_no_copy(monkeypatch: pytest.MonkeyPatch) -> None:
     rows = [
-        SimpleNamespace(name=name, size_bytes=1, blocks=1, copies=copies, replicas=2)
+        SimpleNamespace(name=name, size_bytes=1, blocks=1, answering_copies=copies, replicas=2)
         for name, copies in ((".hidden", 0), ("lost", 0), ("scarce", 1))
     ]
-    client = SimpleNamespace(files=lambda _: rows, ask_members=lambda: SimpleNamespace(awaited=()))
+    ring = SimpleNamespace(awaited=(), shortfall=Shortfall())
+    client = SimpleNamespace(files=lambda _: rows, ask_members=lambda: ring)
     monkeypatch.setattr(commands_files, "_client", lambda _: nullcontext(client))
     assert "warning: 1 file cannot be read" in CliRunner().invoke(cli, ["ls"]).output

@@ -5,11 +5,13 @@ from types import SimpleNamespace
 from p2p.client.contact import Contact
 from p2p.client.jobs import JobEvent
 from p2p.client.receiving.follower import QUEUED_FOR_S, Follower
+from p2p.client.shortfall import FORGET_ADVICE
+from p2p.messages.shortfall import PeerRow, Shortfall
 from p2p.reasons import Condition
 
 
 def waiting(text, condition=Condition.QUORUM_LOST):
-    view = SimpleNamespace(waiting_for=text, condition=condition, failure=None)
+    view = SimpleNamespace(waiting_for=text, condition=condition, failure=None, shortfall=None)
     return JobEvent(kind="waiting", text=text or "it makes progress again", view=view)
 
 
@@ -22,6 +24,19 @@ def test_of_two_jobs_only_the_first_tells_of_a_wait_and_of_its_end():
         follower.show(waiting(f"no quorum for {job[:12]}"))
         follower.show(waiting(""))
     assert told == ["no quorum for aaaaaaaaaaaa", "it makes progress again"]
+
+
+def test_absent_peers_and_the_remedy_are_told_once() -> None:
+    told: list[str] = []
+    handle = SimpleNamespace(id="a" * 32, client=SimpleNamespace(contact=Contact()), warnings=())
+    follower = Follower(handle, told.append)
+    lacking = Shortfall(absent=(PeerRow(node="b"),))
+    for shortfall in (lacking, lacking, None, lacking):
+        view = SimpleNamespace(
+            state=SimpleNamespace(is_final=False), condition=Condition.STALLED, shortfall=shortfall
+        )
+        follower.show(JobEvent(kind="progress", text="", view=view))
+    assert told == ["1 absent peer: b", FORGET_ADVICE]
 
 
 def test_only_a_lasting_queue_is_worth_a_line(monkeypatch):

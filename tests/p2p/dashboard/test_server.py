@@ -95,7 +95,7 @@ def test_the_metrics_cover_ring_peers_jobs_and_files(dashboard: Dashboard, job: 
     text = dashboard.get("/metrics")[1]
     names = {sample.name for family in text_string_to_metric_families(text) for sample in family.samples}
     absent = {name for name in HELP if PREFIX + name not in names}
-    assert absent <= {"peer_last_turn_timestamp_seconds", "peer_refusals_total"}
+    assert absent <= {"absent_peer", "peer_last_turn_timestamp_seconds", "peer_refusals_total"}
     assert f'job_committed_tasks{{job_id="{job}",name="visitors",stage="reduce visitors"}} 12.0' in text
 
 

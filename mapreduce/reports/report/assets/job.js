@@ -64,6 +64,7 @@ function findings(job, status) {
     failure && notice("bad", state === "CANCELLED" ? "Cancelled" : "Failed", h("span.lines", failure),
       traceback && h("pre", traceback)),
     status?.waiting_for && notice("warn", "Waiting", status.waiting_for),
+    status?.warnings?.length > 0 && notice("warn", "Missing", h("span.lines", status.warnings.join("\n"))),
     status?.risk && notice("warn", "At risk", `Another loss could stop this job: ${status.risk}.`),
     job.stages.filter(({ skew }) => skew).slice(0, MOST_NOTICES).map(skewNotice),
     job.peers.filter(({ cause }) => cause).slice(0, MOST_NOTICES).map(slowPeerNotice),

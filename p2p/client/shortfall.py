@@ -1,0 +1,107 @@
+"""Puts what a ring lacks into words, for every command and page that shows it.
+
+The texts call peers by their ids, which `mapreduce.system.peer_names.named` replaces for people.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from mapreduce.system.plain_text import counted, left_text, some_of
+from p2p.reasons import Condition
+
+if TYPE_CHECKING:
+    from p2p.messages.jobs import JobView
+    from p2p.messages.questions import MembersAre
+    from p2p.messages.shortfall import FileCounts, Shortfall
+
+__all__ = ["LOST_FILES_ADVICE", "job_warnings", "ring_warnings", "shortfall_fields", "summary"]
+
+PEERS_IN_SUMMARY = 4
+NO_MAJORITY = "the ring has no majority: it cannot store or remove files, and may refuse to read them"
+LOST_FILES_ADVICE = (
+    "start the peers that hold the copies, or use 'put --force' or 'rm' if their disks are lost"
+)
+FORGET_ADVICE = (
+    "start the absent peers. Only if they are lost for good, run 'ringreduce forget-absent' with a key of"
+    " role peer. It ends the wait for them, and gives up the work and file changes that only they have. If"
+    " they do return, a job may run twice and removed files may reappear"
+)
+
+
+def ring_warnings(answer: MembersAre) -> list[str]:
+    """Say what the ring lacks, how long its repairs wait, and how to end the wait."""
+    lines = list(_facts(answer.shortfall))
+    files = answer.shortfall.files
+    # With all peers here, this is a repair under way, or a ring with fewer peers than copies.
+    if answer.shortfall.absent and files is not None and files.under_replicated > files.unreadable:
+        lines.append(
+            f"too few copies of {counted(files.under_replicated - files.unreadable, 'readable file')}"
+        )
+    if answer.awaited:
+        absent = " and ".join(f"peer {node}" for node in sorted(answer.awaited))
+        lines.append(
+            f"files and results lack their copies on {absent}: the ring waits for a restart before it"
+            f" replaces them ({left_text(max(answer.awaited.values()))})"
+        )
+    if answer.shortfall.absent or answer.awaited:
+        lines.append(FORGET_ADVICE)
+    return lines
+
+
+def job_warnings(view: JobView) -> list[str]:
+    """Say what the ring lacks while a job waits, and how to end the wait."""
+    if view.shortfall is None:
+        return []
+    lines = list(_facts(view.shortfall))
+    # Forgetting peers gives no job its quorum back. Such a job names its own remedy.
+    if view.shortfall.absent and view.condition is not Condition.QUORUM_LOST:
+        lines.append(FORGET_ADVICE)
+    return lines
+
+
+def summary(shortfall: Shortfall | None) -> str:
+    """Say it in a few words, for a progress line."""
+    if shortfall is None:
+        return ""
+    facts = []
+    if shortfall.absent:
+        facts.append(f"absent: {some_of([peer.node[:8] for peer in shortfall.absent], PEERS_IN_SUMMARY)}")
+    if shortfall.lacks_majority:
+        facts.append("no majority")
+    if shortfall.files is not None and shortfall.files.unreadable:
+        facts.append(counted(shortfall.files.unreadable, "unreadable file"))
+    return "; ".join(facts)
+
+
+def shortfall_fields(shortfall: Shortfall | None) -> dict[str, Any]:
+    """Return the fields for JSON output. There are none while the ring lacks nothing."""
+    if shortfall is None or not summary(shortfall):
+        return {}
+    files = shortfall.files
+    return {
+        "absent": [
+            {"id": peer.node, "address": peer.address, "host": peer.host} for peer in shortfall.absent
+        ],
+        "has_majority": not shortfall.lacks_majority,
+        "unreadable_files": None if files is None else files.unreadable,
+        "under_replicated_files": None if files is None else files.under_replicated,
+    }
+
+
+def _facts(shortfall: Shortfall) -> Iterator[str]:
+    if shortfall.absent:
+        peers = [f"{peer.node} ({peer.address})" if peer.address else peer.node for peer in shortfall.absent]
+        yield f"{counted(len(peers), 'absent peer')}: {some_of(peers)}"
+    if shortfall.lacks_majority:
+        yield NO_MAJORITY
+    if shortfall.files is not None and shortfall.files.unreadable:
+        yield _unreadable(shortfall.files)
+
+
+def _unreadable(files: FileCounts) -> str:
+    names = ", ".join(files.examples)
+    if files.unreadable > len(files.examples):
+        names += f" and {files.unreadable - len(files.examples):,} more"
+    return f"{counted(files.unreadable, 'file')} cannot be read ({names}): {LOST_FILES_ADVICE}"

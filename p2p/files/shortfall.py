@@ -1,0 +1,132 @@
+"""Finds what the ring lacks: absent peers, a majority for names, and copies of files.
+
+`health`, `ls`, `status`, the progress line, the dashboard and the metrics all show this one report, in the
+words of `p2p.client.shortfall`. A peer makes it from what it knows, without asking others, so it needs no
+majority. No decision relies on it.
+
+Files are counted only on request. A count is reused for a time that grows with the number of files, which
+bounds its share of the peer's time. A change of the peers that answer ends that time at once.
+
+Writes the roster to disk.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass
+from itertools import chain
+from math import inf
+from typing import Final
+
+from membership.view import Member, NodeId, View
+from p2p.core.context import Context
+from p2p.files.block_keeper import BlockKeeper
+from p2p.files.catalogue import Catalogue
+from p2p.files.confirming import Confirming
+from p2p.files.holdings import Holdings
+from p2p.files.roster import Roster, answering, row_of
+from p2p.messages.entries import Entry
+from p2p.messages.jobs import JobView
+from p2p.messages.shortfall import FileCounts, PeerRow, Shortfall
+from p2p.reasons import Condition
+
+__all__ = ["Shortfalls", "count_files"]
+
+REUSE_PER_FILE_S: Final = 0.0002  # about a hundred times as long as it takes to count a file
+MAX_EXAMPLES: Final = 3
+
+
+@dataclass(eq=False, repr=False)
+class Shortfalls:
+    """Makes the reports of one peer."""
+
+    _context: Context
+    _catalogue: Catalogue
+    _blocks: BlockKeeper
+    _confirming: Confirming
+    _roster: Roster
+    _counted_dead: Callable[[View], list[Member]]
+
+    def __post_init__(self) -> None:
+        self._view_version = -1
+        self._counts = FileCounts()
+        self._counted_on: tuple[frozenset[NodeId], ...] = ()
+        self._count_at = -inf
+
+    def report(self, now: float, counts_files: bool) -> Shortfall:
+        """Return what the ring lacks."""
+        return Shortfall(
+            absent=self._absent(),
+            lacks_majority=self._confirming.is_hopeless(now),
+            files=self._files(now) if counts_files else None,
+        )
+
+    def of_job(self, view: JobView, now: float) -> Shortfall | None:
+        """Return the report if it may explain why a job, or the writing of its output, waits."""
+        if view.condition is Condition.QUORUM_LOST or self._confirming.is_hopeless(now):
+            return self.report(now, counts_files=True)
+        if view.condition is not Condition.STALLED or not self._absent():
+            return None
+        return self.report(now, counts_files=True)
+
+    def forget_absent(self) -> set[NodeId]:
+        """Drop the absent peers from the roster, on an operator's word, and return them."""
+        self._follow_members()
+        dropped = self._roster.keep_only(answering(self._context.view))
+        self._roster.save()
+        return dropped
+
+    def save(self) -> None:
+        """Bring the roster on disk up to date."""
+        self._follow_members()
+        self._roster.save()
+
+    def _follow_members(self) -> None:
+        if self._view_version != self._context.swim.version:
+            self._view_version = self._context.swim.version
+            self._roster.follow(self._context.view)
+
+    def _absent(self) -> tuple[PeerRow, ...]:
+        self._follow_members()
+        view = self._context.view
+        expected = {*self._roster.peers, *self._confirming.absent(), *view.silent}
+        expected.update(self._blocks.peers.awaited, (member.id for member in self._counted_dead(view)))
+        return tuple(map(self._row, sorted(expected - answering(view).keys() - {self._context.me})))
+
+    def _row(self, node: NodeId) -> PeerRow:
+        member = self._context.swim.get(node)
+        return self._roster.peers.get(node, PeerRow(node=node)) if member is None else row_of(member)
+
+    def _files(self, now: float) -> FileCounts:
+        here = frozenset(answering(self._context.view))
+        peers = (here, self._blocks.peers.present)  # a peer that returns reports its blocks a moment later
+        if now >= self._count_at or peers != self._counted_on:
+            self._counts = count_files(self._catalogue.files(), self._blocks.holdings, here)
+            self._counted_on = peers
+            self._count_at = now + REUSE_PER_FILE_S * self._counts.total
+        return self._counts
+
+
+def count_files(entries: Iterable[Entry], holdings: Holdings, among: Collection[NodeId]) -> FileCounts:
+    """Count files by their copies on some peers."""
+    # Where files are many, most have one block. Each holder of such a file has a whole copy.
+    holders = Counter(chain.from_iterable(map(holdings.of_peer, among)))
+    total = size_bytes = under_replicated = 0
+    unreadable = []
+    for entry in entries:
+        total += 1
+        size_bytes += entry.size_bytes
+        if entry.name.startswith("."):
+            continue
+        copies = holders[entry.file] if entry.blocks == 1 else holdings.copies(entry, among)
+        under_replicated += copies < entry.replicas
+        if not copies:
+            unreadable.append(entry.name)
+    return FileCounts(
+        total=total,
+        size_bytes=size_bytes,
+        under_replicated=under_replicated,
+        unreadable=len(unreadable),
+        examples=tuple(unreadable[:MAX_EXAMPLES]),
+    )

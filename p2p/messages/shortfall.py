@@ -1,0 +1,48 @@
+"""What a ring lacks, as a part of answers to clients: peers, a majority, or copies of files."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from membership.bounds import Few, MemberId, Most, Text, UInt
+from p2p.bounds import FileName
+
+__all__ = ["FileCounts", "PeerRow", "Shortfall"]
+
+
+class PeerRow(Struct, frozen=True, kw_only=True, array_like=True):
+    """A peer with its last address and host name. Both are "" if only its id is known."""
+
+    node: MemberId
+    address: Text = ""
+    host: Text = ""
+
+
+class FileCounts(Struct, frozen=True, kw_only=True, array_like=True):
+    """The ring's files, by their copies on peers that answer.
+
+    Attributes:
+        total, size_bytes: These include hidden files, which the other fields leave out, as `ls` does.
+        under_replicated: So many files have too few copies of some block, or none.
+        unreadable: So many files have no copy of some block.
+        examples: These are the first names of unreadable files.
+    """
+
+    total: UInt = 0
+    size_bytes: UInt = 0
+    under_replicated: UInt = 0
+    unreadable: UInt = 0
+    examples: Few[FileName] = ()
+
+
+class Shortfall(Struct, frozen=True, kw_only=True, array_like=True):
+    """What the ring lacks, as one peer sees it (`p2p.files.shortfall`).
+
+    Attributes:
+        lacks_majority: No file can be named or removed until peers return, or an operator forgets them.
+        files: It is None unless the files were counted.
+    """
+
+    absent: Most[PeerRow] = ()
+    lacks_majority: bool = False
+    files: FileCounts | None = None
