@@ -69,3 +69,17 @@ def test_a_packet_that_breaks_the_protocol_is_an_error(fields: dict[str, object]
     client, peer = opened()
     with pytest.raises(WireError):
         peer.receive(replace(client.packets(9.0)[0], **fields), 9.0)
+
+
+def test_both_ends_probe_until_all_bytes_are_acknowledged() -> None:
+    client, peer = opened()
+    assert client.next_deadline() == channel.KEEP_ALIVE_S
+    client.send(RecallBatch(1))
+    peer.receive(client.packets(0.0)[0], 0.0)
+    assert client.next_deadline() == peer.next_deadline() == channel.PROBE_S
+
+
+def test_an_end_sends_no_bytes_before_it_is_bound() -> None:
+    client = client_end(1, 0.0)
+    client.send(RecallBatch(1))
+    assert [packet.data for packet in client.packets(0.0)] == [b""]

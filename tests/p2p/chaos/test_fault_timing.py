@@ -101,3 +101,8 @@ def test_the_calls_that_a_killed_batch_has_reported_count_towards_the_next_fault
     passages.limit = 9
     passages.begin(2, Work(Path("b"), "job", "0", "", units=3))  # the rest of ten calls
     assert passages.release() == []
+
+
+def test_an_attempt_that_still_runs_is_neither_held_nor_counted() -> None:
+    passages = Passages(limit=9)
+    assert (finish(passages, 1, "map-0", units=0), passages.held, passages.passed) == ([], [], 0)

@@ -148,3 +148,10 @@ def test_one_step_with_a_single_attempt_or_one_waiting_peer_is_an_obstacle() -> 
     steps = {"first": MagicMock(max_attempts=None), "second": MagicMock(max_attempts=1)}
     assert obstacle_of_job(MagicMock(steps=steps, max_attempts=4), with_defaults({}), [])
     assert obstacle_of_ring([*members("ab"), MagicMock(meta=((ALONE_META, "wait"),))])
+
+
+def test_news_of_a_dead_peer_do_not_shorten_the_grace_period() -> None:
+    watch = LossWatch()
+    watch.see(view(Condition.NONE), members("abc"), -1.0)
+    watch.see(view(Condition.QUORUM_LOST, 900), members("d", Status.DEAD), 0.0)
+    assert not watch.has_lost_quorum(89)

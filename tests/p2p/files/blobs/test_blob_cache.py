@@ -111,3 +111,14 @@ def test_a_restart_does_not_reset_the_age(tmp_path: Path) -> None:
     peer.restart()
     assert peer.review(1) == {BLOBS[0]}
     assert not peer.review(IDLE_LIMIT_S / 2)
+
+
+def test_a_file_that_was_put_is_never_evicted_even_after_a_restart(tmp_path: Path) -> None:
+    peer = Peer(tmp_path)
+    file = "1" * 40
+    peer.use(file)
+    for _ in range(2):
+        peer.cache.review(peer.time_s)
+        peer.cache.review(peer.time_s + 2 * IDLE_LIMIT_S)
+        assert peer.held == {file}
+        peer.restart()

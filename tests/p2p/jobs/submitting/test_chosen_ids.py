@@ -75,3 +75,8 @@ def test_a_majority_grants_locks_and_outranks_whatever_the_other_side_began() ->
 def test_two_peers_that_have_both_restarted_apart_begin_different_generations() -> None:
     one, other = begun("a", ring("a"), Known(parted=[B])), begun("b", ring("b"), Known(parted=[NodeId("a")]))
     assert is_another_generation(*sorted((one.generation, other.generation)))
+
+
+def test_a_peer_that_misses_nobody_takes_it_although_it_was_told_to_wait() -> None:
+    me = member("a", **{ALONE_META: "wait"})
+    assert refusal(me, View.of([me]), Known()) == ""
