@@ -429,7 +429,7 @@ def _submit(
         job = of_launch(job, options)
     if options["records"] is None:
         job.check_inputs()
-    check_destinations(options, inputs, client)
+    check_destinations(job, options, inputs, client)
     make_handle = partial(DeliveringHandle, options=options)
     return submit_job(client, job, inputs, options, tell, make_handle=make_handle, draft=draft).handle
 

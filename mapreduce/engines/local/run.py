@@ -31,7 +31,7 @@ from mapreduce.packing.specs.options import (
     output_style,
     without_effect,
 )
-from mapreduce.packing.specs.step_inputs import all_sources
+from mapreduce.packing.specs.step_inputs import all_sources, paths_of_steps
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.packing.user_code.environment import variables_of, variables_set
 from mapreduce.packing.user_code.relative_paths import side_file_paths
@@ -79,7 +79,7 @@ def run(job: Job, inputs: Sequence[str] = (), **given: Unpack[RunOptions]) -> Re
     elif options["memory_bytes"] is not None:
         warn_if_memory_is_not_enforced()
     options["workers"], options["memory_bytes"] = task_resources(options["workers"], options["memory_bytes"])
-    target = _target(options, finishers)
+    target = _target(options, finishers, [*inputs, *paths_of_steps(job)])
     with _work_directory(options["temp_dir"]) as work:
         return _run_in(work, job, inputs, options, target, cluster)
 
@@ -118,7 +118,7 @@ def _finishers(options: RunOptions) -> Workers:
     return FinishingJobs(run_there, options)
 
 
-def _target(options: RunOptions, finishers: Workers | None) -> Output | None:
+def _target(options: RunOptions, finishers: Workers | None, inputs: Sequence[str]) -> Output | None:
     """Return the place of the output, checked before any work."""
     if options["output"] is None:
         if options["by_key"]:
@@ -130,6 +130,7 @@ def _target(options: RunOptions, finishers: Workers | None) -> Output | None:
         overwrite=options["overwrite"],
         temp_dir=options["temp_dir"],
         workers=finishers,
+        inputs=inputs,
     )
     target.check()
     return target

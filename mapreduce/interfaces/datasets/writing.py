@@ -32,6 +32,7 @@ from mapreduce.interfaces.datasets.nodes import (
     Read,
     Summary,
     United,
+    in_order,
     kept,
 )
 from mapreduce.interfaces.datasets.rechecking import freeze_overwritten_keeps
@@ -100,7 +101,7 @@ def write(
     paths = [with_home(path) for path, _ in outputs]
     datasets = [node for _, node in outputs]
     actions.check_gives_rows(*datasets)
-    _check_places(paths, out_format, compress, overwrite)
+    _check_places(paths, _inputs_of(datasets), out_format, compress, overwrite)
     if out_format == "lines":
         _warn_of_misleading_names(session, paths, compress)
 
@@ -243,14 +244,20 @@ def _announce_detour(session: Session, paths: Sequence[str], remedy: str) -> Non
         session.tell(f"warning: all output for {urls} passes through this machine; to avoid that, {remedy}")
 
 
-def _check_places(paths: Sequence[str], out_format: str, compress: str | None, overwrite: bool) -> None:
+def _inputs_of(ends: Sequence[Node]) -> list[str]:
+    return [path for node in in_order(ends) if isinstance(node, Read) for path in node.inputs.paths]
+
+
+def _check_places(
+    paths: Sequence[str], inputs: Sequence[str], out_format: str, compress: str | None, overwrite: bool
+) -> None:
     """Refuse an output before any job has run."""
     places = [os.path.join(path if is_url(path) else os.path.realpath(path), "") for path in paths]
     for at, (path, place) in enumerate(zip(paths, places, strict=True)):
         if any(place.startswith(other) for other in places[:at] + places[at + 1 :]):
             raise UsageError(f"{path} is, or lies in, another output; give each a directory of its own")
         if len(paths) > 1 or not is_ring(path):  # only a job's own output can be on the ring
-            place_of(path, style_of(out_format, compress), overwrite=overwrite).check()
+            place_of(path, style_of(out_format, compress), overwrite=overwrite, inputs=inputs).check()
 
 
 # -- CSV -----------------------------------------------------------------------------------------------
@@ -457,7 +464,7 @@ def write_files(session: Session, node: Node, directory: str, *, overwrite: bool
     from mapreduce.records.outputs.named_files import NamedFiles, checked_file
 
     actions.check_gives_rows(node)
-    output = NamedFiles(directory, overwrite=overwrite)
+    output = NamedFiles(directory, overwrite=overwrite, inputs=_inputs_of([node]))
     _announce_detour(session, [directory], "write parts, or let your function upload each file")
     output.write(actions.rows(session, own(node, "map", checked_file, "write_files()")))
     freeze_overwritten_keeps([with_home(directory)], [node])

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any, cast
 
@@ -60,8 +60,8 @@ class NamedFiles:
         OutputError: it cannot be used.
     """
 
-    def __init__(self, path: str, *, overwrite: bool) -> None:
-        self._place = cast("Destination", place_of(path, Style(), overwrite=overwrite))
+    def __init__(self, path: str, *, overwrite: bool, inputs: Sequence[str] = ()) -> None:
+        self._place = cast("Destination", place_of(path, Style(), overwrite=overwrite, inputs=inputs))
         self._is_flat = is_url(self._place.path)
         self._place.check()
 

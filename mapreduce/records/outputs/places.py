@@ -10,6 +10,7 @@ Shell: looks for directories.
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from mapreduce.errors import OutputError
@@ -33,6 +34,7 @@ def place_of(
     overwrite: bool = False,
     temp_dir: str | os.PathLike[str] | None = None,
     workers: Workers | None = None,
+    inputs: Sequence[str] = (),
 ) -> Output:
     """Return the place for an output.
 
@@ -42,6 +44,7 @@ def place_of(
         overwrite: an earlier output may be there, and is replaced.
         temp_dir: where parts wait before they go to a URL.
         workers: rewrite the parts that are staged at a URL, if these differ in columns or types.
+        inputs: The job reads these; see `mapreduce.records.outputs.repeats`.
 
     Raises:
         OutputError: the path names ring files, which only a ring has.
@@ -57,7 +60,7 @@ def place_of(
     if is_url(path):
         from mapreduce.records.outputs.url_outputs import UrlDirectory
 
-        place = UrlDirectory(path, ending=style.ending, overwrite=overwrite, temp_dir=temp_dir)
+        place = UrlDirectory(path, ending=style.ending, overwrite=overwrite, temp_dir=temp_dir, inputs=inputs)
     elif overwrite:
         from mapreduce.records.outputs.replacing import ReplacedDirectory
 

@@ -12,19 +12,49 @@ visible name.
 1  write the marker `_temporary` with a random token    the old output, if any, is unchanged
 2  stage all files in `_temporary.TOKEN/`               the same
 3  check the marker and the sizes; write the journal    the same
-4  remove the old `_SUCCESS`, then the old files        no `_SUCCESS`; the new output is whole in the folder
-5  copy or rename the staged files within the service   the same
-6  check sizes and marker; write `_SUCCESS`; recheck    the new output is complete
-7  remove the journal, staging folders and the marker   the same
+4  remove `_SUCCESS`, then the surplus old files        no `_SUCCESS`; the new output is whole in the folder
+5  copy or rename the staged files over the old ones    the same
+6  check; write the stamp and `_SUCCESS`; recheck       the new output is complete
+7  remove journal, staging folders, marker and stamp    the same
 =  ===================================================  ====================================================
 
 So `_SUCCESS` always stands beside exactly one job's files, and the old output is touched only when the new
 one is stored. A journal without `_SUCCESS` means step 4 or 5: jobs refuse to read the directory, and the next
-job with `overwrite` repeats steps 4 to 7 first. They are idempotent.
+job with `overwrite` repeats steps 4 to 7 first. They are idempotent. `mapreduce.records.outputs.repeats`
+explains the stamp, and when that job then stops.
 
 A new output whose files are all on this machine skips steps 2 to 4 and is uploaded in step 5. That needs no
 right to copy or delete; the marker then stays, and readers skip it.
 
+Late requests
+-------------
+A request that has timed out is not cancelled. It may arrive after its retry, at any time. So a publication
+removes no name that it writes later, except `_SUCCESS`, and gives each name only one content.
+
+=========================  =================================================================================
+request                    if it arrives late
+=========================  =================================================================================
+read, list                 Its answer is dropped.
+write a staged file        The name is unique and hidden. At worst it stays until the next `overwrite`.
+write marker or stamp      It is hidden, and at worst stays likewise.
+write the journal          Beside `_SUCCESS` or alone, it is ignored. Otherwise its steps change no part.
+remove `_SUCCESS`          The new output loses `_SUCCESS`, but no part. Other programs know no other sign
+                           of a mix, so this request is needed. If it was slow enough for a timeout, or is
+                           seen to arrive, the user is warned, and the marker stays for the next `overwrite`.
+remove a surplus file      The new output has no file of that name.
+copy, rename or upload     It writes the same bytes again, or fails because its source is gone.
+write `_SUCCESS`           All parts are there: once this request is sent, `abort` removes nothing.
+removals of step 7, abort  The publication writes none of these names afterwards. After a timeout, `abort`
+                           removes nothing, since the repeated job would write them.
+=========================  =================================================================================
+
+A request may even arrive during a *later* publication. If it changes the marker, that one fails and can be
+repeated. A changed journal does not disturb it, but cannot complete it after a kill. What cannot be excluded
+is a request for a visible name that the later publication also writes: it is a second writer that never
+withdraws. Neither can a late removal on a server that refuses to rename over a file (`Storage.move`).
+
+Two publishers
+--------------
 The marker makes a second job fail at its start. A second job with `overwrite` cannot tell a running job from
 a killed one, so it takes the marker over, and the first job fails in step 3, 4 or 6. It does so before
 it looks for the `_SUCCESS` beside a journal, and a publisher reads the marker after writing `_SUCCESS`. So
@@ -34,7 +64,8 @@ Storages have no common compare-and-swap, so a publisher that stalls after a che
 when another job has taken over, or has even finished. Two rules take `_SUCCESS` away from such a mix:
 
 - A publisher that has changed visible names reads the marker afterwards. If that is not its own, it
-  *withdraws*: it replaces any journal but its own with `SPOILED`, and then removes `_SUCCESS`.
+  *withdraws*: it replaces any journal but its own, and the marker, with `SPOILED`, and then removes
+  `_SUCCESS`. The marker tells that from a late removal.
 - After writing `_SUCCESS`, a publisher checks the names and sizes, the journal and the marker, and withdraws
   if one is not as it should be.
 
@@ -50,7 +81,8 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Container, Iterator
+import time
+from collections.abc import Container, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -58,6 +90,7 @@ from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.records.inputs.names import one_line, shown
 from mapreduce.records.inputs.remarks import JOURNAL
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY, NumberedParts, part_name
+from mapreduce.records.outputs.repeats import announce_earlier_run, is_stamp, stamp_name
 from mapreduce.records.outputs.replacing import names_listed
 from mapreduce.records.outputs.staging import (
     FOLDER,
@@ -70,12 +103,15 @@ from mapreduce.records.outputs.staging import (
 )
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.system.failpoints import failpoint
+from mapreduce.system.warning_lines import warn
 from mapreduce.system.work_directory import WorkDirectory
 
 __all__ = ["RemoteOutput", "is_temporary"]
 
 JOURNAL_VERSION = 1
 SPOILED = b'{"version": 1, "spoiled": true}'
+# Client libraries retry unseen, so only its duration shows that a request may have timed out.
+SHORTEST_TIMEOUT_S = 5.0
 _GIVEN_UP: set[bytes] = set()  # tokens of this process's aborted outputs, such as a ring job's trial
 
 
@@ -88,6 +124,7 @@ class RemoteOutput(NumberedParts):
         overwrite: an earlier output may be there, and is replaced.
         temp_dir: where local parts wait until they are sent; default: the system's temporary directory.
         always_stages: never upload to the final names.
+        inputs: The job reads these, and stops if an interrupted run has already replaced one.
     """
 
     def __init__(
@@ -98,6 +135,7 @@ class RemoteOutput(NumberedParts):
         overwrite: bool = False,
         temp_dir: str | os.PathLike[str] | None = None,
         always_stages: bool = False,
+        inputs: Sequence[str] = (),
     ) -> None:
         self.path = storage.address
         self._storage = storage
@@ -105,6 +143,7 @@ class RemoteOutput(NumberedParts):
         self._ending = ending
         self._overwrite = overwrite
         self._temp_dir = temp_dir
+        self._inputs = inputs
         self._stages = overwrite or always_stages
         self._token = os.urandom(8).hex()
         self._folder = f"{TEMPORARY}.{self._token}"
@@ -117,7 +156,7 @@ class RemoteOutput(NumberedParts):
         self._refusal_to_stage = ""
         self._keeps_marker = False
         self._is_replacing = False
-        self._own_markers: list[bytes | None] = [self._token.encode()]  # and None once it removes its own
+        self._may_lose_success = False
         self._journal: bytes | None = None  # what its steps follow; None for a direct upload
         self._has_changed = False  # visible names, since it last withdrew or finished
 
@@ -131,14 +170,9 @@ class RemoteOutput(NumberedParts):
             # A job on a ring takes the place only when it has ended.
             found = {name: size for name, size in self._storage.sizes().items() if not is_task_folder(name)}
             if self._overwrite:
-                if JOURNAL in found and SUCCESS not in found:
-                    self._storage.write(TEMPORARY, self._token.encode())  # its publisher may be alive
-                    found = self._storage.sizes()
-                if JOURNAL in found and SUCCESS not in found:
-                    self._journal = self._storage.read(JOURNAL)
-                    if self._journal != SPOILED:
-                        with self._publishing():
-                            self._replace(self._parsed_journal())
+                if self._complete_earlier_run(found):
+                    announce_earlier_run(self._storage, self._inputs)
+                if JOURNAL in found:
                     found = self._storage.sizes()
                 # Parts without `_SUCCESS` are known as a killed job's only by the marker.
                 self._keeps_marker = bool(self._old_files(found)) and SUCCESS not in found
@@ -229,8 +263,8 @@ class RemoteOutput(NumberedParts):
             # The job has a better error to tell than these.
             with suppress(Exception):
                 if not self._is_taken_over():
-                    # `_SUCCESS` goes first, and the journal last: nobody takes the rest for a whole output.
-                    for names in (self._visible[-1:], self._visible[1:-1], self._visible[:1]):
+                    # The journal goes last: nobody takes the rest for a whole output.
+                    for names in (self._visible[1:], self._visible[:1]):
                         self._storage.remove(names)
                     self._has_changed = bool(self._visible)
                     self._withdraw_if_taken_over()
@@ -244,21 +278,43 @@ class RemoteOutput(NumberedParts):
 
     # -- the steps -------------------------------------------------------------------------------------
 
+    def _complete_earlier_run(self, found: dict[str, int]) -> bool:
+        """End an interrupted publication. Return whether the output is now the result of one."""
+        if JOURNAL in found and SUCCESS not in found:
+            self._storage.write(TEMPORARY, self._token.encode())  # its publisher may be alive
+            found = self._storage.sizes()
+        if JOURNAL in found and SUCCESS not in found:
+            self._journal = self._storage.read(JOURNAL)
+            if self._journal == SPOILED:
+                return False
+            journal = self._parsed_journal()
+            if all(map(is_temporary, found)) and not journal["old"] and journal["folder"] not in found:
+                return False  # it has arrived after its publisher's `abort`
+            with self._publishing():
+                self._replace(journal)
+            self._is_replacing = False  # this job's own publication has not begun
+            return True
+        stamps = list(filter(is_stamp, found))
+        if not stamps or all(map(is_temporary, found)):
+            return False
+        with suppress(Exception):  # it may be gone all the same, so the user must be told now
+            self._storage.remove(stamps)
+        return True
+
     def _finish_directly(self, listing: bytes) -> None:
         self._check_marker()
         self._check_still_free()
-        self._visible = [*self._ready, SUCCESS]  # before: an interruption must find them
+        self._visible = list(self._ready)  # before: an interruption must find them
         self._has_changed = True
         self._storage.upload(self._ready)
         sizes = {name: os.path.getsize(path) for name, path in self._ready.items()}
         self._check_sizes("", sizes)
         self._check_marker()
-        self._own_markers.append(None)
+        self._mark_complete(listing, sizes)
         with suppress(Exception):  # the marker is not worth a finished job
             if self._has_folder:
                 self._storage.remove_folder(self._folder)
             self._storage.remove([TEMPORARY])
-        self._mark_complete(listing, sizes)
 
     def _finish_staged(self, listing: bytes) -> None:
         self._storage.make(self._folder)
@@ -283,7 +339,7 @@ class RemoteOutput(NumberedParts):
             "old": [name for name in old if name != SUCCESS],
             "listing": listing.decode(),
         }
-        self._visible = [JOURNAL] if old else [JOURNAL, *files, SUCCESS]
+        self._visible = [JOURNAL] if old else [JOURNAL, *files]
         self._journal = json.dumps(journal).encode()
         self._storage.write(JOURNAL, self._journal)
         self._is_replacing = bool(old)
@@ -304,48 +360,77 @@ class RemoteOutput(NumberedParts):
         self._check_marker()
         self._has_changed = True
         if journal["old"] or self._is_replacing:
+            started_at = time.monotonic()
             storage.remove([SUCCESS])
-        # A new file that has been renamed already stays.
-        storage.remove([name for name in journal["old"] if name in waiting or name not in files])
+            self._may_lose_success |= time.monotonic() - started_at >= SHORTEST_TIMEOUT_S
+        storage.remove([name for name in journal["old"] if name not in files])
         self._check_marker()
         failpoint("publish.rename")
         storage.move(waiting)
         sizes = {name: size_bytes for name, (_, size_bytes) in files.items()}
         self._check_sizes("", sizes)
         failpoint("publish.mark")
+        if journal["old"]:
+            storage.write(stamp_name(self._token), b"")
         self._check_marker()
         self._mark_complete(journal["listing"].encode(), sizes)
-        with suppress(Exception):  # readers skip what stays, and the next `overwrite` removes it
+        self._clean_up(folder, has_stamp=bool(journal["old"]))
+
+    def _clean_up(self, folder: str, *, has_stamp: bool) -> None:
+        """Do step 7. Readers skip what stays, and the next `overwrite` removes it."""
+        storage = self._storage
+        stamps = {stamp_name(self._token)} if has_stamp else set()
+        with suppress(Exception):
             storage.remove([JOURNAL])
             found = storage.sizes()
-            if SUCCESS not in found and JOURNAL not in found:  # that was another job's journal
-                storage.write(JOURNAL, SPOILED)
+            stamps.update(filter(is_stamp, found))
+            if SUCCESS not in found and JOURNAL not in found:
+                if storage.read(TEMPORARY) == self._token.encode():
+                    self._may_lose_success = True
+                else:  # that was another job's journal
+                    storage.write(JOURNAL, SPOILED)
             self._remove_folders(found, folder)
-            storage.remove([TEMPORARY])
+            if not self._may_lose_success:
+                storage.remove([TEMPORARY])
+        if self._may_lose_success:
+            warn(
+                f"{self._name}: all parts are written, but a delayed request may remove {SUCCESS}; "
+                "if another program needs that file, check that it is still there in a few minutes"
+            )
+        with suppress(Exception):
+            storage.remove(sorted(stamps))
 
     def _mark_complete(self, listing: bytes, sizes: dict[str, int]) -> None:
         """Write `_SUCCESS`, and withdraw it if another job has changed the output."""
+        self._is_replacing = True  # the request may arrive although it fails, so the parts must stay
         self._storage.write(SUCCESS, listing)
         found = self._storage.sizes()
         journal = self._storage.read(JOURNAL) if JOURNAL in found else None
-        if self._journal is not None:  # a direct upload has removed its marker
-            self._check_marker()
-        if _data_files(found, sizes) != sizes or journal != self._journal:
+        self._check_marker()
+        if _data_files(found, sizes) != sizes or journal == SPOILED:
             self._withdraw(is_spoiled=True)
             raise self._refusal("another job has written here meanwhile; choose another output")
         self._has_changed = False
 
     @contextmanager
     def _publishing(self) -> Iterator[None]:
+        from mapreduce.records.inputs.retries import is_transient
+
         try:
             yield
-        except Exception:
+        except KeyboardInterrupt:
+            # A direct upload may still arrive, and only the marker shows that it is a job's.
+            self._keeps_marker |= bool(self._visible) and self._journal is None
+            raise
+        except Exception as error:
+            # Removals would time out too, and might then hit the parts of the repeated job.
+            self._is_replacing |= bool(self._visible) and is_transient(error)
             self._withdraw_if_taken_over()
             raise
 
     def _withdraw_if_taken_over(self) -> None:
         with suppress(Exception):  # the job has a better error to tell
-            if self._has_changed and self._storage.read(TEMPORARY) not in self._own_markers:
+            if self._has_changed and self._storage.read(TEMPORARY) != self._token.encode():
                 self._withdraw(is_spoiled=not self._journal or self._storage.read(JOURNAL) != self._journal)
 
     def _withdraw(self, *, is_spoiled: bool) -> None:
@@ -353,6 +438,7 @@ class RemoteOutput(NumberedParts):
         try:
             if is_spoiled:
                 self._storage.write(JOURNAL, SPOILED)
+            self._storage.write(TEMPORARY, SPOILED)
         finally:
             self._storage.remove([SUCCESS])
         self._has_changed = False
@@ -459,7 +545,8 @@ class RemoteOutput(NumberedParts):
         except Exception as error:
             if _is_ours(error):
                 raise
-            hint = "; the next job that overwrites it completes it first" if self._is_replacing else ""
+            can_be_completed = self._is_replacing and self._journal is not None
+            hint = "; the next job that overwrites it completes it first" if can_be_completed else ""
             raise EnvironmentFailed(f"{self._name}: cannot be written: {_reason(error)}{hint}") from error
 
 

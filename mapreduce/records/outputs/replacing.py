@@ -7,6 +7,9 @@ output or the new one, and nothing in between.  What is then the old one is remo
 A file system that cannot exchange names gets two renames.  A crash between them leaves both outputs, whole,
 in hidden directories, and the next job that replaces this output puts the old one back first.
 
+No request can arrive late: a system call has ended when it returns or its process has died. Files are removed
+only below a hidden name. After the exchange the job is applied, and an interrupted one says so.
+
 Only a directory that a job wrote is replaced: it holds `_SUCCESS`, parts, and the files that `_SUCCESS`
 lists (`mapreduce.records.outputs.by_key`), and nothing else but the files of the Finder of macOS.
 
@@ -29,6 +32,7 @@ from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.remarks import is_of_finder
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY, OutputDirectory, folders_of
 from mapreduce.records.outputs.styles import is_part
+from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import read_bytes
 
 __all__ = ["ReplacedDirectory", "WaitingRoom", "names_listed"]
@@ -113,6 +117,9 @@ class ReplacedDirectory(OutputDirectory):
     def abort(self) -> None:
         """Remove what was made for the new output; the old one stays."""
         if self._lock >= 0:
+            with suppress(OSError):
+                if os.path.samestat(os.fstat(self._lock), os.stat(self._place)):
+                    warn(f"{shown(self.path)}: has already been replaced, so do not repeat this job")
             super().abort()
             self._let_go()
 

@@ -106,7 +106,10 @@ class Storage(Protocol):
         """Copy a file to a local path."""
 
     def move(self, sources: Mapping[str, str]) -> None:
-        """Give files new names, as {new: old}, within the service. The old names may stay."""
+        """Give files new names, as {new: old}, within the service. The old names may stay.
+
+        A file that has the new name is replaced. It is removed first only if the service demands that.
+        """
 
     def remove(self, names: Iterable[str]) -> None:
         """Remove those of the files that exist."""
@@ -128,7 +131,8 @@ def is_task_folder(name: str) -> bool:
 def make_folder(storage: Storage, staging: Staging) -> None:
     """Create a staging folder and its probe, with each kind of request that publishing needs."""
     first = f"{staging.folder}/{PROBE}.new"
-    storage.remove([first])  # before anything is written that could not be removed
+    # Try this right before anything is written. The request may arrive late, so it names no real file.
+    storage.remove([f"{staging.folder}/{PROBE}.none"])
     storage.make(staging.folder)
     storage.write(first, staging.token.encode())
     storage.move({f"{staging.folder}/{PROBE}": first})

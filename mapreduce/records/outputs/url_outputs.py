@@ -137,8 +137,8 @@ class UrlStorage(Connection):
                 copy_blob(system, source, target)
             elif self.is_bucket:
                 system.cp_file(source, target)
-            elif system.exists(source):  # else a try whose answer was lost has renamed it
-                system.mv(source, target)
+            else:
+                _rename_over(system, source, target)
 
         self.system.invalidate_cache()
         self._each(move, sources)
@@ -174,6 +174,30 @@ class UrlStorage(Connection):
             return
         with ThreadPoolExecutor(PARALLEL_REQUESTS) as threads:
             list(threads.map(partial(self.request, ask), names))
+
+
+def _rename_over(system: Any, source: str, target: str) -> None:
+    if not _exists(system, source):  # a try whose answer was lost has renamed it
+        return
+    try:
+        system.mv(source, target)
+    except Exception as error:
+        if is_transient(error) or not _exists(system, target):
+            raise
+    # Some servers refuse to rename over a file, and WebHDFS does so without an error.
+    if _exists(system, source):
+        system.rm_file(target)
+        system.mv(source, target)
+
+
+def _exists(system: Any, path: str) -> bool:
+    """fsspec's `exists` says no after any error, and an old part would then pass for the new one."""
+    system.invalidate_cache()
+    try:
+        system.info(path)
+    except FileNotFoundError:
+        return False
+    return True
 
 
 def _upload_if_missing(system: Any, source: str, target: str) -> None:

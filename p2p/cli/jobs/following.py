@@ -90,7 +90,7 @@ class FollowOptions:
             from p2p.client.receiving.delivery import check_directory
 
             with interruptible():
-                check_directory(self.output, Style(), overwrite=self.overwrite)
+                check_directory(self.output, Style(), overwrite=self.overwrite, inputs=reads)
 
     def _has_uploaded(self, job: str) -> bool:
         """Whether a job has ended whose tasks wrote below the output. Its publication checks the place."""

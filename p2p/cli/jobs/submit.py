@@ -28,7 +28,7 @@ from mapreduce.packing.user_code import finding
 from mapreduce.packing.user_code.code import name_of
 from mapreduce.packing.user_code.environment import variables_set
 from mapreduce.packing.user_code.finding import note_on
-from mapreduce.records.inputs.names import is_ring
+from mapreduce.records.inputs.names import is_ring, is_url
 from mapreduce.system.peer_names import named
 from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, FollowOptions, follow_job
 from p2p.cli.options import job_timeout, key_options, peer_settings, token_option, via_parameter
@@ -72,17 +72,22 @@ def submit(job_argument: str, inputs: tuple[str, ...], **given: Any) -> int:
     Once they have arrived, Ctrl-C leaves the job running and says how to come back to it.
     A step has at most 16,384 map tasks and 16,384 partitions, and their product is at most 67,108,864.
     """
-    following = follow_options(given, [job_argument, *inputs])
+    from mapreduce.packing.specs.step_inputs import paths_of_steps
+
+    # The check of such an output may complete an earlier run, so it must know the steps' own inputs too.
+    replaces_url = given["overwrite"] and is_url(given["output"] or "")
+    following = None if replaces_url else follow_options(given, [job_argument, *inputs])
     options = options_from(given)
     options["name"] = name_of(job_argument)
     with loading_a_job(), variables_set(options["env"]):
         job, options["code"], options["params"] = finding.load(job_argument, given["param"])
     require_inputs(job, inputs)
+    following = following or follow_options(given, [job_argument, *inputs, *paths_of_steps(job)])
     return run_on_swarm(job, inputs, options, following, label=job_argument, detach=given["detach"])
 
 
 def follow_options(given: Mapping[str, Any], reads: Sequence[str]) -> FollowOptions:
-    """Return what `submit` is to write, checked before any of the user's code runs."""
+    """Return what `submit` is to write, checked before the job runs."""
     following = FollowOptions.of(given)
     if given["detach"]:
         _refuse_what_only_a_follower_does(writes_ring=is_ring(following.output))

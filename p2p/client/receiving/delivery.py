@@ -16,7 +16,9 @@ from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.interfaces.sessions.job_ownership import is_owned
+from mapreduce.job import Job
 from mapreduce.packing.specs.options import JobOptions, output_style
+from mapreduce.packing.specs.step_inputs import paths_of_steps
 from mapreduce.packing.user_code.inherited.script_setup import present_setup
 from mapreduce.records.columns.layouts import layout_warnings
 from mapreduce.records.inputs.damage import DAMAGED_FILES, damage_warnings
@@ -46,7 +48,7 @@ if TYPE_CHECKING:
 __all__ = ["DeliveringHandle", "check_destinations", "print_message", "run_to_end"]
 
 
-def check_destinations(options: JobOptions, inputs: Sequence[str], client: JobClient) -> None:
+def check_destinations(job: Job, options: JobOptions, inputs: Sequence[str], client: JobClient) -> None:
     """Raise `UsageError` now for a file or directory that could not be written after the job."""
     check_reports(options["report"], options["bad_records"], inputs)
     if is_ring(options["output"]):
@@ -55,14 +57,19 @@ def check_destinations(options: JobOptions, inputs: Sequence[str], client: JobCl
         job = str(options.get("job_id") or "")
         check_ring_output(client, str(options["output"]), overwrite=options["overwrite"], job=job)
     elif options["output"] is not None:
-        check_directory(options["output"], output_style(options), overwrite=options["overwrite"])
+        reads = [*inputs, *paths_of_steps(job)]
+        check_directory(
+            options["output"], output_style(options), overwrite=options["overwrite"], inputs=reads
+        )
 
 
-def check_directory(path: str | os.PathLike[str], style: Style, *, overwrite: bool) -> None:
+def check_directory(
+    path: str | os.PathLike[str], style: Style, *, overwrite: bool, inputs: Sequence[str] = ()
+) -> None:
     """Create an output directory and remove it again: permissions alone do not show that this works."""
     from mapreduce.records.outputs.places import place_of
 
-    place = place_of(path, style, overwrite=overwrite)
+    place = place_of(path, style, overwrite=overwrite, inputs=inputs)
     place.check()
     place.prepare()
     place.abort()

@@ -10,6 +10,10 @@
 4  remove the hidden names, and the plain files of an    the same; the output hides those files
    output of release 0.3
 =  ====================================================  ===================================================
+
+A late request is harmless. Hidden names are unique to the publisher, and expire. The put of step 3 and each
+removal name the version that they follow, and are refused once the name has a later one. `_SUCCESS` is in
+the entry, and there is no journal.
 """
 
 from __future__ import annotations

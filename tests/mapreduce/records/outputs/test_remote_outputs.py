@@ -112,7 +112,7 @@ def test_a_kill_at_any_request_leaves_one_whole_output(
         found = visible()
         if found not in (old, NEW):
             assert "_SUCCESS" not in found
-            assert len({data[:3] for data in found.values() if data}) <= 1, "parts of two jobs"
+            assert found.keys() >= (old.keys() & NEW.keys()) - {"_SUCCESS"}, "a reused name was removed"
             with pytest.raises(InputError, match="is incomplete"):
                 expand([URL])
         RemoteOutput(UrlStorage(URL), overwrite=True).check()
@@ -275,7 +275,7 @@ def test_a_publisher_fails_if_a_starting_job_has_begun_to_repeat_its_steps(
 
     class Second(Dying):
         def remove(self, names: Any) -> None:
-            if "part-00000" in names:
+            if "part-00002" in names:
                 has_listed.set()
                 has_ended.wait()
             super().remove(names)

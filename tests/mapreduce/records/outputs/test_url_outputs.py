@@ -60,7 +60,7 @@ def test_parts_arrive_first_and_success_last(store: Any, monkeypatch: pytest.Mon
         "/store/out/part-00001.gz": b"1 by 1",
         "/store/out/_SUCCESS": b"",
     }
-    assert seen[-1] == {"/store/out/part-00000.gz", "/store/out/part-00001.gz"}
+    assert seen[-1] == {"/store/out/_temporary", "/store/out/part-00000.gz", "/store/out/part-00001.gz"}
 
 
 @pytest.mark.parametrize("sends", [0, 1, 2])

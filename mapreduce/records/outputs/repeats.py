@@ -1,0 +1,79 @@
+"""Keeps a repeated job from being applied to its own result.
+
+Theory of operation
+-------------------
+A user repeats a run that has failed or was interrupted. If that run had begun to replace its own input, the
+repeat finds the new rows. The steps of `mapreduce.records.outputs.remote_outputs` leave proof of that:
+
+==============================  ==================  ====================================================
+the repeat finds                the parts are       it
+==============================  ==================  ====================================================
+a journal without `_SUCCESS`    old and new         completes the journal, and announces the earlier run
+otherwise, a *stamp*            new                 removes the stamp, and announces the earlier run
+neither                         old                 runs
+==============================  ==================  ====================================================
+
+A journal beside `_SUCCESS` proves nothing, since that may be the old `_SUCCESS` or the new. So the publisher
+writes the stamp, an empty file, between the last part and `_SUCCESS`, and removes it with its last request.
+The announcement is an error if the job reads the output, and otherwise a warning.
+
+A publisher that is interrupted once it has sent that last request has finished, and leaves no proof. A stamp
+that stays after a successful run stops one job needlessly.
+
+Shell: writes to stderr.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+
+from mapreduce.errors import OutputError
+from mapreduce.records.inputs.names import is_url, links_of
+from mapreduce.records.outputs.staging import Storage
+from mapreduce.system.warning_lines import warn
+
+__all__ = ["announce_earlier_run", "is_stamp", "may_read", "stamp_name"]
+
+
+def stamp_name(token: str) -> str:
+    """Return the name of a publisher's stamp. It has only hex digits, so that all releases skip it."""
+    return f"_temporary.{token}0000"
+
+
+def is_stamp(name: str) -> bool:
+    """Whether a name in an output is that of a stamp."""
+    return re.fullmatch(r"_temporary\.[0-9a-f]{16}0000", name) is not None
+
+
+def announce_earlier_run(output: Storage, inputs: Iterable[str]) -> None:
+    """Say that an output holds an interrupted run's result. Raise `OutputError` if the inputs include it."""
+    news = f"{output.shown}: an earlier run was interrupted while publishing, and its output is now complete"
+    if any(may_read(given, output.address) for given in inputs):
+        raise OutputError(
+            f"{news}. That run has already been applied, so this job, which reads the output, has not run. "
+            "Run it again only to apply it to the new rows"
+        )
+    warn(news)
+
+
+def may_read(given: str, output: str) -> bool:
+    """Whether an input names an output's URL, a file in it or a folder above it, perhaps by a pattern."""
+    if not is_url(given):
+        return False
+    for pattern, name in zip(_levels(given), _levels(output), strict=False):
+        if "**" in pattern:
+            return True
+        if pattern != name and not fnmatchcase(name, pattern):
+            return False
+    return True
+
+
+def _levels(url: str) -> list[str]:
+    """Return a URL's folders. A bucket has several protocols, and a host has several logins and ports."""
+    protocol, _, rest = links_of(url)[-1].partition("://")
+    host, *folders = rest.split("/")
+    is_azure = protocol in ("abfs", "abfss", "az")  # CONTAINER@ACCOUNT
+    host = host.partition("@")[0] if is_azure else host.rpartition("@")[2].partition(":")[0]
+    return [level for level in (host, *folders) if level not in ("", ".")]

@@ -1,0 +1,90 @@
+"""However a job is started, its repeat does not run on the result of its interrupted first run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+import ringreduce as rr
+
+from mapreduce.errors import EnvironmentFailed, OutputError
+from mapreduce.packing.specs.options import checked
+from mapreduce.records.outputs import repeats, replacing
+from mapreduce.records.outputs.url_outputs import UrlDirectory, UrlStorage
+from p2p.cli.jobs.submit import submit
+from p2p.client.receiving.delivery import check_destinations
+from tests.mapreduce.records.outputs.test_remote_outputs import NEW, OLD, URL, fill, visible, written
+from tests.mapreduce.records.outputs.test_remote_outputs import store as store  # noqa: PLC0414 - a fixture
+
+
+def copy(line: str) -> list[tuple[str, int]]:
+    return [(line, 1)]
+
+
+def submitted(*words: str) -> None:
+    with submit.make_context("submit", [*words, "-o", URL, "--overwrite"]) as context:
+        assert submit.callback is not None
+        submit.callback(**context.params)
+
+
+job = rr.Job(steps={"copy": rr.Step(mapper=copy, inputs=URL)})
+IN_PLACE: Any = {"output": URL, "overwrite": True}
+WAYS: dict[str, Callable[[], object]] = {
+    "run": lambda: rr.Job(copy).run(URL, **IN_PLACE),
+    "run a step": lambda: job.run(**IN_PLACE),
+    "submit": lambda: submitted("wordcount", URL),
+    "submit a step": lambda: submitted(f"{__name__}:job"),
+    "client": lambda: check_destinations(job, checked(IN_PLACE), [], Mock()),
+    "parquet": lambda: rr.read_parquet(URL).write_parquet(URL, overwrite=True),
+    "files": lambda: rr.read_parquet(URL).map(str).write_files(URL, overwrite=True),
+}
+
+
+def interrupt_a_replacement() -> None:
+    fill(OLD)
+    output = written(UrlDirectory(URL, overwrite=True))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(UrlStorage, "move", Mock(side_effect=PermissionError))
+        with pytest.raises(EnvironmentFailed):
+            output.finish()
+    output.abort()
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_repeat_in_place_completes_the_earlier_run_and_stops_once(way: str) -> None:
+    interrupt_a_replacement()
+    with pytest.raises(OutputError, match="has already been applied"):
+        WAYS[way]()
+    assert visible() == NEW
+    UrlDirectory(URL, overwrite=True, inputs=[URL]).check()
+
+
+def test_a_job_with_other_inputs_announces_the_earlier_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(repeats, "warn", warn := Mock())
+    interrupt_a_replacement()
+    UrlDirectory(URL, overwrite=True, inputs=[f"{URL}2"]).check()
+    assert "is now complete" in warn.call_args[0][0]
+
+
+def test_an_input_is_recognised_however_it_names_the_output() -> None:
+    inside = ["s3://b/d/t/", "s3a://b/d/t/part-*", "s3://b", "s3://b/*/t", "s3://b/**/x", "cached::s3://b/d"]
+    outside = ["s3://b/d/t2", "s3://c/d/t", "s3://b/d/*.csv", "b/d/t"]
+    assert [given for given in inside + outside if repeats.may_read(given, "s3://b/d/t")] == inside
+
+
+@pytest.mark.parametrize(("step", "warnings"), [("_exchange", 0), ("_remove", 1)])
+def test_an_interrupted_job_says_if_it_has_replaced_its_folder(
+    step: str, warnings: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "out").mkdir()
+    output = replacing.ReplacedDirectory(tmp_path / "out")
+    output.prepare()
+    monkeypatch.setattr(replacing, "warn", warn := Mock())
+    monkeypatch.setattr(replacing, step, Mock(side_effect=[KeyboardInterrupt, None]))
+    with pytest.raises(KeyboardInterrupt):
+        output.finish()
+    output.abort()
+    assert warn.call_count == warnings
