@@ -118,7 +118,6 @@ def test_a_file_that_was_put_is_never_evicted_even_after_a_restart(tmp_path: Pat
     file = "1" * 40
     peer.use(file)
     for _ in range(2):
-        peer.cache.review(peer.time_s)
-        peer.cache.review(peer.time_s + 2 * IDLE_LIMIT_S)
+        peer.cache.review(max(peer.time_s, peer.store.last_use_s(file)) + 2 * IDLE_LIMIT_S)
         assert peer.held == {file}
         peer.restart()
