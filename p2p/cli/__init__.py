@@ -53,6 +53,10 @@ COMMANDS = {
     "df": ("p2p.cli.df:df", "Show what takes each peer's space."),
     "trash": ("p2p.cli.trash:trash", "List or restore files that rings have deleted here."),
     "forget-absent": ("p2p.cli.files:forget_absent", "Stop waiting for peers that are lost for good."),
+    "finish-output": (
+        "mapreduce.interfaces.cli.finish_output:finish_output",
+        "Complete a half-published output at a URL.",
+    ),
     "demo": ("p2p.cli.demo:demo", "Run a job on a local ring and kill its leader."),
     "chaos": ("p2p.cli.chaos:chaos", "Kill peers under your job, and compare its answer."),
     "members": ("p2p.cli.ring:members", "List the peers of the ring."),

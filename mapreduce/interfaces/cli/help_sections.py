@@ -12,7 +12,7 @@ COMMAND_SECTIONS = {
     "Run jobs": ("submit", "run", "chaos", "python", "each", "launch", "streaming", "mrjob", "new", "demo"),
     "Manage jobs": ("jobs", "status", "attach", "result", "cancel", "restart", "kept"),
     "Inspect jobs": ("logs", "tasks", "profile", "history", "report", "dashboard"),
-    "Files": ("put", "get", "ls", "rm", "df", "trash", "forget-absent"),
+    "Files": ("put", "get", "ls", "rm", "df", "trash", "forget-absent", "finish-output"),
     "Ring": ("up", "down", "peer", "swarm", "members", "health", "drain", "where", "why", "monitor", "scrub"),
     "Keys": ("init", "token", "keys"),
 }

@@ -188,6 +188,19 @@ class RemoteOutput(NumberedParts):
                     "is not empty; use --overwrite or overwrite=True, remove its files or choose another"
                 )
 
+    def complete(self) -> bool:
+        """End an interrupted publication without beginning another. Return whether there was one.
+
+        Raises:
+            OutputError: there is neither that nor a complete output, or the service cannot be reached.
+        """
+        with self._asking():
+            found = self._storage.sizes()
+            was_interrupted = self._complete_earlier_run(found)
+        if not was_interrupted and SUCCESS not in found:
+            raise self._refusal(f"has no {SUCCESS}, and no publication that can be completed")
+        return was_interrupted
+
     def prepare(self) -> None:
         """Write the marker.
 

@@ -10,7 +10,8 @@ from unittest.mock import Mock
 import pytest
 import ringreduce as rr
 
-from mapreduce.errors import EnvironmentFailed, OutputError
+from mapreduce.errors import EnvironmentFailed, InputError, OutputError
+from mapreduce.interfaces.cli.finish_output import finish_output
 from mapreduce.packing.specs.options import checked
 from mapreduce.records.outputs import repeats, replacing
 from mapreduce.records.outputs.url_outputs import UrlDirectory, UrlStorage
@@ -60,6 +61,21 @@ def test_a_repeat_in_place_completes_the_earlier_run_and_stops_once(way: str) ->
         WAYS[way]()
     assert visible() == NEW
     UrlDirectory(URL, overwrite=True, inputs=[URL]).check()
+
+
+def test_a_script_that_reads_first_is_told_a_command_that_completes_the_output(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    assert finish_output.callback is not None
+    with pytest.raises(OutputError, match="no publication"):
+        finish_output.callback(URL)
+    interrupt_a_replacement()
+    with pytest.raises(InputError, match="ringreduce finish-output"):
+        rr.read_csv(URL)
+    for news in ("is now complete", "was already complete"):
+        finish_output.callback(URL)
+        assert news in capsys.readouterr().out
+        assert visible() == NEW
 
 
 def test_a_job_with_other_inputs_announces_the_earlier_run(monkeypatch: pytest.MonkeyPatch) -> None:
