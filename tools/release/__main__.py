@@ -25,7 +25,12 @@ CHECKS = ("packages", "minimum", *PYTHONS[1:])
 # `python -m tools.checks.engines --minimum` covers the two engines.
 EXTRAS = sorted(PROJECT["optional-dependencies"].keys() - {"test", "docs", "bench", "dask", "ray"})
 BUILD_TOOLS = ("build", "twine", *PYPROJECT["build-system"]["requires"])
-TESTS = ("tests/test_installation.py", "tests/mapreduce/engines/backends/test_lock_use.py")
+TESTS = (
+    "tests/test_installation.py",
+    "tests/mapreduce/engines/backends/test_lock_use.py",
+    "tests/mapreduce/records/inputs/test_s3_time_limits.py",
+    "tests/mapreduce/records/inputs/test_store_requests.py",
+)
 _NOT_SOURCE = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "*.so", "build", "dist")
 
 

@@ -7,7 +7,8 @@ permission, no such host) are raised at once.
 
 Client libraries retry too: botocore makes three to five attempts, and after "SlowDown" s3fs repeats those
 five times.  That stays, because only they can repeat one page of a listing or one piece of an upload.  Their
-time counts as a pause, so that the two do not multiply.
+time counts as a pause, so that the two do not multiply.  `mapreduce.records.inputs.s3_time_limits` ends
+their retries when the time is up.
 
 Shell: sleeps.
 """
@@ -24,6 +25,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from contextvars import ContextVar
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from functools import lru_cache
@@ -34,7 +36,19 @@ from mapreduce.errors import JobError
 from mapreduce.system.line_starts import say
 from mapreduce.system.warning_lines import PREFIX, warn
 
-__all__ = ["RETRY_LIMIT_S", "finds_no_server", "is_transient", "status_of", "with_retries", "within"]
+__all__ = [
+    "BUSY",
+    "RETRY_LIMIT_S",
+    "RetriesExhausted",
+    "announce",
+    "delays",
+    "finds_no_server",
+    "is_transient",
+    "problem_of",
+    "status_of",
+    "with_retries",
+    "within",
+]
 
 T = TypeVar("T")
 
@@ -48,7 +62,7 @@ REFUSED_RETRY_LIMIT_S = 3.0
 # The user is told of a longer wait.
 SILENT_WAIT_S = 5.0
 
-_BUSY = frozenset({408, 425, 429, 500, 502, 503, 504})
+BUSY = frozenset({408, 425, 429, 500, 502, 503, 504})
 _UNREACHABLE = {errno.EHOSTUNREACH, errno.ENETUNREACH}
 _LOST = {errno.ECONNRESET, errno.ECONNABORTED, errno.EPIPE, errno.ETIMEDOUT, *_UNREACHABLE}
 _LOST_KINDS = ConnectionError | TimeoutError | http.client.IncompleteRead | ftplib.error_temp | EOFError
@@ -64,6 +78,21 @@ _LOST_BY_NAME = {
 _FINAL_BY_NAME = {"AuthenticationException", "BadHostKeyException", "ConnectError", "IncompatiblePeer"}
 """Their permanent subclasses: a wrong password, another host's key, no such host."""
 _NO_SERVER_BY_NAME = {"ClientConnectorError", "ConnectTimeoutError", "EndpointConnectionError"}
+
+Delays = dict[object, tuple[float, float, int | None]]
+"""By HTTP request: the seconds lost before its last try, that try's last progress, and its status."""
+_delays: ContextVar[Delays] = ContextVar("delays")
+
+
+class RetriesExhausted(ConnectionError):
+    """A request has used up its time inside a client library. Its task may be retried, but not it."""
+
+
+def delays() -> Delays:
+    """Return the failed HTTP requests of this `with_retries`. fsspec's coroutines inherit the context."""
+    current = _delays.get({})
+    _delays.set(current)  # outside `with_retries`, each coroutine keeps its own
+    return current
 
 
 def with_retries(
@@ -85,15 +114,16 @@ def with_retries(
     """
     waited_s = 0.0
     pause_s = FIRST_PAUSE_S
+    failed: Delays = {}
     while True:
+        token = _delays.set(failed)
         started_at = time.monotonic()
         try:
             return request()
         except Exception as error:
-            if not is_transient(error):
+            if not is_transient(error) or isinstance(error, RetriesExhausted):
                 raise
-            # A long transfer that breaks was no pause, and must not use up all attempts.
-            waited_s += min(time.monotonic() - started_at, LONGEST_PAUSE_S)
+            waited_s += _time_lost_s(error, time.monotonic() - started_at, is_first=not waited_s)
             is_first_contact = is_first_contact and finds_no_server(error)
             status = status_of(error) or status_of(error.__cause__)
             asked_s = _retry_after_s(error)
@@ -105,17 +135,35 @@ def with_retries(
                 most_s = max(limit_s, ASKED_LIMIT_S)
             if waited_s + wait_s > most_s:
                 raise
+        finally:
+            _delays.reset(token)
         if asked_s > LONGEST_PAUSE_S:
             warn("a server limits the rate of requests; waiting as long as it asks. A login may allow more")
         elif waited_s + wait_s > SILENT_WAIT_S:
-            problem = f"is busy (HTTP {status})" if status else "does not answer"
-            _announce(f"{server} {problem}; waiting and retrying for up to {limit_s:.0f} s")
+            announce(f"{server} {problem_of(status)}; waiting and retrying for up to {limit_s:.0f} s")
         time.sleep(wait_s)
         waited_s += wait_s
         pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
 
 
-def _announce(text: str) -> None:
+def _time_lost_s(error: Exception, took_s: float, *, is_first: bool) -> float:
+    """Return how much of a failed try counts as waiting."""
+    reason = getattr(error, "reason", error)
+    has_timed_out = any("Timeout" in kind.__name__ for kind in type(reason).__mro__)
+    if not (has_timed_out or finds_no_server(error) or status_of(error) or status_of(error.__cause__)):
+        return min(took_s, LONGEST_PAUSE_S)  # a long transfer that breaks was no wait
+    if is_first:  # it may have made progress for long, so it gets a second try
+        return min(took_s, RETRY_LIMIT_S / 2)
+    return took_s
+
+
+def problem_of(status: int | None) -> str:
+    """Say what is wrong with a server, given its last HTTP status."""
+    return f"is busy (HTTP {status})" if status else "does not answer"
+
+
+def announce(text: str) -> None:
+    """Tell the user of a wait at once, also from inside a task."""
     if task._directory:
         _print_once(text, task._directory)
     else:
@@ -154,7 +202,7 @@ def is_transient(error: BaseException) -> bool:
     # s3fs raises an OSError, and only its cause has the response.
     status = status_of(error) or status_of(error.__cause__)
     if status is not None:
-        return status in _BUSY
+        return status in BUSY
     if isinstance(error, socket.gaierror):
         return error.errno == socket.EAI_AGAIN
     if isinstance(error, _LOST_KINDS) or (isinstance(error, OSError) and error.errno in _LOST):

@@ -129,6 +129,9 @@ def file_system(url: str, *, fresh: bool = False) -> tuple[Any, str]:
         configured = fsspec.config.apply_config(fsspec.get_filesystem_class("http"), {})
         web = {"client_kwargs": {**(configured.get("client_kwargs") or {}), "timeout": limits}}
         options |= {name: web for name in ("http", "https") if f"{name}://" in url} if archive else web
+    store = links_of(url)[-1].partition("://")[0]
+    if store in ("s3", "s3a"):
+        options |= {store: _s3_options(store)} if archive else _s3_options(store)
     if "::" in outer:  # fsspec would take it for a chain
         kind = fsspec.get_filesystem_class(protocol)
         return kind(**kind._get_kwargs_from_urls(url), **options), kind._strip_protocol(url)
@@ -138,6 +141,17 @@ def file_system(url: str, *, fresh: bool = False) -> tuple[Any, str]:
 def protocols_of(system: Any) -> set[str]:
     """Return the protocols that name an fsspec file system."""
     return {system.protocol} if isinstance(system.protocol, str) else set(system.protocol)
+
+
+def _s3_options(protocol: str) -> dict[str, Any]:
+    import fsspec
+
+    kind = fsspec.get_filesystem_class(protocol)
+    if not any(base.__module__ == "s3fs.core" for base in kind.__mro__):  # the user has registered another
+        return {}
+    from mapreduce.records.inputs.s3_time_limits import limited_options
+
+    return limited_options(kind)
 
 
 def _with_known_protocol(url: str) -> str:

@@ -123,3 +123,19 @@ def test_a_shuffle_keeps_the_connection_that_replaced_a_broken_one(
     monkeypatch.setattr(store_connection, "file_system", connect)
     store = UrlStore("memory://tmp")
     assert (store.read("a"), store.read("b"), len(pauses)) == (b"/a", b"/b", 1)
+
+
+@pytest.mark.parametrize(
+    ("error", "tries"),
+    [(TimeoutError, 2), (BusyError, 2), (ConnectionResetError, 6), (retries.RetriesExhausted, 1)],
+)
+def test_silence_counts_in_full_but_a_transfer_that_breaks_does_not(
+    pauses: list[float], error: type[Exception], tries: int
+) -> None:
+    def ask() -> None:
+        pauses.append(45.0)
+        raise error
+
+    with pytest.raises(error):
+        retries.with_retries(ask)
+    assert pauses.count(45.0) == tries
