@@ -13,12 +13,11 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import partial
 from typing import Any
 
 from mapreduce.records.inputs.input_errors import as_permission_errors
 from mapreduce.records.inputs.names import shown
-from mapreduce.records.inputs.retries import is_transient
+from mapreduce.records.inputs.retries import RetriesExhausted, is_transient
 from mapreduce.records.inputs.store_connection import Connection, protocols_of
 from mapreduce.records.outputs.remote_outputs import RemoteOutput
 from mapreduce.records.outputs.staging import FOLDER
@@ -111,7 +110,7 @@ class UrlStorage(Connection):
         try:
             self.request(send_all, limit_s=0.0)
         except Exception as error:
-            if not is_transient(error):
+            if not is_transient(error) or isinstance(error, RetriesExhausted):
                 raise
             for target, source in paths.items():
                 self.request(_upload_if_missing, source, target)
@@ -172,8 +171,19 @@ class UrlStorage(Connection):
             for name in names:
                 self.request(ask, name)
             return
+        exhausted: list[RetriesExhausted] = []
+
+        def request(name: str) -> None:
+            if exhausted:  # a thread's next request would wait the whole time again
+                raise exhausted[0]
+            try:
+                self.request(ask, name)
+            except RetriesExhausted as error:
+                exhausted.append(error)
+                raise
+
         with ThreadPoolExecutor(PARALLEL_REQUESTS) as threads:
-            list(threads.map(partial(self.request, ask), names))
+            list(threads.map(request, names))
 
 
 def _rename_over(system: Any, source: str, target: str) -> None:

@@ -15,6 +15,7 @@ from mapreduce.records.inputs import retries, store_connection
 from mapreduce.records.inputs.remarks import Remarks
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.inputs.store_connection import Connection
+from mapreduce.records.outputs.url_outputs import UrlStorage
 from mapreduce.records.readers.lake_tables import live_files
 from mapreduce.system.warning_lines import forget_warnings
 from tests.mapreduce.records.inputs.s3_server import Store
@@ -139,3 +140,16 @@ def test_silence_counts_in_full_but_a_transfer_that_breaks_does_not(
     with pytest.raises(error):
         retries.with_retries(ask)
     assert pauses.count(45.0) == tries
+
+
+def test_an_upload_that_has_used_up_its_time_is_not_begun_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    begun = []
+
+    def put_file(*arguments: Any) -> None:
+        begun.append(arguments)
+        raise retries.RetriesExhausted
+
+    monkeypatch.setattr("fsspec.implementations.memory.MemoryFileSystem.put_file", put_file)
+    with pytest.raises(retries.RetriesExhausted):
+        UrlStorage("memory://silent").upload({"part": __file__})
+    assert len(begun) == 1
