@@ -191,10 +191,14 @@ def _rename_over(system: Any, source: str, target: str) -> None:
         return
     try:
         system.mv(source, target)
+        if "webhdfs" not in protocols_of(system):  # which refuses without an error
+            return
+    except FileNotFoundError:  # that try has arrived just now
+        return
     except Exception as error:
         if is_transient(error) or not _exists(system, target):
             raise
-    # Some servers refuse to rename over a file, and WebHDFS does so without an error.
+    # Some servers refuse to rename over a file.
     if _exists(system, source):
         system.rm_file(target)
         system.mv(source, target)

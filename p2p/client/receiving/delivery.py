@@ -54,8 +54,8 @@ def check_destinations(job: Job, options: JobOptions, inputs: Sequence[str], cli
     if is_ring(options["output"]):
         from p2p.client.receiving.direct_outputs import check_ring_output
 
-        job = str(options.get("job_id") or "")
-        check_ring_output(client, str(options["output"]), overwrite=options["overwrite"], job=job)
+        job_id = str(options.get("job_id") or "")
+        check_ring_output(client, str(options["output"]), overwrite=options["overwrite"], job=job_id)
     elif options["output"] is not None:
         reads = [*inputs, *paths_of_steps(job)]
         check_directory(

@@ -18,6 +18,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
+import fsspec
+
 from mapreduce.engines.local.run import run
 from tools.checks.stores.proxy import proxy
 from tools.checks.stores.seaweed import client_variables, seaweed
@@ -43,12 +45,12 @@ NEW_PARTS = 4
 def replace_output(number: int, outage_s: float) -> None:
     """Add 1 to each value of an output, in place, with an outage at one of the moments."""
     import ringreduce as rr
-    from s3fs import S3FileSystem
 
     port = os.environ["AWS_ENDPOINT_URL"].rpartition(":")[2]
     rules = f"chain c {{ type filter hook input priority 0; tcp dport {port} drop; }}"
     repair = threading.Timer(outage_s, subprocess.check_call, [["nft", f"delete table ip t{port}"]])
-    call: Callable[..., Any] = S3FileSystem._call_s3
+    kind = fsspec.get_filesystem_class("s3")
+    call: Callable[..., Any] = kind._call_s3
 
     async def cutting(system: Any, method: str, *arguments: Any, **options: Any) -> Any:
         if repair.ident is None and re.match(MOMENTS[number], f"{method} {options.get('Key')}"):
@@ -56,7 +58,7 @@ def replace_output(number: int, outage_s: float) -> None:
             repair.start()
         return await call(system, method, *arguments, **options)
 
-    S3FileSystem._call_s3 = cutting
+    kind._call_s3 = cutting
     url = f"s3://bkt/{number}"
     job = rr.Job(
         lambda key, n: [(key, n + 1)], lambda key, ns: [(key, sum(ns))], reader=rr.Pairs(format="text")
@@ -67,10 +69,8 @@ def replace_output(number: int, outage_s: float) -> None:
 
 def trial(arguments: argparse.Namespace, port: int, stack: ExitStack) -> bool:
     """Run all jobs, wait, and print a line for each output. Return whether all are whole."""
-    from s3fs import S3FileSystem
-
     os.environ.update(client_variables(f"http://127.0.0.1:{port}"))
-    store = S3FileSystem(use_listings_cache=False)
+    store = fsspec.filesystem("s3", use_listings_cache=False)
     if arguments.read_timeout:
         os.environ["FSSPEC_S3"] = json.dumps({"config_kwargs": {"read_timeout": arguments.read_timeout}})
     jobs = []

@@ -240,6 +240,15 @@ def test_a_killed_runs_request_that_arrives_during_the_repeat_costs_at_most_anot
             assert server.parts() == NEW
 
 
+def test_a_late_upload_behind_its_rename_does_not_pass_for_a_refusal() -> None:
+    asked = calm_requests("sftp")
+    upload = next(at for at, (_, path) in enumerate(asked) if "/file-0" in path)
+    rename = asked.index(("write", "out/part-00000"))
+    server = Server("sftp", {upload: (RETRIED, rename - upload)})
+    assert add_one(server)
+    assert ("remove", "out/part-00000") not in server.asked
+
+
 def test_nothing_is_removed_after_a_timeout_that_the_repeat_would_write() -> None:
     at = calm_requests("s3", {}, always_stages=True).index(("write", "out/part-00001"))
     server = Server("s3", {at: (TimeoutError, NEVER)}, {})
@@ -270,4 +279,4 @@ def test_a_server_that_renames_over_no_file_gets_the_new_parts(is_silent: bool) 
             elif not is_silent:
                 raise FileExistsError(path)
 
-    assert_applied_once(Refusing("smb", {}))
+    assert_applied_once(Refusing("webhdfs" if is_silent else "smb", {}))
