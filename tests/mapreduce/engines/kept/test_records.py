@@ -186,6 +186,15 @@ def test_a_file_that_an_unkept_step_has_read_counts_for_the_step_after_it() -> N
     assert run(rows)[0] == [(0, "33")]
 
 
+def test_the_file_of_an_unkept_steps_item_counts_for_the_step_after_it() -> None:
+    # Later tasks of the process do not inherit an item's file, so only the step's note can record it.
+    first = rr.items(["k"]).map(lambda name: (1, Path(name).read_text())).group(lambda _, ks: [(0, *ks)])
+    rows = first.group(lambda key, ks: [(key, "".join(ks))])
+    assert (run(rows)[0], run(rows)[1]) == ([(0, "2")], 0)
+    Path("k").write_text("3")
+    assert run(rows)[0] == [(0, "3")]
+
+
 def test_a_file_that_an_item_names_costs_only_its_own_task() -> None:
     rows = rr.items(["in/a", Path("in/b"), "k"]).map(lambda path: Path(path).read_text())
     run(rows)
