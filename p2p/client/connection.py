@@ -74,6 +74,7 @@ PROBE_LATER_S = 1.0  # for a peer that has answered before, and in a tunnel, whe
 UNLISTED_S = 0.15  # more, for a peer that the others do not list: it may have another address for them
 TRIES_AFTER_OUTAGE = 2  # for a request that fails although some peer answers
 FIRST_PROBE = 1 << 48  # probes have numbers of their own
+MAX_COUNTED_PAGES = 1_000  # after so many, the answer may lack the counts of files
 MAX_PEERS = 64
 ANSWERS_PER_TURN = 256
 LONGEST_WAIT_S = 0.25
@@ -202,7 +203,11 @@ class Client:
 
     def ask_shortfall(self) -> MembersAre:
         """Like `ask_members`, and have the peer count the files that lack copies."""
-        return self.ask(AskMembers(number=0, counts_files=True), MembersAre)
+        for _ in range(MAX_COUNTED_PAGES):
+            answer = self.ask(AskMembers(number=0, counts_files=True), MembersAre)
+            if not answer.shortfall.is_counting:
+                break
+        return answer
 
     def outlast(self) -> bool:
         """With patience or a new route, wait until a peer answers and turn to it; return whether one has."""

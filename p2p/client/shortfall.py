@@ -25,8 +25,8 @@ LOST_FILES_ADVICE = (
 )
 FORGET_ADVICE = (
     "start the absent peers. Only if they are lost for good, run 'ringreduce forget-absent' with a key of"
-    " role peer. It ends the wait for them, and gives up the work and file changes that only they have. If"
-    " they do return, a job may run twice and removed files may reappear"
+    " role peer. It ends the wait for them, and gives up the work and file changes that only they have, so a"
+    " job whose input is lost fails. If they do return, a job may run twice and removed files may reappear"
 )
 
 

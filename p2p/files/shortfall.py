@@ -4,37 +4,26 @@
 words of `p2p.client.shortfall`. A peer makes it from what it knows, without asking others, so it needs no
 majority. No decision relies on it.
 
-Files are counted only on request. A count is reused for a time that grows with the number of files, which
-bounds its share of the peer's time. A change of the peers that answer ends that time at once.
-
 Writes the roster to disk.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass
-from itertools import chain
-from math import inf
-from typing import Final
 
 from membership.view import Member, NodeId, View
 from p2p.core.context import Context
 from p2p.files.block_keeper import BlockKeeper
 from p2p.files.catalogue import Catalogue
 from p2p.files.confirming import Confirming
-from p2p.files.holdings import Holdings
+from p2p.files.file_counts import FileCounter
 from p2p.files.roster import Roster, answering, row_of
-from p2p.messages.entries import Entry
 from p2p.messages.jobs import JobView
-from p2p.messages.shortfall import FileCounts, PeerRow, Shortfall
+from p2p.messages.shortfall import PeerRow, Shortfall
 from p2p.reasons import Condition
 
-__all__ = ["Shortfalls", "count_files"]
-
-REUSE_PER_FILE_S: Final = 0.0002  # about a hundred times as long as it takes to count a file
-MAX_EXAMPLES: Final = 3
+__all__ = ["Shortfalls"]
 
 
 @dataclass(eq=False, repr=False)
@@ -50,16 +39,18 @@ class Shortfalls:
 
     def __post_init__(self) -> None:
         self._view_version = -1
-        self._counts = FileCounts()
+        self._counter = FileCounter(self._catalogue, self._blocks.holdings)
         self._counted_on: tuple[frozenset[NodeId], ...] = ()
-        self._count_at = -inf
 
     def report(self, now: float, counts_files: bool) -> Shortfall:
         """Return what the ring lacks."""
+        if counts_files:
+            self._count(now)
         return Shortfall(
             absent=self._absent(),
             lacks_majority=self._confirming.is_hopeless(now),
-            files=self._files(now) if counts_files else None,
+            files=self._counter.counts if counts_files else None,
+            is_counting=counts_files and self._counter.is_counting,
         )
 
     def of_job(self, view: JobView, now: float) -> Shortfall | None:
@@ -98,35 +89,10 @@ class Shortfalls:
         member = self._context.swim.get(node)
         return self._roster.peers.get(node, PeerRow(node=node)) if member is None else row_of(member)
 
-    def _files(self, now: float) -> FileCounts:
+    def _count(self, now: float) -> None:
         here = frozenset(answering(self._context.view))
         peers = (here, self._blocks.peers.present)  # a peer that returns reports its blocks a moment later
-        if now >= self._count_at or peers != self._counted_on:
-            self._counts = count_files(self._catalogue.files(), self._blocks.holdings, here)
+        if peers != self._counted_on:
             self._counted_on = peers
-            self._count_at = now + REUSE_PER_FILE_S * self._counts.total
-        return self._counts
-
-
-def count_files(entries: Iterable[Entry], holdings: Holdings, among: Collection[NodeId]) -> FileCounts:
-    """Count files by their copies on some peers."""
-    # Where files are many, most have one block. Each holder of such a file has a whole copy.
-    holders = Counter(chain.from_iterable(map(holdings.of_peer, among)))
-    total = size_bytes = under_replicated = 0
-    unreadable = []
-    for entry in entries:
-        total += 1
-        size_bytes += entry.size_bytes
-        if entry.name.startswith("."):
-            continue
-        copies = holders[entry.file] if entry.blocks == 1 else holdings.copies(entry, among)
-        under_replicated += copies < entry.replicas
-        if not copies:
-            unreadable.append(entry.name)
-    return FileCounts(
-        total=total,
-        size_bytes=size_bytes,
-        under_replicated=under_replicated,
-        unreadable=len(unreadable),
-        examples=tuple(unreadable[:MAX_EXAMPLES]),
-    )
+            self._counter.start_over()
+        self._counter.advance(here, now)

@@ -41,8 +41,10 @@ class Shortfall(Struct, frozen=True, kw_only=True, array_like=True):
     Attributes:
         lacks_majority: No file can be named or removed until peers return, or an operator forgets them.
         files: It is None unless the files were counted.
+        is_counting: Asking again leads to a newer count (`p2p.files.file_counts`).
     """
 
     absent: Most[PeerRow] = ()
     lacks_majority: bool = False
     files: FileCounts | None = None
+    is_counting: bool = False

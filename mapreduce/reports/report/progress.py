@@ -110,9 +110,11 @@ def _job_facts(progress: Progress) -> list[str]:
     facts = []
     if progress.stages > 1:
         facts += [f"stage {progress.stage_number} of {progress.stages}", f"job {progress.job_fraction:.0%}"]
+    if progress.left_s is not None:
+        facts.append(left_text(progress.left_s))
     if progress.shortfall:
         facts.append(plain(named(progress.shortfall)))
-    return facts if progress.left_s is None else [*facts, left_text(progress.left_s)]
+    return facts
 
 
 def _stage_facts(progress: Progress, elapsed_s: float, *details: str) -> list[str]:

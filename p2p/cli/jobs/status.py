@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 from msgspec import to_builtins
+from msgspec.structs import replace
 
 from mapreduce.plan import CARRIER_STEP, SCRIPT_FAILED
 from mapreduce.reports.report.progress import TASKS_SHOWN, RunningTask, task_line
@@ -62,6 +63,8 @@ def snapshots(client: TraceClient, job: str, *, watch: bool) -> Iterator[StatusS
         view = client.view_unless_expired(job)
         if view is not None and view.shortfall is not None:
             hear_of_absent(view.shortfall.absent, client.contact.members)
+            if view.shortfall.is_counting:
+                view = replace(view, shortfall=client.ask_shortfall().shortfall)
         yield view, client.trace(job, view)
         if not watch or view is None or view.state.is_final:
             return

@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
@@ -15,9 +14,11 @@ from membership.view import Member, NodeId, View
 from p2p.client.host_names import names_of
 from p2p.client.shortfall import FORGET_ADVICE, job_warnings, ring_warnings, shortfall_fields, summary
 from p2p.files.absences import REPAIR_AFTER_META
+from p2p.files.catalogue import Catalogue
+from p2p.files.file_counts import FileCounter
 from p2p.files.holdings import Holdings
 from p2p.files.roster import Roster
-from p2p.files.shortfall import count_files
+from p2p.messages.entries import DIGEST_BYTES, Entry
 from p2p.messages.files import AskFiles, ForgetAbsent
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.messages.shortfall import FileCounts, PeerRow, Shortfall
@@ -113,11 +114,18 @@ def test_a_listing_counts_no_copy_on_a_silent_peer(
     ring.nodes["b"] = paused
 
 
-def test_the_count_agrees_with_a_listing() -> None:
+def test_a_count_in_pages_agrees_with_a_listing_and_is_reused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("p2p.files.file_counts.PAGE_FILES", 50)
     rng = random.Random(1)
-    files: list[Any] = [
-        SimpleNamespace(
-            name=rng.choice(".xy"), file=str(n), blocks=rng.randrange(4), replicas=2, size_bytes=1
+    files = [
+        Entry(
+            name=f"{rng.choice('.xy')}{n}",
+            version=1,
+            file=f"{n:040}",
+            replicas=2,
+            size_bytes=n % 4,
+            block_bytes=1,
+            digests=bytes(n % 4 * DIGEST_BYTES),
         )
         for n in range(200)
     ]
@@ -125,8 +133,14 @@ def test_the_count_agrees_with_a_listing() -> None:
     nodes = list(map(NodeId, "abcd"))
     for node in nodes:
         holdings.set(node, [(one.file, rng.getrandbits(one.blocks)) for one in files], is_all=True)
-    listed = [holdings.copies(one, nodes[1:]) for one in files if one.name != "."]
-    counts = count_files(files, holdings, nodes[1:])
+    listed = [holdings.copies(one, nodes[1:]) for one in files if one.name[0] != "."]
+    counter = FileCounter(Catalogue(files), holdings)
+    counter.advance((), now=0.0)  # nobody finishes this count
+    for is_counting in (True, True, True, True, False, False):
+        counter.advance(nodes[1:], now=100.0)
+        assert counter.is_counting == is_counting
+    counts = counter.counts
+    assert counts is not None
     assert (counts.unreadable, counts.under_replicated) == (listed.count(0), sum(one < 2 for one in listed))
 
 
