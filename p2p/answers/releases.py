@@ -21,6 +21,7 @@ the others would restore the missing copies. A lost message or a crash only keep
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from math import inf
@@ -54,16 +55,25 @@ class JobReleases(JobPart):
     _outputs: ResultOutputs
 
     def __post_init__(self) -> None:
+        self.on_released: Callable[[Released, float], None] = lambda _message, _now: None
         self._dropped: list[str] = []  # not announced yet
         waived = filter(self._lifetimes.leases.is_waived, self._store.jobs)
         for job in sorted(waived, key=self._store.last_use_s):
             self._store.spares.add(job, partial(self._drop, job))
 
     def announce(
-        self, job: str, *, is_spare: bool = False, is_forced: bool = False, gives_up_output: bool = False
+        self,
+        job: str,
+        *,
+        is_spare: bool = False,
+        is_forced: bool = False,
+        gives_up_output: bool = False,
+        stays: bool = False,
     ) -> None:
         """Tell all peers, this one included, that a job is released."""
-        message = Released(job=job, is_spare=is_spare, is_forced=is_forced, gives_up_output=gives_up_output)
+        message = Released(
+            job=job, is_spare=is_spare, is_forced=is_forced, gives_up_output=gives_up_output, stays=stays
+        )
         for node in sorted(self._context.member_ids()):
             self._context.send(node, message)
 
@@ -71,6 +81,9 @@ class JobReleases(JobPart):
         """Apply a release."""
         job = message.job
         plan = self._table.plan(job)
+        self.on_released(message, now)
+        if message.stays:
+            return
         if plan is None or (StageGraph(plan).kept_stages and not message.is_forced):
             return
         if message.is_spare:

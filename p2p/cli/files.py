@@ -282,7 +282,11 @@ def ls(prefix: str, format: str, **given: Any) -> None:
 
 @click.command(cls=Command)
 @click.argument("names", metavar="NAME…", nargs=-1, required=True)
-@click.option("--force", is_flag=True, help="Remove a job even if its ring: output is not written yet.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Remove a job even if another reuses its tasks, or its ring: output is not written yet.",
+)
 @asked_options
 def rm(names: tuple[str, ...], force: bool, **given: Any) -> None:
     """Remove files from the ring; with a name that ends in /, all files below it.
@@ -292,7 +296,7 @@ def rm(names: tuple[str, ...], force: bool, **given: Any) -> None:
 
     All names are looked up first: if one is unknown, nothing is removed.
     """
-    from p2p.cli.jobs.removing import ended_job, remove_job
+    from p2p.cli.jobs.removing import ended_job, refuse_if_reused, remove_job
     from p2p.client.files import FileUnknown
 
     with _client(given) as client:
@@ -305,8 +309,11 @@ def rm(names: tuple[str, ...], force: bool, **given: Any) -> None:
                 files.append(client.file(name).name)
             except FileUnknown:
                 if name not in names or not (job := ended_job(client, name)):  # ring:NAME is a file
+                    client.refuse_directory(name)
                     raise
                 jobs.add(job)
+        if jobs and not force:
+            refuse_if_reused(client, jobs)
         stored = [one for directory in directories for one in client.stored_below(directory)]
         for name in files:
             if not name.startswith(directories):

@@ -5,8 +5,8 @@ Theory
 *Put.* The name is checked first, so that a doomed put costs nothing. Each block is then sent to its first
 intended holder (`p2p.client.storing.block_sending`). That peer makes the other copies and reports when they
 are stored. If it does not answer, the next intended holder is used. The name is assigned last. Until then the
-file is invisible, and its blocks are dropped after a while. A put may be repeated, and blocks that are
-missing at the naming are sent again.
+file is invisible. A put that fails before the naming has its blocks dropped at once; otherwise they go after
+a while, unless the name arrives. A put may be repeated, and blocks that are missing at the naming are resent.
 
 *Get.* A block is read like a result part: from any holder, verified against the digest in the file's entry,
 and from the next holder if it does not match.
@@ -80,6 +80,7 @@ DEFAULT_REPLICAS = 2
 BEHIND_LIMIT_S = 60.0  # the survivor of two may need half of it to be sure that the other is dead
 HELD_AT_MOST_S = 2.0
 BEHIND_PAUSE_S = 0.05
+SPACE_HINT = "'ringreduce df' shows what takes the space"
 
 _AnswerT = TypeVar("_AnswerT", f.PutBegun, f.FileNamed, f.FileIs, f.FilesAre)
 
@@ -210,11 +211,15 @@ class FileClient(JobClient, BlockSender):
 
         copies = replicas
         coming = (block_of(number, nearby) for number in range(blocks))
-        for block, count in self._stored(put, coming, blocks, replicas):
-            copies = min(copies, count)
-            on_progress(min(block_bytes, size - block.number * block_bytes))
-        if source.seek(0, os.SEEK_END) != size:
-            raise FileRefused(f"{name}: the file has changed while it was read")
+        try:
+            for block, count in self._stored(put, coming, blocks, replicas):
+                copies = min(copies, count)
+                on_progress(min(block_bytes, size - block.number * block_bytes))
+            if source.seek(0, os.SEEK_END) != size:
+                raise FileRefused(f"{name}: the file has changed while it was read")
+        except (Exception, KeyboardInterrupt):
+            self._abandon(put)
+            raise
         now = time.time()
         entry = Entry(
             name=name,
@@ -235,6 +240,12 @@ class FileClient(JobClient, BlockSender):
                 copies, *[count for _, count in self._stored(put, map(block_of, lacking), blocks, replicas)]
             )
         raise BlocksVanished(f"{name}: its blocks disappeared before the file was named: try again")
+
+    def _abandon(self, put: str) -> None:
+        """Free the blocks of a put that has never asked for its name. A failed naming may yet take effect."""
+        question = f.AbandonPut(number=0, file=put)
+        with suppress(PeerError):  # then the peers drop them after a while
+            self._ask_one(self._silent_last(self._addresses)[0], question, f.PutAbandoned)
 
     def restore(self, entry: Entry, source: BinaryIO, on_progress: Callable[[int], Any] = int) -> int:
         """Store a file's lost blocks again from a local copy; return the fewest copies that one of them got.
@@ -282,10 +293,8 @@ class FileClient(JobClient, BlockSender):
 
         Concurrent puts may still create such a pair, which affects only that fetch.
         """
-        below = f"{name}/"
-        question = f.AskFiles(number=0, prefix=below, after="", may_be_stale=True)
-        if len(below) <= MAX_NAME_CHARS and self._ask_current(question, f.FilesAre).rows:
-            raise FileRefused(f"{name}: files exist below {below} on the ring: choose another name")
+        if self._is_directory(name):
+            raise FileRefused(f"{name}: files exist below {name}/ on the ring: choose another name")
         self.check_parents(name)
 
     def check_parents(self, name: str) -> None:
@@ -385,7 +394,7 @@ class FileClient(JobClient, BlockSender):
             question = f.AskPlaces(number=0, file=file, blocks=blocks, replicas=replicas, first=len(rows))
             answer = self.ask(question, f.PlacesAre)
             if not answer.rows or not all(row.addresses for row in answer.rows):
-                raise RingFull("no peer has room: every disk is nearly full")
+                raise RingFull(f"no peer has room: every disk is nearly full; {SPACE_HINT}")
             rows += [row.addresses for row in answer.rows]
         return rows
 
@@ -400,7 +409,7 @@ class FileClient(JobClient, BlockSender):
         try:
             yield from self._sent(coming, self._places(file, blocks, copies), blocks, copies, spare_places)
         except NoRoom as error:
-            raise RingFull(str(error)) from None
+            raise RingFull(f"{error}; {SPACE_HINT}") from None
 
     # ---- look ----------------------------------------------------------------------------------------------
 
@@ -456,6 +465,16 @@ class FileClient(JobClient, BlockSender):
         if self._entry(name.rstrip("/")) is not None:
             raise FileUnknown(f"{name}: a file, not a directory: leave the / out")
         raise FileUnknown(f"there are no files below {name} on the ring")
+
+    def refuse_directory(self, name: str) -> None:
+        """Raise `FileUnknown` with a hint if there are files below a name."""
+        _check_sendable(name)
+        if self._is_directory(name):
+            raise FileUnknown(f"no file {name} is on the ring: it is a directory, so write {name}/")
+
+    def _is_directory(self, name: str) -> bool:
+        question = f.AskFiles(number=0, prefix=f"{name}/", after="", may_be_stale=True)
+        return len(name) < MAX_NAME_CHARS and bool(self._ask_current(question, f.FilesAre).rows)
 
     def _entry(self, name: str) -> Entry | None:
         return self._ask_current(f.AskFile(number=0, name=name), f.FileIs).entry

@@ -73,7 +73,7 @@ ID_CHARS = 12
 """How much of a job's id is shown to people."""
 _WHY_UNKNOWN = (
     "its --ttl may be over, its peers lost, or its result dropped after a script received it "
-    "(RINGREDUCE_KEEP_RESULTS=1 prevents that)"
+    "(RINGREDUCE_KEEP_RESULTS=1 prevents that); 'ringreduce history' says if it was deleted for lack of room"
 )
 
 
@@ -550,12 +550,18 @@ class JobClient(LogClient):
         return self.ask(q.CancelJob(number=0, job=job), q.Cancelled, more_s=more_s).view
 
     def release(
-        self, job: str, *, is_spare: bool = False, is_forced: bool = False, gives_up_output: bool = False
+        self,
+        job: str,
+        *,
+        is_spare: bool = False,
+        is_forced: bool = False,
+        gives_up_output: bool = False,
+        stays: bool = False,
     ) -> None:
         """Let the peers forget an ended job: now, or if `is_spare`, when they need the room.
 
         A job with kept steps stays, unless `is_forced`. So does one whose ring output is not written, unless
-        `gives_up_output`.
+        `gives_up_output`. With `is_spare` and `stays`, the result is merely marked as fetched.
         """
         request = q.CancelJob(
             number=0,
@@ -564,6 +570,7 @@ class JobClient(LogClient):
             is_spare=is_spare,
             is_forced=is_forced,
             gives_up_output=gives_up_output,
+            stays=stays,
         )
         self._ask_one(self._addresses[0], request, q.Cancelled)  # once: no result should wait for this
 

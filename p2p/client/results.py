@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from p2p.client.jobs import JobHandle
     from p2p.client.receiving.uploaded_parts import UploadedParts
 
-__all__ = ["PartClient", "ResultGone", "SwarmResult", "note_delivery"]
+__all__ = ["PartClient", "ResultGone", "SwarmResult", "note_delivery", "note_fetch"]
 
 COPIED_BYTES = 1 << 20
 FETCH_ROUNDS = 3
@@ -81,10 +81,14 @@ class SwarmResult(Result):
             ResultGone: the parts are files in a format that does not keep the types of keys and values.
         """
         if self._has_runs:
-            return super().__iter__()
+            return self._noting_fetch(super().__iter__())
         if self._style.format not in ("jsonl", "msgpack"):
             raise self._only_bytes()
-        return self._parsed_pairs()
+        return self._noting_fetch(self._parsed_pairs())
+
+    def _noting_fetch(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
+        yield from pairs
+        note_fetch(self._handle, self._view)
 
     def report(self) -> dict[str, Any]:
         """Return the job's times, sizes and counters: the dict that `--report` writes as JSON."""
@@ -299,6 +303,15 @@ def note_delivery(handle: JobHandle, view: q.JobView) -> None:
     if view.may_yield and not view.uses_locks:
         with suppress(PeerError):  # then it stays for its time to live
             handle.client.release(view.job, is_spare=True)
+    else:
+        note_fetch(handle, view)
+
+
+def note_fetch(handle: JobHandle, view: q.JobView) -> None:
+    """Tell the peers that a result need not wait for its reader any more. It stays for another hour."""
+    if view.awaits_reader:
+        with suppress(PeerError):  # then it goes on waiting
+            handle.client.release(view.job, is_spare=True, stays=True)
 
 
 def _pairs_in(file: BinaryIO) -> Iterator[Pair]:

@@ -164,7 +164,9 @@ class TraceClient(JobClient):
             while page is not None:
                 for packed in page.jobs:
                     summary = msgspec.msgpack.decode(packed, type=JobSummary)
-                    found[summary.job_id] = summary
+                    known = found.get(summary.job_id)
+                    if known is None or not known.is_evicted:  # an absent peer misses an eviction
+                        found[summary.job_id] = summary
                 more = t.AskHistory(number=0, prefix=prefix, cursor=page.cursor)
                 page = self._ask_more(member, more, t.HistoryIs) if page.cursor else None
         return sorted(found.values(), key=lambda one: (-(one.ended_at_s or 0.0), one.job_id))

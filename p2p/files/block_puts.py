@@ -41,7 +41,7 @@ from xxhash import xxh3_128_hexdigest
 from mapreduce.engines.ring.replicas.closed_ports import is_slow
 from membership.view import NodeId
 from p2p.blocks import MAX_BLOCKS, block_key, block_of, is_file_id
-from p2p.bounds import CHUNK_BYTES
+from p2p.bounds import CHUNK_BYTES, Recent
 from p2p.core.context import Context
 from p2p.files.blobs.relatives import equal_block
 from p2p.files.part_blocks import ranges_in_part
@@ -59,6 +59,7 @@ if TYPE_CHECKING:
 
 __all__ = ["BlockPuts"]
 
+MAX_FAILED_PUTS = 256
 MAX_UPLOADS = 128
 STEP_BYTES = 4 << 20  # copied in one turn of the loop
 UPLOAD_IDLE_S = 60.0
@@ -107,6 +108,7 @@ class BlockPuts:
         self._context = context
         self._store = store
         self._keeper = keeper
+        self._failed = Recent[str, None](MAX_FAILED_PUTS)
         self._uploads: OrderedDict[str, _Upload] = OrderedDict()
 
     def on_put(self, put: f.PutBlock, connection: Connection, now: float) -> None:
@@ -331,11 +333,22 @@ class BlockPuts:
         return tuple(sorted(found))
 
     def drop_idle(self, now: float) -> None:
-        """Remove the uploads of clients that have timed out."""
+        """Remove the uploads of clients that have timed out, and the late copies of failed puts."""
+        for file in self._failed:
+            if not self._store.is_empty(file):
+                self._store.drop_job(file)
         for name, upload in list(self._uploads.items()):
             if now - upload.heard_at > UPLOAD_IDLE_S and not upload.is_syncing:
                 del self._uploads[name]
                 _abort(upload)
+
+    def abort(self, file: str) -> None:
+        """Remove the blocks of a put that will never ask for its name."""
+        self._failed[file] = None
+        self._store.drop_job(file)
+        for name, upload in list(self._uploads.items()):
+            if upload.file == file and not upload.is_syncing:
+                _abort(self._uploads.pop(name))
 
     def close(self) -> None:
         """Remove partially received blocks."""

@@ -31,6 +31,7 @@ from mapreduce.engines.ring.replicas.placement import (
     holders_ring,
     with_reserves,
 )
+from membership.features import LEVEL, level_of
 from membership.view import Member, NodeId, View
 from p2p.blobs import family_of
 from p2p.core.context import Context
@@ -198,6 +199,11 @@ class RingFiles(JobPart):
                 self._context.answer(connection, f.PlacesAre(number=number, first=first, rows=found))
             case f.PutBlock():
                 self.blocks.puts.on_put(question, connection, now)
+            case f.AbandonPut(file=file):
+                for member in self._context.view.ring_members:
+                    if level_of(member) >= LEVEL:
+                        self._context.send(member.id, f.DropPut(file=file))
+                self._context.answer(connection, f.PutAbandoned(number=number))
             case f.AskHolders(file=file, first=first):
                 last = min(question.blocks, first + f.PLACES_AT_A_TIME)
                 held = [self._addresses(self.blocks.holders(file, block)) for block in range(first, last)]
@@ -251,6 +257,8 @@ class RingFiles(JobPart):
                 self.blocks.puts.on_copy_equal(message, now)
             case f.AskBlocks():
                 self.blocks.tell_all(sender)
+            case f.DropPut(file=file) if self.blocks.wanted(file) is None:
+                self.blocks.puts.abort(file)
             case f.PutsGoOn(files=files):
                 for file in files:
                     self.blocks.put_goes_on(file, now)

@@ -303,7 +303,8 @@ class JobKnowledge:
         for row in self._finals.records.newest_rows(prefix, MAX_ROWS - len(rows)):
             plan = self._table.plan(row.job)
             named = replace(row, name=plan.name, is_carrier=plan.is_carrier) if plan else row
-            rows.append(replace(named, members=self._members(row.job)))
+            may_reuse = plan is not None and plan.reuse is not None
+            rows.append(replace(named, members=self._members(row.job), may_reuse=may_reuse))
         return rows + self._hearsay_rows(prefix, {row.job for row in rows})[: MAX_ROWS - len(rows)]
 
     def _hearsay_rows(self, prefix: str, kept: set[str]) -> list[q.JobRow]:

@@ -18,6 +18,7 @@ from mapreduce.engines.protocol.tallies import BAD_RECORDS, TASKS, counters_of, 
 from mapreduce.packing.specs.spec import JobPlan, KeptPart, Reuse
 from mapreduce.plan import CALLS_COUNTER, ENDED_CALLS_COUNTER, FAILED_CALLS_COUNTER, SCRIPT_EXIT_COUNTER
 from membership.view import NodeId
+from p2p.files.job_inputs import reused_jobs
 from p2p.messages.jobs import (
     ROWS_AT_A_TIME,
     JobRow,
@@ -113,6 +114,8 @@ def view_of(
         reused_tasks=reuse.tally.get(TASKS, 0) if reuse is not None and reuse.has_names else -1,
         uses_locks=bool(record.lock_members),
         may_yield=plan is not None and plan.may_yield,
+        awaits_reader=plan is not None and plan.awaits_reader,
+        reused_jobs=tuple(sorted(reused_jobs(plan))) if plan is not None else (),
         task_folder=plan.task_folder if plan is not None else None,
         running=tuple(
             RunningView(task=attempt.task, attempt=attempt.attempt, peer=peer, live=attempt.live)
@@ -161,6 +164,7 @@ def row_of(
         condition=condition,
         has_failed_script=SCRIPT_EXIT_COUNTER in record.counters,
         is_carrier=plan is not None and plan.is_carrier,
+        may_reuse=plan is not None and plan.reuse is not None,
     )
 
 

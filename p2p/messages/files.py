@@ -71,6 +71,7 @@ __all__ = [
     "FILE_PEER_KINDS",
     "NAMES_AT_A_TIME",
     "PLACES_AT_A_TIME",
+    "AbandonPut",
     "AbsentForgotten",
     "AskBlobs",
     "AskBlocks",
@@ -89,6 +90,7 @@ __all__ = [
     "CompareBlocks",
     "CompareNames",
     "CopyEqual",
+    "DropPut",
     "FileInUse",
     "FileIs",
     "FileNamed",
@@ -107,6 +109,7 @@ __all__ = [
     "NamesHere",
     "PlaceRow",
     "PlacesAre",
+    "PutAbandoned",
     "PutBegun",
     "PutBlock",
     "PutsGoOn",
@@ -602,6 +605,25 @@ class PutsGoOn(Struct, frozen=True, kw_only=True, array_like=True):
     files: Annotated[tuple[FileId, ...], Meta(max_length=FILES_AT_A_TIME)]
 
 
+class AbandonPut(Struct, frozen=True, kw_only=True, array_like=True):
+    """This put has failed, and will never ask for its name: have all peers drop its blocks."""
+
+    number: UInt
+    file: FileId
+
+
+class PutAbandoned(Struct, frozen=True, kw_only=True, array_like=True):
+    """The peers have been told."""
+
+    number: UInt
+
+
+class DropPut(Struct, frozen=True, kw_only=True, array_like=True):
+    """Passes an `AbandonPut` on to a peer."""
+
+    file: FileId
+
+
 class CopyEqual(Struct, frozen=True, kw_only=True, array_like=True):
     """Make the block with this segment's header from its `origin`, or else from a relative's equal one."""
 
@@ -620,6 +642,7 @@ FILE_QUESTION_KINDS = (
     *exchange(114, AskFiles, FilesAre, Role.OBSERVE),
     *exchange(116, AskFile, FileIs, Role.OBSERVE),
     *exchange(118, AskHolders, HoldersAre, Role.OBSERVE),
+    *exchange(184, AbandonPut, PutAbandoned, Role.SUBMIT),
     *exchange(226, AskBlobs, BlobsLack, Role.SUBMIT),
 )
 FILE_PEER_KINDS = among_peers(
@@ -639,5 +662,6 @@ FILE_PEER_KINDS = among_peers(
     (181, CheckNames),
     (182, NamesChecked),
     (183, FilesInUse),
+    (186, DropPut),
 )
 FILE_KINDS = (*FILE_QUESTION_KINDS, *FILE_PEER_KINDS)

@@ -119,7 +119,8 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
         notices: of a job that has ended: what its tasks tell the user; `mapreduce.tasks.noticing.notices`.
         risk: why the job might not survive the loss of another peer; "" if it would, or nobody leads it.
         uses_locks: a task has asked for a lock.
-        may_yield, task_folder: as in its plan.
+        may_yield, task_folder, awaits_reader: as in its plan.
+        reused_jobs: it reads the kept steps of these earlier jobs.
         shortfall: The peer that answers a client adds what the ring lacks, if the job may wait for that.
     """
 
@@ -153,6 +154,8 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
     may_yield: bool = False
     task_folder: TaskFolder | None = None
     shortfall: Shortfall | None = None
+    awaits_reader: bool = False
+    reused_jobs: Many[Hex] = ()
 
 
 class JobRow(Struct, frozen=True, kw_only=True, array_like=True):
@@ -172,6 +175,7 @@ class JobRow(Struct, frozen=True, kw_only=True, array_like=True):
     condition: Condition = Condition.NONE
     has_failed_script: bool = False
     is_carrier: bool = False
+    may_reuse: bool = False
 
 
 class PartRange(Struct, frozen=True, kw_only=True, array_like=True):
@@ -396,8 +400,8 @@ class CancelJob(Struct, frozen=True, kw_only=True, array_like=True):
 
     With `releases`, it has ended already, and its only reader needs nothing more: all peers may forget it.
     With `is_spare` too, they do so only when they need the room. With `is_forced`, its kept steps go too.
-    With `gives_up_output`, it goes even if its ring output is not written. A release is answered without a
-    view.
+    With `gives_up_output`, it goes even if its ring output is not written. With `is_spare` and `stays`, the
+    result is merely marked as fetched (`p2p.answers.unfetched`). A release is answered without a view.
     """
 
     number: UInt
@@ -406,6 +410,7 @@ class CancelJob(Struct, frozen=True, kw_only=True, array_like=True):
     is_spare: bool = False
     is_forced: bool = False
     gives_up_output: bool = False
+    stays: bool = False
 
 
 class Cancelled(Struct, frozen=True, kw_only=True, array_like=True):

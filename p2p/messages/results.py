@@ -117,12 +117,17 @@ class TimeIsOver(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class Released(Struct, frozen=True, kw_only=True, array_like=True):
-    """The job's only reader needs nothing more of it; see `p2p.answers.releases`."""
+    """The job's only reader needs nothing more of it; see `p2p.answers.releases`.
+
+    With `is_evicted`, a peer has deleted the unfetched result for lack of room. `CancelJob` has the rest.
+    """
 
     job: JobId
     is_spare: bool = False
     is_forced: bool = False
     gives_up_output: bool = False
+    stays: bool = False
+    is_evicted: bool = False
 
 
 RESULT_KINDS = among_peers(

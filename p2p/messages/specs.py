@@ -81,4 +81,5 @@ def _without_places(spec: JobSpec) -> JobSpec:
         reads_blobs=False,
         level=0,
         unfit=(),
+        awaits_reader=False,
     )

@@ -247,6 +247,7 @@ class PeerEngine:
                     is_spare=request.is_spare,
                     is_forced=request.is_forced,
                     gives_up_output=request.gives_up_output,
+                    stays=request.stays,
                 )
             case q.CancelJob():
                 parts.pairs.cancel(request.job, now)
@@ -563,7 +564,9 @@ class PeerEngine:
     def _keep_house(self, now: float) -> None:
         parts = self.parts
         self._compare_clocks(now)
-        parts.worker.on_free_bytes(parts.store.room_bytes() + parts.store.spare_bytes())
+        store = parts.store
+        unfetched_bytes = sum(map(store.job_bytes, store.spares.last_resorts))
+        parts.worker.on_free_bytes(store.room_bytes() + store.spare_bytes() + unfetched_bytes)
         parts.leading.heal(now)
         for keep in (parts.admission.heal, parts.locks.heal, parts.lifetimes.tick):
             parts.queue.guard(None, keep, now)

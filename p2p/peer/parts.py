@@ -29,6 +29,7 @@ from p2p.answers.kept import KeptQueries
 from p2p.answers.kept_search import KeptSearch
 from p2p.answers.queries import Gatherings, JobList, ResultQueries
 from p2p.answers.releases import JobReleases
+from p2p.answers.unfetched import UnfetchedResults
 from p2p.answers.watches import JobWatches
 from p2p.blobs import is_blob
 from p2p.calls.carriers import Carriers
@@ -254,6 +255,8 @@ class EngineParts:
         self.lifetimes.remains = self.results
         self.outputs = ResultOutputs(context, table, records, self.ring_files)
         self.results.on_result = self.outputs.take
+        self.results.is_output_pending = self.outputs.is_pending
+        self.lifetimes.is_needed = self.results.is_needed
         self.extent_copies = ExtentCopies(context, store, self.arrivals, blocks)
         side_copies = SideCopies(self.files, self.extent_copies)
         self.ring_inputs = RingInputs(
@@ -321,6 +324,10 @@ class EngineParts:
             context, table, registers, self.leading, self.lifetimes, tell_fate=self.outcomes.tell
         )
         self.releases = JobReleases(context, store, records, self.lifetimes, table, self.outputs)
+        unfetched = UnfetchedResults(
+            context, store, records, self.lifetimes, table, self.outputs, self.traces.note_eviction
+        )
+        self.releases.on_released = unfetched.on_released
         self.listings = Listings(self.me)
         kept_search = KeptSearch(self.ring_files.catalogue, store)
         self.ring_files.blocks.on_file_changed = kept_search.file_changed
@@ -333,6 +340,7 @@ class EngineParts:
             *(self.results, self.ring_files, self.ring_inputs, self.locks, self.faults, self.restarts),
             self.outputs,
             self.releases,
+            unfetched,
             self.traces,
             self.ports,
             self.ports.link,
@@ -447,7 +455,8 @@ class EngineParts:
     def _room_bytes(self) -> int:
         """An upper bound: spares may be evicted, and any blob may be one that the asking client needs."""
         self.store.removals.wait()
-        others = (key for key in self.store.spares.in_store if not is_blob(key))
+        spares = self.store.spares
+        others = {key for key in spares.in_store if not is_blob(key)}.union(spares.last_resorts)
         evictable_bytes = self.ring_files.blocks.cache.held_bytes() + sum(map(self.store.job_bytes, others))
         return self.store.free_bytes() + evictable_bytes
 

@@ -14,6 +14,9 @@ blocks of read-only paths          `p2p.shares.readonly.relay`                 y
 The oldest spare goes when the store is short of room. The oldest cached one also goes while all caches
 together exceed their budget. Data in use is not listed, so neither rule touches it.
 
+When no spare is left and room is still short, the *last resorts* go: results that nobody has fetched
+(`p2p.answers.unfetched`). They do not count as spare, so no repair plans on their room.
+
 The list is not stored: after a restart each owner adds its spares again.
 
 Pure: no clock, socket, file or process.
@@ -40,11 +43,13 @@ class Spares:
     Attributes:
         budget_bytes: how much all caches together may take.
         outside_bytes: the size of the spares that are not segments.
+        last_resorts: has a function that deletes each such job, oldest first.
     """
 
     def __init__(self, budget_bytes: int) -> None:
         self.budget_bytes = budget_bytes
         self.outside_bytes = 0
+        self.last_resorts: dict[str, Callable[[], None]] = {}
         self._cached_bytes = 0
         self._spares: OrderedDict[Hashable, _Spare] = OrderedDict()
 
@@ -89,11 +94,15 @@ class Spares:
             self._drop(next(key for key, spare in self._spares.items() if spare.cached_bytes))
 
     def drop_oldest(self, *, only_segments: bool = False) -> bool:
-        """Delete the oldest spare; return False if there is none."""
+        """Delete the oldest spare, or else last resort; return False if there is none."""
         key = next((key for key in self._spares if isinstance(key, str) or not only_segments), None)
-        if key is None:
+        if key is not None:
+            self._drop(key)
+        elif self.last_resorts:
+            drop = self.last_resorts.pop(next(iter(self.last_resorts)))
+            drop()
+        else:
             return False
-        self._drop(key)
         return True
 
     def _drop(self, key: Hashable) -> None:

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.reports.traces.archive import Archive
-from mapreduce.reports.traces.head import HEAD, pack_head
+from mapreduce.reports.traces.head import HEAD, pack_head, unpack_head
 from membership.view import NodeId
 from p2p.bounds import Recent
 from p2p.core.context import Context
@@ -225,6 +225,16 @@ class TraceKeeper(JobPart):
             record = self._finals.get(job) or self._finals.as_told(job)
             if record is not None:
                 self._finish(job, record)
+
+    def note_eviction(self, job: str) -> None:
+        """Record in the history that a job's unfetched result was deleted for lack of room."""
+        copy = self._find(job)
+        if copy is None or not copy.has_ended:
+            return
+        head = unpack_head(copy.parts[HEAD])
+        head["summary"]["is_evicted"] = True
+        copy.parts[HEAD] = bytearray(pack_head(head))
+        self._history.save(copy)
 
     def forget_job(self, job: str) -> None:
         """Only the history stays."""

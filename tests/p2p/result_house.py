@@ -107,6 +107,7 @@ class House:
             own_end=lambda _job: END_S,
             until=lambda _job: END_S,
             is_over=lambda _job: True,
+            is_needed=lambda _job, _now: False,
             is_being_removed=lambda _job: False,
             keep_result=lambda job, at: self.kept.append((job, at)),
             time_is_over=lambda job, _now: self.over.append(job),

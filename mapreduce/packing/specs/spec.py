@@ -365,6 +365,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         unfit: the peers that could not load the job at its submission, each with its error.
         may_yield: once a client has fetched the result, peers may drop it when they need the room.
         task_folder: None unless tasks upload the parts of the result.
+        awaits_reader: the result outlasts `ttl_s` until a client fetches it; see `p2p.answers.unfetched`.
     """
 
     name: Text
@@ -395,6 +396,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
     unfit: Many[tuple[MemberId, Text]] = ()
     may_yield: bool = False
     task_folder: TaskFolder | None = None
+    awaits_reader: bool = False
 
     def __post_init__(self) -> None:
         _check(1 <= len(self.steps) <= MAX_STEPS, f"{len(self.steps)} steps")
@@ -414,9 +416,10 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         """Whether the job only carries a program, whose calls come straight from a client."""
         return len(self.steps) == 1 and self.steps[0].map_only and self.steps[0].name == CARRIER_STEP
 
-    @property
-    def lives_s(self) -> float:
-        """How long the result is kept: at least until peers can have copied it to its ring output."""
+    def lives_s(self, *, has_result: bool) -> float:
+        """Return how long the ended job is kept, unless it is released or still needed."""
+        if self.awaits_reader and has_result:
+            return MAX_TTL_S
         return max(self.ttl_s, PUBLISHING_S) if self.output else self.ttl_s
 
     @property

@@ -258,6 +258,7 @@ class JobSummary(Struct, frozen=True, kw_only=True):
         state: "RUNNING", "COMMITTED", "FAILED" or "CANCELLED".
         engine: "swarm", "embedded", "dask", "ray" or "spark".
         wall_s: from its start to its end, or to the moment when the trace was taken.
+        is_evicted: the ring needed the room, and deleted the result before anybody had fetched it.
     """
 
     job_id: str
@@ -279,6 +280,7 @@ class JobSummary(Struct, frozen=True, kw_only=True):
     leader_changes: int = 0
     peers_lost: int = 0
     failure: str | None = None
+    is_evicted: bool = False
 
     @property
     def has_failed_script(self) -> bool:

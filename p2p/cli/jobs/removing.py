@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Collection
 
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.errors import UsageError
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.warning_lines import warn
 from membership.view import Status
-from p2p.client.jobs import ID_CHARS, JobClient, close_task_folder, is_id_prefix, matching_id
+from p2p.client.jobs import ID_CHARS, JobClient, JobUnknown, close_task_folder, is_id_prefix, matching_id
 from p2p.client.progress import is_launch
 from p2p.client.sending.launched import mark_of
 from p2p.errors import NoPeerReached
 
-__all__ = ["ended_job", "remove_job", "warn_of_absent"]
+__all__ = ["ended_job", "refuse_if_reused", "remove_job", "warn_of_absent"]
 
 LEAST_ID_CHARS = 8  # a mistyped file name, such as "2026", must not remove a result
 REMOVAL_LIMIT_S = 20.0
@@ -34,6 +36,27 @@ def ended_job(client: JobClient, name: str) -> str:
     if not view.state.is_final:
         raise UsageError(f"job {name} is still running: end it first with 'ringreduce cancel {name}'")
     return view.job
+
+
+def refuse_if_reused(client: JobClient, jobs: Collection[str]) -> None:
+    """Raise `UsageError` if another listed job, which runs or has a result, reuses tasks of these."""
+    users: dict[str, list[str]] = {}
+    for row in client.jobs().jobs:
+        has_failed = row.state.is_final and row.state is not JobStatus.COMMITTED
+        if not row.may_reuse or has_failed or row.job in jobs:
+            continue
+        try:
+            reused = client.view(row.job).reused_jobs
+        except JobUnknown:  # it has just expired
+            continue
+        for job in set(reused).intersection(jobs):
+            users.setdefault(job, []).append(row.job[:ID_CHARS])
+    if users:
+        job = min(users)
+        raise UsageError(
+            f"tasks of job {job[:ID_CHARS]} are reused by {some_of(users[job])}, whose result may be lost "
+            "with them: fetch and remove that first, or pass --force"
+        )
 
 
 def remove_job(client: JobClient, job: str, *, gives_up_output: bool = False) -> None:

@@ -161,6 +161,11 @@ def history(local: bool, jobs: bool, last: int | None, format: str, **where_to: 
         )
     else:
         print_table([_job_row(job) for job in found], _JOB_COLUMNS)
+        for job in found:
+            if job.is_evicted:
+                click.echo(
+                    f"{job.job_id[:ID_CHARS]}: its unfetched result was deleted to make room for new work"
+                )
 
 
 def _session_id(name: str) -> str | None:

@@ -36,7 +36,7 @@ from p2p.client.progress import running_progress
 from p2p.client.receiving.download import Download
 from p2p.client.receiving.follower import TROUBLES, Follower
 from p2p.client.receiving.owned_jobs import abandon, release
-from p2p.client.results import SwarmResult, note_delivery
+from p2p.client.results import SwarmResult, note_delivery, note_fetch
 from p2p.errors import PeerError
 from p2p.messages.jobs import JobView, LogEntry
 
@@ -263,8 +263,9 @@ def run_to_end(
             return JobHandle(client, handle.id).trace()
 
     fetched = parts if callable(parts) else parts.fetch_rest(handle.client, handle.status())
-    if may_release:
-        release(handle, handle.status())
+    is_released = may_release and release(handle, handle.status())
     if not is_owned() and not callable(parts):
         note_delivery(handle, handle.status())
+    elif not callable(parts) and not is_released:
+        note_fetch(handle, handle.status())
     return LocalResult(result.report(), fetched, work, result.output, trace)

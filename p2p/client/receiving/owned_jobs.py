@@ -30,12 +30,14 @@ __all__ = ["abandon", "ending_with_process", "release", "removed_on_termination"
 MAX_CANCEL_TRIES = 20
 
 
-def release(handle: JobHandle, view: JobView) -> None:
-    """Tell the peers that a session will read nothing more of its job."""
+def release(handle: JobHandle, view: JobView) -> bool:
+    """Tell the peers that a session will read nothing more of its job; return False if it has to stay."""
     retention = result_retention()
-    if retention is not Retention.KEPT and not view.uses_locks:
-        with suppress(PeerError):  # then it ends with its time to live
-            handle.client.release(handle.id, is_spare=retention is Retention.SPARE)
+    if retention is Retention.KEPT or view.uses_locks:
+        return False
+    with suppress(PeerError):  # then it ends with its time to live
+        handle.client.release(handle.id, is_spare=retention is Retention.SPARE)
+    return True
 
 
 def abandon(handle: JobHandle, *, may_release: bool = True) -> None:

@@ -269,7 +269,9 @@ class GivenInputs:
         if self.peers is not None:
             sources = self.peers.planned(sources)
         spec = spec_of(job, code, sources, self._options, self.side_inputs)
-        spec = replace(spec, plan=replace(spec.plan, may_yield=may_yield(job, self._options)))
+        awaits_reader = self._options["ttl_s"] is None and not spec.plan.is_carrier
+        plan = replace(spec.plan, may_yield=may_yield(job, self._options), awaits_reader=awaits_reader)
+        spec = replace(spec, plan=plan)
         if self.ring is not None:
             spec = self.ring.anchored(spec)
         if self.peers is not None:

@@ -171,6 +171,7 @@ class SwarmReuse:
             reuse=reuse,
             out_format=last.out_format,
             ttl_s=max([whole.ttl_s, *lasts_s]),
+            awaits_reader=False,  # its parts may be kept steps, which have their own time to live
         )
         return replace(spec, plan=self._plan)
 

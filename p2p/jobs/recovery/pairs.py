@@ -310,9 +310,8 @@ class JobPairs(JobPart):
         plan = self._table.plan(job)
         assert plan is not None
         self._watched[job].has_news = False
-        end = dissolve_of(
-            plan, record, max(0.0, self._context.clock.moment(record.ended_at_s + plan.lives_s) - now)
-        )
+        end = dissolve_of(plan, record)
+        end = replace(end, keep_s=max(0.0, self._context.clock.moment(record.ended_at_s + end.keep_s) - now))
         self._queue.perform(self._worker.receive(end, self._context.me, now))
         self._context.router.on_job_moved(job, now)
 

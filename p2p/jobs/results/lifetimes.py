@@ -32,6 +32,9 @@ it expires, with or without a vote.
 *A job with kept steps* stays beyond its time to live while it has a lease (`p2p.jobs.results.leases`), and a
 client may remove it earlier.
 
+*An expired job that is still needed* stays, for at most another `ORPHAN_S`: its ring output is due, or an
+unfinished job reads its kept steps.
+
 *A client releases a job* when all of its result has arrived, or for `ringreduce rm`. `p2p.answers.releases`
 decides whether and when that takes effect:
 
@@ -54,7 +57,7 @@ Expiry uses ring time (`p2p.core.ring_clock`). Nothing is forgotten while that c
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
@@ -62,7 +65,7 @@ from typing import Protocol
 
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import DropJob
-from mapreduce.engines.protocol.record import JobRecord
+from mapreduce.engines.protocol.record import JobRecord, JobStatus
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.packing.specs.spec import MAX_TTL_S
@@ -84,11 +87,12 @@ from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
 from p2p.tasks.runner import TaskRunner
 
-__all__ = ["JobLifetimes", "Remains"]
+__all__ = ["NEEDED_AGAIN_S", "JobLifetimes", "Remains"]
 
 ORPHAN_S = JobsConfig().forget_s
 BARE_SPEC_S = 3600.0  # usually of a refused submission, and private; a job's keepers can send it again
 SPEC_AGAIN_S = 30.0
+NEEDED_AGAIN_S = 600.0
 LISTENS_S = 3.0
 MAX_EXPIRING = 256
 REMOVAL_S = 3.0  # lets the end of a job that has only just ended be announced and traced
@@ -122,6 +126,7 @@ class JobLifetimes:
 
     Attributes:
         remains: has to be set before `start`.
+        is_needed: tells for (job, now) whether an ended job's parts must outlast its time to live.
     """
 
     remains: Remains = field(init=False)
@@ -146,6 +151,8 @@ class JobLifetimes:
         self._listens_until = -inf
         self.leases = Leases(self._store)
         self._removals = Deadlines()
+        self.is_needed: Callable[[str, float], bool] = lambda _job, _now: False
+        self._overdue_since: dict[str, float] = {}
 
     def start(self, now: float) -> None:
         """Examine the data left from before the restart."""
@@ -186,7 +193,7 @@ class JobLifetimes:
     def _keep_final(self, record: JobRecord, now: float) -> None:
         """Keep the record of an ended job for its time to live."""
         job = record.job
-        if (end := self.own_end(job) or self._end_of(job, record.ended_at_s)) is not None:
+        if (end := self.own_end(job) or self._end_of(job, record.status, record.ended_at_s)) is not None:
             self._without_spec.pop(job, None)
             self._expiry[job] = end
         else:
@@ -225,13 +232,14 @@ class JobLifetimes:
             return None
         return vote
 
-    def _end_of(self, job: str, ended_at_s: float) -> float | None:
+    def _end_of(self, job: str, status: JobStatus, ended_at_s: float) -> float | None:
         """Return when a job's time to live ends; None without its spec."""
         plan = self._table.plan(job)
         if plan is None:
             return None
         lease_s = self.leases.end_s(job) if plan.reuse else 0.0
-        return self._context.clock.moment(max(ended_at_s + plan.lives_s, lease_s))
+        lives_s = plan.lives_s(has_result=status is JobStatus.COMMITTED)
+        return self._context.clock.moment(max(ended_at_s + lives_s, lease_s))
 
     def lease(self, job: str, keep_s: float, now: float) -> None:
         """Keep a job for at least so long from now."""
@@ -258,9 +266,12 @@ class JobLifetimes:
     def own_end(self, job: str) -> float | None:
         """Return a job's expiry according to our own record and spec; None if they do not determine it."""
         if (row := self._records.row(job)) is not None:
-            return self._end_of(job, row.ended_at_s)
+            return self._end_of(job, row.state, row.ended_at_s)
         vote = self._final_vote(job)
-        return None if vote is None else self._end_of(job, self._table.record_in(vote.record).ended_at_s)
+        if vote is None:
+            return None
+        record = self._table.record_in(vote.record)
+        return self._end_of(record.job, record.status, record.ended_at_s)
 
     @property
     def has_jobs(self) -> bool:
@@ -358,6 +369,9 @@ class JobLifetimes:
             if (lease_s := self.leases.end_s(job)) > self._context.clock.at(now):
                 self._expiry[job] = self._context.clock.moment(lease_s)
                 continue
+            if self.is_needed(job, now) and now < self._overdue_since.setdefault(job, now) + ORPHAN_S:
+                self._expiry[job] = now + NEEDED_AGAIN_S
+                continue
             end = self.own_end(job)
             may_go_on = now < self._listens_until and len(self._context.member_ids()) > 1
             if end is None or self._end_was_announced(job) or (end <= now and not may_go_on):
@@ -392,6 +406,7 @@ class JobLifetimes:
         self._table.forget(job)
         self._queue.perform(self._worker.forget(job, now, is_over=is_over))
         self._over.discard(job)
+        self._overdue_since.pop(job, None)
         self.leases.forget(job)
         if is_over:
             self._table.are_gone([job])

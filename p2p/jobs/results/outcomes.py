@@ -52,4 +52,5 @@ class JobOutcomes:
         record = self.finals.get(job)
         plan = self.table.plan(job)
         if record is not None and plan is not None:
-            self.context.send(sender, dissolve_of(plan, record, self._left_s(job, plan.lives_s, asked_at)))
+            fate = dissolve_of(plan, record)
+            self.context.send(sender, replace(fate, keep_s=self._left_s(job, fate.keep_s, asked_at)))

@@ -70,7 +70,7 @@ from p2p.files.block_keeper import BlockKeeper
 from p2p.files.job_inputs import reused_jobs
 from p2p.files.replication import IN_USE_S, Copy, Drop, Item, Peers, Wait, decide
 from p2p.jobs.knowledge import FinalRecords
-from p2p.jobs.results.lifetimes import JobLifetimes
+from p2p.jobs.results.lifetimes import NEEDED_AGAIN_S, JobLifetimes
 from p2p.jobs.results.result_holder import ResultHolder
 from p2p.messages import results as r
 from p2p.messages.keys import JOB_KEY
@@ -188,6 +188,7 @@ class ResultKeeper(JobPart):
 
     Attributes:
         on_result: told (job, this peer's stagger in seconds, now) when a final record may have come.
+        is_output_pending: tells for (job, now) whether its ring output is yet to be written.
     """
 
     handles = frozenset(kind.message for kind in r.RESULT_KINDS) - {r.Released}
@@ -203,6 +204,7 @@ class ResultKeeper(JobPart):
     def __post_init__(self) -> None:
         self._records = self._finals.records
         self.on_result: Callable[[str, float, float], None] = lambda _job, _stagger_s, _now: None
+        self.is_output_pending: Callable[[str, float], bool] = lambda _job, _now: False
         self._results: dict[str, _Result] = {}
         self._scheduled = Deadlines()
         self._checks: dict[str, _Check] = {}
@@ -248,6 +250,14 @@ class ResultKeeper(JobPart):
         for kept in sorted(reused_jobs(plan) & self._results.keys()):
             self._results[kept].read_at = now
             self._schedule(kept, now + IN_USE_S + self._stagger_s(kept))
+
+    def is_needed(self, job: str, now: float) -> bool:
+        """Whether a result here is yet to be written to its ring output, or read by an unfinished job."""
+        plan = self._table.plan(job)
+        if plan is None or not (job in self._results or self._holder.parts(job)):
+            return False
+        is_reused = plan.reuse is not None and self._blocks.inputs.is_reused(job)
+        return is_reused or self.is_output_pending(job, now)
 
     def clock_was_set(self, _now: float) -> None:
         """Review the results after a correction of ring time: some may have seemed expired."""
@@ -488,6 +498,8 @@ class ResultKeeper(JobPart):
             self._retry(job, now)
             return
         until = self._lifetimes.own_end(job) or self._lifetimes.until(job)
+        if self._lifetimes.is_needed(job, now):
+            until = max(until, now + NEEDED_AGAIN_S)
         if not now < until < inf:
             result.is_short = True  # in case the clock is corrected
             self._finish(job)

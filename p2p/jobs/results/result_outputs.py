@@ -5,7 +5,7 @@ Theory
 Every peer with a job's final record and spec keeps its result (`p2p.jobs.results.result_keeper`), so it also
 knows whether the job's output `is_due`. That follows from the catalogue alone, and survives any restart. A
 peer that finds it due starts a delivery (`p2p.process.deliveries`), and tries again until the output is
-written, a final error occurs, or the result expires.
+written, a final error occurs, or `DUE_FOR_S` has passed. The result does not expire while it is due.
 
 Any number of publishers is safe (`p2p.files.outputs`). To save work, keepers wait in the order of their
 rank, and while any peer says that it is `Publishing`. A client that follows the job begins sooner than all.
@@ -80,6 +80,12 @@ class ResultOutputs(JobPart):
             return False
         ended_at_s = inf if row is None else row.ended_at_s
         return is_due(plan.output, job, ended_at_s, self._files.catalogue.known(plan.output.name))
+
+    def is_pending(self, job: str, now: float) -> bool:
+        """Whether a job's ring output is unwritten, and peers may still write it."""
+        row = self._records.row(job)
+        is_too_late = row is not None and self._context.clock.at(now) >= row.ended_at_s + DUE_FOR_S
+        return not is_too_late and self.is_unwritten(job)
 
     def postpone(self, job: str, now: float) -> None:
         """Some peer, perhaps this one, is writing a job's result to the ring."""

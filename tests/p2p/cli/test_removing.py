@@ -67,6 +67,18 @@ def test_a_script_takes_along_only_its_own_jobs(client: Any, monkeypatch: pytest
     assert (cleaned, list(client.views)) == ([ENDED], [RUNNING, OTHERS_JOB, PLAIN_JOB])
 
 
+@pytest.mark.parametrize("user", [RUNNING, OTHERS_JOB])
+def test_a_reused_job_is_refused_unless_its_user_goes_too_or_has_failed(client: Any, user: str) -> None:
+    for job, view in client.views.items():
+        view.may_reuse = True
+        view.reused_jobs = (PLAIN_JOB,) if job == user else ()
+    with pytest.raises(UsageError, match=f"reused by {user[:12]}.*--force"):
+        removing.refuse_if_reused(client, {PLAIN_JOB})
+    removing.refuse_if_reused(client, {PLAIN_JOB, user})
+    client.views[user].state = JobStatus.FAILED
+    removing.refuse_if_reused(client, {PLAIN_JOB})
+
+
 def test_a_name_stands_for_a_script_from_eight_digits_on(client: Any) -> None:
     assert [removing.ended_job(client, ENDED[:digits]) for digits in (7, 8, 32)] == ["", ENDED, ENDED]
 

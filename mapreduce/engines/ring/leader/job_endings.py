@@ -24,7 +24,7 @@ from membership.view import View
 __all__ = ["Ending", "dissolve_of"]
 
 
-def dissolve_of(plan: JobPlan, record: JobRecord, keep_s: float | None = None) -> Dissolve:
+def dissolve_of(plan: JobPlan, record: JobRecord) -> Dissolve:
     """Return the message by which the last leader or a record keeper announces a job's end."""
     graph = StageGraph(plan)
     return Dissolve(
@@ -32,7 +32,7 @@ def dissolve_of(plan: JobPlan, record: JobRecord, keep_s: float | None = None) -
         ballot=record.ballot,
         status=record.status,
         keep_stage=graph.result_stage if record.status is JobStatus.COMMITTED else -1,
-        keep_s=plan.lives_s if keep_s is None else keep_s,
+        keep_s=plan.lives_s(has_result=record.status is JobStatus.COMMITTED),
         kept_stages=graph.kept_stages,
     )
 

@@ -19,7 +19,7 @@ from membership.view import NodeId
 from p2p.core.part import JobPart
 from p2p.core.table import JobTable
 from p2p.jobs.results.leases import LEASE_STAGE
-from p2p.jobs.results.lifetimes import ORPHAN_S, SPEC_AGAIN_S, JobLifetimes
+from p2p.jobs.results.lifetimes import NEEDED_AGAIN_S, ORPHAN_S, SPEC_AGAIN_S, JobLifetimes
 from p2p.jobs.results.result_records import ResultRecords
 from p2p.messages.keys import JOB_KEY, LOCK_KEY
 from p2p.storage.segments import SPEC_STAGE
@@ -169,6 +169,28 @@ def test_the_record_of_a_job_that_is_over_is_kept_for_the_jobs_time_to_live(stat
     assert not house.is_kept_at(END_S)
     assert house.table.is_gone(JOB)
     assert house.votes == {}
+
+
+@pytest.mark.parametrize(("status", "lives_s"), [(JobStatus.COMMITTED, MAX_TTL_S), (JobStatus.FAILED, TTL_S)])
+def test_only_a_result_waits_for_its_reader(status: JobStatus, lives_s: float) -> None:
+    house = House()
+    house.table.take_plan(JOB, replace(PLAN, awaits_reader=True))
+    house.vote(status)
+    house.lifetimes.start(NOW)
+    assert house.lifetimes.until(JOB) == ENDED_AT_S + lives_s
+
+
+@pytest.mark.parametrize("needed_s", [8 * 3600.0, inf])
+def test_an_expired_job_stays_while_it_is_needed_for_up_to_a_week(needed_s: float) -> None:
+    house = with_plan(JOB)
+    house.vote(JobStatus.COMMITTED)
+    house.lifetimes.is_needed = lambda _job, now: now < END_S + needed_s
+    house.lifetimes.start(NOW)
+    assert house.is_kept_at(END_S)
+    last_s = END_S + min(needed_s, ORPHAN_S)
+    house.lifetimes.time_is_over(JOB, last_s - 1)
+    assert house.is_kept_at(last_s - 1)
+    assert not house.is_kept_at(last_s + NEEDED_AGAIN_S)
 
 
 def test_a_job_that_runs_is_asked_about_and_its_vote_stays() -> None:

@@ -45,6 +45,12 @@ def test_a_result_yields_only_once_it_is_fetched_also_after_a_restart(tmp_path: 
     assert Peer(tmp_path).yields()
 
 
+def test_a_result_that_is_merely_marked_as_fetched_does_not_yield(tmp_path: Path) -> None:
+    peer = Peer(tmp_path)
+    peer.releases.hear(Released(job=JOB, is_spare=True, stays=True), 0.0)
+    assert not peer.yields()
+
+
 def test_kept_steps_go_only_by_force(tmp_path: Path) -> None:
     peer = Peer(tmp_path, replace(PLAN, steps=(replace(PLAN.steps[0], keep=True),), reuse=Reuse()))
     for is_spare in (False, True):
@@ -95,4 +101,4 @@ def test_only_a_whole_delivery_makes_a_result_spare(is_allowed: bool) -> None:
         SwarmResult(handle, view).write_to(MagicMock(flush=MagicMock(side_effect=BrokenPipeError)))
     handle.client.release.assert_not_called()
     SwarmResult(handle, view).write_to(io.BytesIO())
-    assert handle.client.release.called is is_allowed
+    assert handle.client.release.call_args.kwargs.get("stays", False) is not is_allowed

@@ -1,0 +1,100 @@
+"""How long a result waits for its reader, on one peer."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace as Fake
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.packing.specs.spec import RingOutput
+from p2p.answers.unfetched import UnfetchedResults
+from p2p.jobs.results.leases import Leases
+from p2p.messages.results import Released
+from p2p.storage.segments import SPEC_STAGE
+from p2p.storage.store import Store
+from tests.mapreduce.fake_swarm import plan
+
+HOUR_S = 3600.0
+OLD, NEW = "f" * 32, "1" * 32
+ENDED_AT_S = {NEW: 100.0, OLD: 0.0}
+
+
+class Peer:
+    """Holds a part of two results."""
+
+    def __init__(self, directory: Path) -> None:
+        self.plan = replace(plan(), awaits_reader=True)
+        self.is_unwritten = False
+        self.sent: list[Released] = []
+        self.store = Store(str(directory), low_free_bytes=0, syncs=None)
+        for job in ENDED_AT_S:
+            self.store.put(job, SPEC_STAGE, 0, 1, b"spec")
+            self.store.put(job, 0, 0, 1, b"part")
+        self.clock = Fake(is_sure=True, at=lambda now: now)
+        around: Any = Fake(
+            clock=self.clock,
+            member_ids=lambda: {"a"},
+            send=lambda _node, message: self.sent.append(message),
+            row=lambda job: Fake(state=JobStatus.COMMITTED, ended_at_s=ENDED_AT_S[job]),
+            leases=Leases(self.store),
+            plan=lambda _job: self.plan,
+            is_pending=lambda _job, _now: self.is_unwritten,
+            is_unwritten=lambda _job: self.is_unwritten,
+        )
+        self.results = UnfetchedResults(around, self.store, around, around, around, around, lambda _job: None)
+
+    def released_at(self, now: float, *, drops: int = 0) -> list[str]:
+        self.results.tick(now)
+        for _ in range(drops):
+            self.store.spares.drop_oldest()
+        self.results.tick(now)
+        return sorted(message.job for message in self.sent)
+
+
+@pytest.fixture
+def peer(tmp_path: Path) -> Peer:
+    return Peer(tmp_path)
+
+
+def test_results_yield_after_their_hour_and_after_all_caches_oldest_first(peer: Peer) -> None:
+    assert peer.released_at(HOUR_S - 1, drops=9) == []
+    assert peer.released_at(2 * HOUR_S) == []
+    peer.store.spares.add("cache", lambda: None)
+    assert peer.released_at(2 * HOUR_S, drops=1) == []
+    assert peer.released_at(2 * HOUR_S, drops=1) == [OLD]
+    assert peer.sent[0].is_evicted
+
+
+def test_a_result_goes_an_hour_after_it_was_fetched(peer: Peer) -> None:
+    peer.results.on_released(Released(job=NEW, is_spare=True, stays=True), 8 * HOUR_S)
+    assert peer.released_at(8.9 * HOUR_S) == []
+    assert peer.released_at(9 * HOUR_S) == [NEW]
+    assert not peer.sent[0].is_evicted
+
+
+def test_a_result_never_yields_before_its_output_and_goes_an_hour_after_it(peer: Peer) -> None:
+    peer.plan = replace(peer.plan, output=RingOutput(name="out", follows=0))
+    peer.is_unwritten = True
+    assert peer.released_at(7 * HOUR_S, drops=9) == []
+    peer.is_unwritten = False
+    assert peer.released_at(8 * HOUR_S) == []
+    assert peer.released_at(9 * HOUR_S) == [NEW, OLD]
+
+
+def test_a_full_peer_evicts_no_result_of_which_it_has_no_part(peer: Peer) -> None:
+    peer.store.drop_job(OLD, {SPEC_STAGE})
+    assert peer.released_at(2 * HOUR_S, drops=9) == [NEW]
+
+
+def test_a_result_with_a_chosen_time_to_live_never_yields(peer: Peer) -> None:
+    peer.plan = replace(peer.plan, awaits_reader=False)
+    assert peer.released_at(2 * HOUR_S, drops=9) == []
+
+
+def test_nothing_yields_by_an_unsure_clock(peer: Peer) -> None:
+    peer.clock.is_sure = False
+    assert peer.released_at(2 * HOUR_S, drops=9) == []
