@@ -1,18 +1,14 @@
-"""The client for putting, getting, listing and removing ring files.
+"""The client for putting and removing ring files.
+
+It inherits listing from `p2p.client.file_lookups`, and reading from `p2p.client.file_reading`.
 
 Theory
 ------
-*Put.* The name is checked first, so that a doomed put costs nothing. Each block is then sent to its first
+A put checks its name first, so that a doomed put costs nothing. Each block is then sent to its first
 intended holder (`p2p.client.storing.block_sending`). That peer makes the other copies and reports when they
 are stored. If it does not answer, the next intended holder is used. The name is assigned last. Until then the
 file is invisible. A put that fails before the naming has its blocks dropped at once; otherwise they go after
 a while, unless the name arrives. A put may be repeated, and blocks that are missing at the naming are resent.
-
-*Get.* A block is read like a result part: from any holder, verified against the digest in the file's entry,
-and from the next holder if it does not match.
-
-*A peer that is behind* does not answer questions about names. They go to the next peer, and round again for
-up to `BEHIND_LIMIT_S` while any peer is still catching up.
 
 Reads and writes files, and waits.
 """
@@ -21,18 +17,15 @@ from __future__ import annotations
 
 import os
 import time
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, partial
-from itertools import takewhile
-from typing import Any, BinaryIO, Self, TypeVar
+from typing import Any, BinaryIO, Self
 
 import xxhash
 from msgspec.structs import replace
 
-from mapreduce.errors import Cause, InputError
-from mapreduce.system.warning_lines import warn
+from mapreduce.errors import Cause
 from p2p.blocks import (
     AFTER,
     AFTER_BYTES,
@@ -47,21 +40,19 @@ from p2p.blocks import (
     block_count,
     run_blocks_for,
 )
-from p2p.bounds import MAX_NAME_CHARS
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.file_reading import FileLost, FileReader
 from p2p.client.jobs import JobClient
-from p2p.client.paced import bytes_of
-from p2p.client.results import FETCH_ROUNDS, ResultGone
 from p2p.client.storing.block_sending import BlockSender
 from p2p.client.storing.lanes import Block
 from p2p.client.storing.part_origins import Nearby
 from p2p.client.storing.verified_blocks import VerifiedBlocks
-from p2p.errors import BlocksVanished, FileRefused, NoPeerReached, PeerError, RingFull
-from p2p.files.catalogue import INPUTS, REMOVAL_KEPT_S, why_no_name
+from p2p.errors import BlocksVanished, FileRefused, PeerError, RingFull
+from p2p.files.catalogue import REMOVAL_KEPT_S
 from p2p.messages import files as f
-from p2p.messages.entries import Entry, Parting
-from p2p.messages.jobs import PartChunk, PartRow, ReadPart
+from p2p.messages.entries import Entry
 from p2p.reasons import FileReason
-from p2p.storage.segments import FILE_STAGE, WHOLE, DamagedSegment, whole_output
+from p2p.storage.segments import FILE_STAGE, WHOLE, whole_output
 
 __all__ = ["BlocksVanished", "FileClient", "FileExists", "FileLost", "FileRefused", "FileUnknown", "RingFull"]
 
@@ -74,36 +65,16 @@ LACKING_WAIT_S = 6.0
 LACKING_PAUSE_S = 0.1
 SPARE_PLACES = 8  # the most that a peer names for one block
 SENT_AGAIN = 3
-STREAMED_BLOCKS = 64
-MAX_PAGES = 10_000
 DEFAULT_REPLICAS = 2
-BEHIND_LIMIT_S = 60.0  # the survivor of two may need half of it to be sure that the other is dead
-HELD_AT_MOST_S = 2.0
-BEHIND_PAUSE_S = 0.05
 SPACE_HINT = "'ringreduce df' shows what takes the space"
-
-_AnswerT = TypeVar("_AnswerT", f.PutBegun, f.FileNamed, f.FileIs, f.FilesAre)
-
-
-class FileUnknown(PeerError):
-    """No file of that name is on the ring."""
 
 
 class FileExists(PeerError):
     """There is a file of that name already."""
 
 
-class FileLost(PeerError):
-    """A block of the file is on no running peer, or is damaged everywhere."""
-
-    exit_code = 1
-
-
-class FileClient(JobClient, BlockSender):
+class FileClient(FileReader, BlockSender):
     """A client that knows about files of the ring; see `Client` for its arguments."""
-
-    topics = frozenset({"jobs", "files"})
-    behind_limit_s = BEHIND_LIMIT_S
 
     @cached_property
     def _directories(self) -> set[str]:
@@ -115,35 +86,9 @@ class FileClient(JobClient, BlockSender):
         """Return a client of the same ring, with a connection of its own."""
         return cls(client.keys, client.addresses)
 
-    def _ask_current(self, question: Any, answer_type: type[_AnswerT], more_s: float = 0.0) -> _AnswerT:
-        """Ask about names, until a peer answers that is not behind.
-
-        Raises:
-            NoPeerReached: none answers, or none has a majority.
-        """
-        question = replace(question, patience_s=min(HELD_AT_MOST_S, 0.6 * (self._timeout_s + more_s)))
-        deadline = time.monotonic() + self.behind_limit_s
-        # A naming also lacks its majority if a voter has just died, so it gets a second try.
-        extra_tries = 1 if isinstance(question, f.NameFile) else 0
-        tries = min(len(self._addresses), 3) + extra_tries
-        while True:
-            answer = self.ask(question, answer_type, more_s=more_s)
-            if not answer.is_behind and answer.reason != FileReason.QUORUM:
-                if isinstance(question, f.AskFile | f.AskFiles) and not _is_internal(question):
-                    _warn_if_alone(answer.absent if isinstance(answer, f.FileIs | f.FilesAre) else None)
-                return answer
-            if not answer.is_behind:
-                tries -= 1
-            if not tries or time.monotonic() >= deadline:
-                raise NoPeerReached(answer.text)
-            self._go_round()
-            self._let_pass(BEHIND_PAUSE_S)
-
     def forget_absent(self) -> tuple[str, ...]:
         """Let the peers that are present decide about names without the others; return the ids of those."""
         return self.ask(f.ForgetAbsent(number=0), f.AbsentForgotten).nodes
-
-    # ---- put -----------------------------------------------------------------------------------------------
 
     def put(
         self,
@@ -410,225 +355,6 @@ class FileClient(JobClient, BlockSender):
             yield from self._sent(coming, self._places(file, blocks, copies), blocks, copies, spare_places)
         except NoRoom as error:
             raise RingFull(f"{error}; {SPACE_HINT}") from None
-
-    # ---- look ----------------------------------------------------------------------------------------------
-
-    def files(self, prefix: str = "", *, is_raw: bool = False) -> list[f.FileRow]:
-        """Return the files whose names start with `prefix`, in order of their names; each output whole.
-
-        Args:
-            is_raw: return the entries as they are stored instead.
-        """
-        rows: list[f.FileRow] = []
-        opened: tuple[int, ...] = ()
-        for _ in range(MAX_PAGES):
-            question = f.AskFiles(number=0, prefix=prefix, after=rows[-1].name if rows else "", is_raw=is_raw)
-            answer = self._ask_current(question, f.FilesAre)
-            if answer.outputs_above != opened:  # an output was replaced between two pages
-                rows = []
-                opened = ()
-                continue
-            rows, opened = rows + list(answer.rows), answer.outputs_open
-            if not answer.more:
-                return rows
-        raise FileRefused(f"the outputs below {prefix!r} keep changing while they are listed: try again")
-
-    def listed(self, rows: Sequence[f.FileRow]) -> list[Entry]:
-        """Return the entries of listed files. Those of an output are all of the listed one.
-
-        Raises:
-            FileUnknown: a plain file was removed meanwhile.
-            InputError: an output was replaced or removed.
-        """
-        entries = []
-        for row in rows:
-            entry = self._entry(row.name)
-            if row.output and (entry is None or entry.file != row.file):
-                output = row.name.rpartition("/")[0]
-                raise InputError(f"{output}: this output was replaced while it was listed; try again")
-            entries.append(entry or self.file(row.name))
-        return entries
-
-    def stored(self, name: str) -> Entry | None:
-        """Return a name's entry as it is stored: a file, an output or a removal. None if there is none."""
-        return self._ask_current(f.AskFile(number=0, name=name, is_raw=True), f.FileIs).entry
-
-    def files_below(self, name: str) -> list[f.FileRow]:
-        """Return the files below a name that ends in "/", at least one.
-
-        Raises:
-            FileUnknown: there are none.
-        """
-        _check_sendable(name)
-        if rows := self.files(name):
-            return rows
-        if self._entry(name.rstrip("/")) is not None:
-            raise FileUnknown(f"{name}: a file, not a directory: leave the / out")
-        raise FileUnknown(f"there are no files below {name} on the ring")
-
-    def refuse_directory(self, name: str) -> None:
-        """Raise `FileUnknown` with a hint if there are files below a name."""
-        _check_sendable(name)
-        if self._is_directory(name):
-            raise FileUnknown(f"no file {name} is on the ring: it is a directory, so write {name}/")
-
-    def _is_directory(self, name: str) -> bool:
-        question = f.AskFiles(number=0, prefix=f"{name}/", after="", may_be_stale=True)
-        return len(name) < MAX_NAME_CHARS and bool(self._ask_current(question, f.FilesAre).rows)
-
-    def _entry(self, name: str) -> Entry | None:
-        return self._ask_current(f.AskFile(number=0, name=name), f.FileIs).entry
-
-    def file(self, name: str) -> Entry:
-        """Return a name's entry.
-
-        Raises:
-            FileUnknown: there is no file of that name.
-        """
-        _check_sendable(name)
-        answer = self._ask_current(f.AskFile(number=0, name=name), f.FileIs)
-        if answer.entry is None:
-            hint = f"; did you mean {answer.near}?" if answer.near else ""
-            raise FileUnknown(f"no file {name} is on the ring{hint}")
-        return answer.entry
-
-    # ---- get -----------------------------------------------------------------------------------------------
-
-    def get(
-        self, entry: Entry, write: Callable[[bytes], Any], on_progress: Callable[[int], Any] = lambda _: None
-    ) -> None:
-        """Fetch a file.
-
-        Args:
-            entry: which.
-            write: takes its bytes in order; each block is checked before any of it is written.
-            on_progress: told how many more bytes are here.
-
-        Raises:
-            FileLost: a block is unavailable.
-        """
-        written = 0
-
-        def write_next(data: bytes) -> None:
-            nonlocal written
-            write(data)
-            on_progress(len(data))
-            written += 1
-
-        while written < entry.blocks:
-            first = written
-            if first + 1 < entry.blocks:
-                self._stream_blocks(entry, first, write_next)
-            if written == first:
-                write_next(self.block(entry, first))
-
-    def _stream_blocks(self, entry: Entry, first: int, write: Callable[[bytes], None]) -> None:
-        """Write the intact blocks that one distant peer holds in a row, without a pause between them."""
-        last = min(entry.blocks, first + STREAMED_BLOCKS)
-        held = self.ask(f.AskHolders(number=0, file=entry.file, blocks=last, first=first), f.HoldersAre).rows
-        candidates = [address for address in held[0].addresses if address not in self._silent]
-        if not candidates or any(map(self._is_beside, candidates)):
-            return
-        address = candidates[0]
-        self._learn(address)
-        count = sum(1 for _ in takewhile(lambda row: address in row.addresses, held))
-        rows = deque(_part_row(entry, number, ()) for number in range(first, first + count))
-        block = bytearray()
-
-        def take(data: bytes) -> None:
-            block.extend(data)
-            if len(block) == rows[0].size_bytes:
-                if xxhash.xxh3_128_digest(block) != rows.popleft().digest:
-                    raise DamagedSegment
-                write(bytes(block))
-                block.clear()
-
-        with suppress(DamagedSegment):
-            self._stream_from(address, entry.file, list(rows), take)
-
-    def read(self, name: str) -> bytes:
-        """Return a file's bytes; raises as `file` and `get` do."""
-        entry = self.file(name)
-        blocks: list[bytes] = []
-        self.get(entry, blocks.append)
-        return b"".join(blocks)
-
-    def block(self, entry: Entry, number: int) -> bytes:
-        """Return a block's bytes.
-
-        Raises:
-            FileLost: no peer supplies it.
-        """
-        for is_last in (False, True):
-            row = _part_row(entry, number, self._holders(entry.file, number, everybody=is_last))
-            try:
-                return self.read_part(entry.file, row, rounds=FETCH_ROUNDS if is_last else 1)
-            except ResultGone:
-                continue  # there may be a holder that the peer does not know yet
-            except NoPeerReached:
-                if is_last:
-                    raise
-        raise FileLost(
-            f"{entry.name}: block {number} of {entry.blocks} is on no running peer; it comes back "
-            "with a peer that holds it"
-        )
-
-    def head(self, file: str, size_bytes: int) -> bytes:
-        """Return the first bytes of a file, by its id, as some holder has them; they are not checked.
-
-        Raises:
-            FileLost: no holder delivers them.
-        """
-        read = ReadPart(number=0, job=file, stage=FILE_STAGE, attempt=attempt_of(0), offset=0)
-        for everybody in (False, True):
-            for address in self._silent_last(self._holders(file, 0, everybody=everybody)):
-                self._learn(address)
-                may_pack = self._pace(address, is_inward=True).is_slow
-                question = replace(read, most_bytes=size_bytes, may_pack=may_pack)
-                chunk = self._ask_one(address, question, PartChunk)
-                if chunk is not None and chunk.is_here:
-                    return bytes_of(chunk)[:size_bytes]
-        raise FileLost("the file's first block is on no running peer")
-
-    def _holders(self, file: str, number: int, *, everybody: bool) -> tuple[str, ...]:
-        if everybody:
-            members = self.ask_members().members
-            return tuple([member.address for member in members if member.status.in_ring])
-        question = f.AskHolders(number=0, file=file, blocks=number + 1, first=number)
-        return self.ask(question, f.HoldersAre).rows[0].addresses
-
-
-def _part_row(entry: Entry, block: int, holders: tuple[str, ...]) -> PartRow:
-    return PartRow(
-        part=block,
-        stage=FILE_STAGE,
-        attempt=attempt_of(block),
-        digest=entry.digest(block),
-        size_bytes=min(entry.block_bytes, entry.size_bytes - block * entry.block_bytes),
-        holders=holders,
-    )
-
-
-def _check_sendable(name: str) -> None:
-    """Not `why_no_name`: files that earlier releases stored under odd names must stay reachable."""
-    if len(name) > MAX_NAME_CHARS or name.encode(errors="replace").decode() != name:
-        raise FileUnknown(f"no file of that name can be on the ring: {why_no_name(name)}")
-
-
-def _is_internal(question: f.AskFile | f.AskFiles) -> bool:
-    """Whether a question is about uploads, which no other peer changes, or only prepares a put."""
-    if isinstance(question, f.AskFiles):
-        return question.may_be_stale or question.prefix.startswith(INPUTS)
-    return f"{question.name}/".startswith(INPUTS)
-
-
-def _warn_if_alone(absent: Parting | None) -> None:
-    if absent is not None:
-        when = time.strftime(" since %Y-%m-%d %H:%M", time.localtime(absent.heard_at_s))
-        warn(
-            f"peer {absent.node[:8]} has been out of reach{when if absent.heard_at_s else ''}, so files that "
-            "were put or removed there are not seen; if it is lost for good, run 'ringreduce forget-absent'"
-        )
 
 
 def _is_contested(answer: f.FileNamed) -> bool:

@@ -1,0 +1,158 @@
+"""The client for reading ring files.
+
+A block is read like a result part: from any holder, verified against the digest in the file's entry, and from
+the next holder if it does not match.
+
+Waits for peers.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import takewhile
+from typing import Any
+
+import xxhash
+from msgspec.structs import replace
+
+from p2p.blocks import (
+    attempt_of,
+)
+from p2p.client.file_lookups import FileLookups
+from p2p.client.paced import bytes_of
+from p2p.client.results import FETCH_ROUNDS, ResultGone
+from p2p.errors import NoPeerReached, PeerError
+from p2p.messages import files as f
+from p2p.messages.entries import Entry
+from p2p.messages.jobs import PartChunk, PartRow, ReadPart
+from p2p.storage.segments import FILE_STAGE, DamagedSegment
+
+__all__ = ["FileLost", "FileReader"]
+
+STREAMED_BLOCKS = 64
+
+
+class FileLost(PeerError):
+    """A block of the file is on no running peer, or is damaged everywhere."""
+
+    exit_code = 1
+
+
+class FileReader(FileLookups):
+    """A client that fetches the blocks of files; see `Client` for its arguments."""
+
+    def get(
+        self, entry: Entry, write: Callable[[bytes], Any], on_progress: Callable[[int], Any] = lambda _: None
+    ) -> None:
+        """Fetch a file.
+
+        Args:
+            entry: which.
+            write: takes its bytes in order; each block is checked before any of it is written.
+            on_progress: told how many more bytes are here.
+
+        Raises:
+            FileLost: a block is unavailable.
+        """
+        written = 0
+
+        def write_next(data: bytes) -> None:
+            nonlocal written
+            write(data)
+            on_progress(len(data))
+            written += 1
+
+        while written < entry.blocks:
+            first = written
+            if first + 1 < entry.blocks:
+                self._stream_blocks(entry, first, write_next)
+            if written == first:
+                write_next(self.block(entry, first))
+
+    def _stream_blocks(self, entry: Entry, first: int, write: Callable[[bytes], None]) -> None:
+        """Write the intact blocks that one distant peer holds in a row, without a pause between them."""
+        last = min(entry.blocks, first + STREAMED_BLOCKS)
+        held = self.ask(f.AskHolders(number=0, file=entry.file, blocks=last, first=first), f.HoldersAre).rows
+        candidates = [address for address in held[0].addresses if address not in self._silent]
+        if not candidates or any(map(self._is_beside, candidates)):
+            return
+        address = candidates[0]
+        self._learn(address)
+        count = sum(1 for _ in takewhile(lambda row: address in row.addresses, held))
+        rows = deque(_part_row(entry, number, ()) for number in range(first, first + count))
+        block = bytearray()
+
+        def take(data: bytes) -> None:
+            block.extend(data)
+            if len(block) == rows[0].size_bytes:
+                if xxhash.xxh3_128_digest(block) != rows.popleft().digest:
+                    raise DamagedSegment
+                write(bytes(block))
+                block.clear()
+
+        with suppress(DamagedSegment):
+            self._stream_from(address, entry.file, list(rows), take)
+
+    def read(self, name: str) -> bytes:
+        """Return a file's bytes; raises as `file` and `get` do."""
+        entry = self.file(name)
+        blocks: list[bytes] = []
+        self.get(entry, blocks.append)
+        return b"".join(blocks)
+
+    def block(self, entry: Entry, number: int) -> bytes:
+        """Return a block's bytes.
+
+        Raises:
+            FileLost: no peer supplies it.
+        """
+        for is_last in (False, True):
+            row = _part_row(entry, number, self._holders(entry.file, number, everybody=is_last))
+            try:
+                return self.read_part(entry.file, row, rounds=FETCH_ROUNDS if is_last else 1)
+            except ResultGone:
+                continue  # there may be a holder that the peer does not know yet
+            except NoPeerReached:
+                if is_last:
+                    raise
+        raise FileLost(
+            f"{entry.name}: block {number} of {entry.blocks} is on no running peer; it comes back "
+            "with a peer that holds it"
+        )
+
+    def head(self, file: str, size_bytes: int) -> bytes:
+        """Return the first bytes of a file, by its id, as some holder has them; they are not checked.
+
+        Raises:
+            FileLost: no holder delivers them.
+        """
+        read = ReadPart(number=0, job=file, stage=FILE_STAGE, attempt=attempt_of(0), offset=0)
+        for everybody in (False, True):
+            for address in self._silent_last(self._holders(file, 0, everybody=everybody)):
+                self._learn(address)
+                may_pack = self._pace(address, is_inward=True).is_slow
+                question = replace(read, most_bytes=size_bytes, may_pack=may_pack)
+                chunk = self._ask_one(address, question, PartChunk)
+                if chunk is not None and chunk.is_here:
+                    return bytes_of(chunk)[:size_bytes]
+        raise FileLost("the file's first block is on no running peer")
+
+    def _holders(self, file: str, number: int, *, everybody: bool) -> tuple[str, ...]:
+        if everybody:
+            members = self.ask_members().members
+            return tuple([member.address for member in members if member.status.in_ring])
+        question = f.AskHolders(number=0, file=file, blocks=number + 1, first=number)
+        return self.ask(question, f.HoldersAre).rows[0].addresses
+
+
+def _part_row(entry: Entry, block: int, holders: tuple[str, ...]) -> PartRow:
+    return PartRow(
+        part=block,
+        stage=FILE_STAGE,
+        attempt=attempt_of(block),
+        digest=entry.digest(block),
+        size_bytes=min(entry.block_bytes, entry.size_bytes - block * entry.block_bytes),
+        holders=holders,
+    )
