@@ -1,13 +1,13 @@
 """The peer messages about the results of ended jobs; see `p2p.jobs.results.result_keeper`.
 
 =============  ==========================================================================================
-AskKept        a peer asks all peers which parts and which final record they hold; `KeptHere` answers
-SendKept       it asks a holder to send a part to another peer; `KeptSent` reports the outcome
-KeepRecord     it asks a peer to fetch the job's spec and final record; `KeptSent` reports the outcome
-KeptHurt       asks for a check: a holder tells all that it has lost parts, or is told of surplus ones
-TimeIsOver     a former record keeper replies to a message about a job that has expired
-Released       a peer tells all peers that a client has released a job
-=============  ==========================================================================================
+AskResultCopies        a peer asks all peers which parts and which final record they hold; `ResultCopiesAre`
+answers CopyPart       it asks a holder to send a part to another peer; `CopyOutcome` reports the outcome
+KeepRecord     it asks a peer to fetch the job's spec and final record; `CopyOutcome` reports the outcome
+CheckResult       asks for a check: a holder tells all that it has lost parts, or is told of surplus ones
+TimeIsOver     a former record keeper replies to a message about a job that has expired Released       a peer
+tells all peers that a client has released a job =============
+==========================================================================================
 """
 
 from __future__ import annotations
@@ -23,22 +23,22 @@ from p2p.messages.wire import among_peers
 __all__ = [
     "RECORD_ATTEMPT",
     "RESULT_KINDS",
-    "AskKept",
+    "AskResultCopies",
+    "CheckResult",
+    "CopyOutcome",
+    "CopyPart",
     "KeepRecord",
-    "KeptHere",
-    "KeptHurt",
-    "KeptSent",
     "Released",
-    "SendKept",
+    "ResultCopiesAre",
     "TimeIsOver",
 ]
 
 
 RECORD_ATTEMPT: Final = 0
-"""Stands for the record in `KeptSent`. No part has this attempt."""
+"""Stands for the record in `CopyOutcome`. No part has this attempt."""
 
 
-class AskKept(Struct, frozen=True, kw_only=True, array_like=True):
+class AskResultCopies(Struct, frozen=True, kw_only=True, array_like=True):
     """Ask which parts of a result a peer holds, and say how long to keep these and any it will receive.
 
     Attributes:
@@ -57,7 +57,7 @@ class AskKept(Struct, frozen=True, kw_only=True, array_like=True):
     kept_stages: Many[Stage] = ()
 
 
-class KeptHere(Struct, frozen=True, kw_only=True, array_like=True):
+class ResultCopiesAre(Struct, frozen=True, kw_only=True, array_like=True):
     """The sender holds the whole outputs of these attempts, and this final record with its spec (0: none).
 
     Attributes:
@@ -73,7 +73,7 @@ class KeptHere(Struct, frozen=True, kw_only=True, array_like=True):
     is_leaving: bool = False
 
 
-class SendKept(Struct, frozen=True, kw_only=True, array_like=True):
+class CopyPart(Struct, frozen=True, kw_only=True, array_like=True):
     """Send this part to that peer, in the background. A part of a kept step lies in another `stage`."""
 
     number: UInt
@@ -94,8 +94,8 @@ class KeepRecord(Struct, frozen=True, kw_only=True, array_like=True):
     source: MaybeNode
 
 
-class KeptSent(Struct, frozen=True, kw_only=True, array_like=True):
-    """The outcome of a `SendKept` or a `KeepRecord`; `reason` is "" for success."""
+class CopyOutcome(Struct, frozen=True, kw_only=True, array_like=True):
+    """The outcome of a `CopyPart` or a `KeepRecord`; `reason` is "" for success."""
 
     number: UInt
     job: JobId
@@ -104,7 +104,7 @@ class KeptSent(Struct, frozen=True, kw_only=True, array_like=True):
     reason: LongText = ""
 
 
-class KeptHurt(Struct, frozen=True, kw_only=True, array_like=True):
+class CheckResult(Struct, frozen=True, kw_only=True, array_like=True):
     """Check this result: the sender has lost a part or the record, or the receiver has a surplus part."""
 
     job: JobId
@@ -131,11 +131,11 @@ class Released(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 RESULT_KINDS = among_peers(
-    (150, AskKept),
-    (151, KeptHere),
-    (152, SendKept),
-    (153, KeptSent),
-    (154, KeptHurt),
+    (150, AskResultCopies),
+    (151, ResultCopiesAre),
+    (152, CopyPart),
+    (153, CopyOutcome),
+    (154, CheckResult),
     (155, TimeIsOver),
     (190, KeepRecord),
     (230, Released),

@@ -51,7 +51,7 @@ from p2p.messages.kept import AskKeptJob, AskKeptSize, FindKept
 from p2p.messages.keys import JOB_KEY, LOCK_KEY, nodes_of
 from p2p.messages.own_files import ListOwnFiles
 from p2p.messages.relay import AskRelay, Relayed
-from p2p.messages.results import AskKept, KeepRecord, Released, TimeIsOver
+from p2p.messages.results import AskResultCopies, KeepRecord, Released, TimeIsOver
 from p2p.messages.ring import ClockIs
 from p2p.messages.shares import ShareClosed, SharePacket
 from p2p.messages.shortfall import Shortfall
@@ -113,7 +113,7 @@ _TO_WORKER = frozenset(get_args(m.ToWorker))
 _TO_LEADER = frozenset(get_args(m.ToLeader))
 _FROM_CLIENTS = frozenset(get_args(Request))
 _OF_CANDIDATES = frozenset((AskHearing, Prepare))
-_OF_GENERATIONS = _REGISTER_MESSAGES | _TO_WORKER | {TimeIsOver, AskKept, KeepRecord}
+_OF_GENERATIONS = _REGISTER_MESSAGES | _TO_WORKER | {TimeIsOver, AskResultCopies, KeepRecord}
 _OF_CHANNELS = frozenset((Packet, ChannelClosed))
 _OF_SHARES = frozenset((SharePacket, ShareClosed))
 _OF_RELAYS = frozenset((AskRelay, Relayed))

@@ -20,7 +20,7 @@ from p2p.jobs.results.result_keeper import (
 )
 from p2p.jobs.results.result_records import ResultRecords
 from p2p.messages.keys import JOB_KEY
-from p2p.messages.results import AskKept, KeptHere, SendKept
+from p2p.messages.results import AskResultCopies, CopyPart, ResultCopiesAre
 from p2p.transfers.repair_share import RepairShare
 from tests.mapreduce.fake_swarm import plan, plan_with, step
 
@@ -146,7 +146,7 @@ class House:
 
     def say(self, to: NodeId, message: Any) -> None:
         self.said.append((to, message))
-        if isinstance(message, AskKept):
+        if isinstance(message, AskResultCopies):
             self.look = message.number
 
     def held(self, _job: str) -> list[tuple[int, HeldGroup]]:
@@ -188,7 +188,9 @@ class House:
         for node, attempts in held.items():
             assert said == []
             record = NUMBER if attempts or node in owners else 0
-            said = self.hear(KeptHere(number=self.look, job=JOB, attempts=attempts, record=record), node, now)
+            said = self.hear(
+                ResultCopiesAre(number=self.look, job=JOB, attempts=attempts, record=record), node, now
+            )
         return said
 
     def settle(self) -> None:
@@ -210,7 +212,7 @@ def looking(house: House | None = None, gone: NodeId = D) -> House:
     return house
 
 
-def ordering() -> tuple[House, SendKept]:
+def ordering() -> tuple[House, CopyPart]:
     """One that has found a part with one copy, and has told its holder to send another."""
     house = looking()
     ((holder, order),) = house.answer({A: (10,), B: (10, 11), C: (), E: ()}, 3.0)

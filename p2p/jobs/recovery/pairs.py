@@ -46,7 +46,7 @@ from p2p.jobs.recovery import pair_rules as rules
 from p2p.jobs.recovery.pair_rules import Move, Standing
 from p2p.jobs.results.result_records import ResultRecords
 from p2p.messages.keys import GIVEN_UP_META, JOB_KEY, nodes_of
-from p2p.messages.results import AskKept, KeepRecord, TimeIsOver
+from p2p.messages.results import AskResultCopies, KeepRecord, TimeIsOver
 
 __all__ = ["JobPairs"]
 
@@ -383,7 +383,7 @@ class JobPairs(JobPart):
                 return place.generation > ours
             case Heartbeat(fence=fence) | Hearing(fence=fence) if fence is not None:
                 return fence.place.generation > ours
-            case AskKept(record=number) | KeepRecord(record=number):
+            case AskResultCopies(record=number) | KeepRecord(record=number):
                 return is_another_generation(ours, number)
             case TimeIsOver():
                 return sender in watched.absent  # its branch has expired; ours has its own end

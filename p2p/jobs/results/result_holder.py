@@ -60,9 +60,9 @@ class ResultHolder:
 
     def __post_init__(self) -> None:
         # Our outgoing copies: {(job, attempt, to): the latest request and its sender}.
-        self._sending: dict[tuple[str, int, NodeId], tuple[r.SendKept, NodeId]] = {}
+        self._sending: dict[tuple[str, int, NodeId], tuple[r.CopyPart, NodeId]] = {}
         # The calm ones that have not begun, likewise, and when each request lapses.
-        self._queued: dict[tuple[str, int, NodeId], tuple[r.SendKept, NodeId, float]] = {}
+        self._queued: dict[tuple[str, int, NodeId], tuple[r.CopyPart, NodeId, float]] = {}
         self.copies_made = 0
 
     @property
@@ -78,7 +78,7 @@ class ResultHolder:
         return self._outputs(job, (graph.result_stage, *graph.kept_stages))
 
     def report(
-        self, ask: r.AskKept, sender: NodeId, now: float, *, room_bytes: int, is_leaving: bool
+        self, ask: r.AskResultCopies, sender: NodeId, now: float, *, room_bytes: int, is_leaving: bool
     ) -> None:
         """Reply with what is stored here, and keep it until the result expires."""
         job = ask.job
@@ -86,7 +86,7 @@ class ResultHolder:
             self._lifetimes.keep_result(job, now + ask.left_s)
         attempts = tuple(sorted(self._outputs(job, (ask.stage, *ask.kept_stages))))
         record = self._records.stored_number(job)
-        reply = r.KeptHere(
+        reply = r.ResultCopiesAre(
             number=ask.number,
             job=job,
             attempts=attempts,
@@ -123,7 +123,7 @@ class ResultHolder:
             self._store.remove_segment(path, is_damaged=False)
         return bool(paths)
 
-    def send_part(self, order: r.SendKept, sender: NodeId, now: float) -> None:
+    def send_part(self, order: r.CopyPart, sender: NodeId, now: float) -> None:
         """Send a part to another peer, and report the outcome."""
         copy = (order.job, order.attempt, order.to)
         if order.is_calm and copy not in self._sending:
@@ -149,7 +149,7 @@ class ResultHolder:
             if now < until:
                 self._start(order, sender, now)
 
-    def _start(self, order: r.SendKept, sender: NodeId, now: float) -> None:
+    def _start(self, order: r.CopyPart, sender: NodeId, now: float) -> None:
         held = self._store.held(order.job)  # an attempt's number is unique in its job
         stage = next((of for of, covers in held if of >= 0 and order.attempt in covers.attempts), order.stage)
         sources = self._store.sources(order.job, stage, (order.attempt,), ())
@@ -170,7 +170,7 @@ class ResultHolder:
         order, sender = self._sending.pop((job, attempt, to))
         self._part_sent(order, sender, "" if isinstance(event, Sent) else event.reason)
 
-    def _part_sent(self, order: r.SendKept, sender: NodeId, reason: str) -> None:
+    def _part_sent(self, order: r.CopyPart, sender: NodeId, reason: str) -> None:
         if not reason:
             self.copies_made += 1
         self._reply(sender, order.number, order.job, order.attempt, order.to, reason)
@@ -204,5 +204,7 @@ class ResultHolder:
         self._reply(sender, order.number, order.job, r.RECORD_ATTEMPT, self._context.me, reason)
 
     def _reply(self, sender: NodeId, number: int, job: str, attempt: int, to: NodeId, reason: str) -> None:
-        reply = r.KeptSent(number=number, job=job, attempt=attempt, to=to, reason=reason[:MAX_REASON_CHARS])
+        reply = r.CopyOutcome(
+            number=number, job=job, attempt=attempt, to=to, reason=reason[:MAX_REASON_CHARS]
+        )
         self._context.send(sender, reply)

@@ -13,7 +13,7 @@ record and spec    a copy on the first 2R-1 owners of the job's key, and on ever
 
 Every peer with the record maintains the result, whether or not it was ever in the job's group. It runs a
 *check* soon after it gets the record or restarts, and when a holder leaves, dies, restarts, drains or reports
-damage (`KeptHurt`). It also runs one when the ring grows, if that was too small for all copies, or if the
+damage (`CheckResult`). It also runs one when the ring grows, if that was too small for all copies, or if the
 record is of a later generation: the other side of a cut may return with an earlier one. A result
 that waits is checked when the wait ends, or when a job begins to read it.
 
@@ -22,8 +22,8 @@ state      event                                action, next state
 =========  ===================================  ==============================================================
 idle       one of the events above              scheduled, staggered by this peer's rank among the owners
 scheduled  another peer checks                  an owner postpones once, by `REST_S`; any other peer is idle
-scheduled  due, and the record is known         ask all peers what they hold (`AskKept`): asking
-asking     all replied, or `ANSWER_LIMIT_S`     order the missing copies (`SendKept`, `KeepRecord`): copying;
+scheduled  due, and the record is known         send `AskResultCopies` to all peers: asking
+asking     all replied, or `ANSWER_LIMIT_S`     order the missing copies (`CopyPart`, `KeepRecord`): copying;
                                                 idle if none is missing, after dropping our surplus ones
 copying    `ORDER_AGAIN_S` without a reply      repeat the orders
 copying    all replied, or `SEND_LIMIT_S`       scheduled: at once if a copy was made, else after `RETRY_S`
@@ -50,7 +50,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 
@@ -72,6 +72,7 @@ from p2p.files.replication import IN_USE_S, Copy, Drop, Item, Peers, Wait, decid
 from p2p.jobs.knowledge import FinalRecords
 from p2p.jobs.results.lifetimes import NEEDED_AGAIN_S, JobLifetimes
 from p2p.jobs.results.result_holder import ResultHolder
+from p2p.jobs.results.result_state import Check, Part, Process, ResultState
 from p2p.messages import results as r
 from p2p.messages.keys import JOB_KEY
 
@@ -96,81 +97,10 @@ MAX_CHECKS = 16
 MAX_SENDING = 16
 MAX_GUESSED_HOLDERS = 12
 
-Process = tuple[NodeId, int]
-"""A peer and its session."""
-
 
 def part_key(job: str, part: int) -> str:
     """Return a part's key on the ring, whose owners get copies that are made later."""
     return f"{JOB_KEY}{job}/{part}"
-
-
-@dataclass(frozen=True, slots=True)
-class _Part:
-    """A part that is not empty. `recorded` are its holders at commit."""
-
-    number: int
-    size_bytes: int = 0
-    recorded: tuple[NodeId, ...] = ()
-
-
-@dataclass(slots=True)
-class _Check:
-    """One check of a result: first the pending replies, then the pending copies.
-
-    Attributes:
-        awaited: the peers that were awaited when it began.
-        held, records, room_bytes: from the replies: each peer's attempts, record number and room for repairs.
-        may_drop: no leaving peer can be involved.
-        orders: the pending copies by (attempt, to): the peer that was asked, and the request.
-        again_at: when to repeat the orders.
-    """
-
-    number: int
-    until: float
-    waiting: set[NodeId]
-    awaited: frozenset[NodeId]
-    may_drop: bool = True
-    room_bytes: dict[NodeId, int] = field(default_factory=dict)
-    held: dict[NodeId, frozenset[int]] = field(default_factory=dict)
-    records: dict[NodeId, int] = field(default_factory=dict)
-    orders: dict[tuple[int, NodeId], tuple[NodeId, r.SendKept | r.KeepRecord]] = field(default_factory=dict)
-    again_at: float = inf
-    has_copied: bool = False
-
-
-@dataclass(slots=True)
-class _Result:
-    """A result that this peer maintains.
-
-    Attributes:
-        record, spec_digest: the number of its final record, and its spec's digest; 0 and "" if unknown.
-        attempts: {attempt: part} for the parts that are not empty.
-        held: each peer's attempts, as of the last check that it answered.
-        may_hold_more: the peers to which a repair may have sent parts since then.
-        missed: the holders that did not answer the last check. They may return with surplus copies.
-        read_at: when a job was last known to read it.
-        relies_on: the processes that held parts or the record at the last check.
-        is_short: copies may be missing, so every membership change starts a check.
-        needs_peers: a ring of this size has room for more copies, or may have an outdated record.
-    """
-
-    record: int = 0
-    spec_digest: str = ""
-    attempts: dict[int, _Part] = field(default_factory=dict)
-    held: dict[NodeId, frozenset[int]] = field(default_factory=dict)
-    may_hold_more: frozenset[NodeId] = frozenset()
-    missed: frozenset[NodeId] = frozenset()
-    read_at: float = -inf
-    relies_on: frozenset[Process] = frozenset()
-    is_short: bool = True
-    needs_peers: float = inf
-    tries: int = 0
-    is_postponed: bool = False
-
-    def may_hold(self, node: NodeId, attempt: int) -> bool:
-        """False only if the peer is known to lack this part."""
-        return node not in self.held or node in self.may_hold_more or attempt in self.held[node]
 
 
 @dataclass(eq=False, repr=False)
@@ -205,9 +135,9 @@ class ResultKeeper(JobPart):
         self._records = self._finals.records
         self.on_result: Callable[[str, float, float], None] = lambda _job, _stagger_s, _now: None
         self.is_output_pending: Callable[[str, float], bool] = lambda _job, _now: False
-        self._results: dict[str, _Result] = {}
+        self._results: dict[str, ResultState] = {}
         self._scheduled = Deadlines()
-        self._checks: dict[str, _Check] = {}
+        self._checks: dict[str, Check] = {}
         self._to_review: deque[str] = deque()  # since the last membership change
         self._view_version = -1
         self._awaited: frozenset[NodeId] = frozenset()
@@ -235,7 +165,7 @@ class ResultKeeper(JobPart):
         if told is not None and told.status is JobStatus.COMMITTED:
             self._finals.seek(job, now)  # stores it now, before this peer can crash; it needs no read
         if self._records.row(job) is not None or self._is_member(job):
-            result = self._results.setdefault(job, _Result())
+            result = self._results.setdefault(job, ResultState())
             self.on_result(job, self._stagger_s(job), now)
             if not result.record or result.record != self._records.stored_number(job):
                 self._schedule(job, now + FIRST_CHECK_S + self._stagger_s(job))
@@ -324,7 +254,7 @@ class ResultKeeper(JobPart):
             return
         self._handed[job] = parts, record
         self._handing_over.add(job)
-        self._results.setdefault(job, _Result()).tries = 0
+        self._results.setdefault(job, ResultState()).tries = 0
         self._checks.pop(job, None)  # its replies may predate the leave or the arrival
         self._schedule(job, now)
 
@@ -333,18 +263,18 @@ class ResultKeeper(JobPart):
     def hear(self, message: object, sender: NodeId, now: float) -> None:
         """Handle a message of a type in `handles`."""
         match message:
-            case r.AskKept(job=job):
+            case r.AskResultCopies(job=job):
                 if not self._table.is_gone(job):  # without a reply, nothing is sent here
                     self._answer(message, sender, now)
-            case r.KeptHere(job=job, number=number):
+            case r.ResultCopiesAre(job=job, number=number):
                 check = self._checks.get(job)
                 if check is not None and check.number == number and sender in check.waiting:
                     self._take_reply(check, message, sender, now)
-            case r.SendKept():
+            case r.CopyPart():
                 self._holder.send_part(message, sender, now)
             case r.KeepRecord():
                 self._holder.fetch_record(message, sender, now)
-            case r.KeptSent(job=job, number=number, attempt=attempt, to=to):
+            case r.CopyOutcome(job=job, number=number, attempt=attempt, to=to):
                 check = self._checks.get(job)
                 if check is not None and check.number == number and (attempt, to) in check.orders:
                     del check.orders[attempt, to]
@@ -353,11 +283,11 @@ class ResultKeeper(JobPart):
                         self._check_again(job, now)
             case r.TimeIsOver(job=job):
                 self._lifetimes.time_is_over(job, now)
-            case r.KeptHurt(job=job):
+            case r.CheckResult(job=job):
                 if job in self._results:
                     self._check_soon(job, now)
 
-    def _answer(self, ask: r.AskKept, sender: NodeId, now: float) -> None:
+    def _answer(self, ask: r.AskResultCopies, sender: NodeId, now: float) -> None:
         job = ask.job
         room_bytes = self._blocks.own_room_bytes()
         self._holder.report(ask, sender, now, room_bytes=room_bytes, is_leaving=self._is_leaving)
@@ -371,7 +301,7 @@ class ResultKeeper(JobPart):
         if self._is_leaving and self._lifetimes.is_over(job):
             self._hand_over(job, now)
 
-    def _take_reply(self, check: _Check, reply: r.KeptHere, sender: NodeId, now: float) -> None:
+    def _take_reply(self, check: Check, reply: r.ResultCopiesAre, sender: NodeId, now: float) -> None:
         check.waiting.discard(sender)
         check.held[sender] = frozenset(reply.attempts)
         check.records[sender] = reply.record
@@ -382,7 +312,7 @@ class ResultKeeper(JobPart):
         if not check.waiting:
             self._order_copies(reply.job, check, now)
 
-    def _defer_to(self, sender: NodeId, ask: r.AskKept, now: float) -> None:
+    def _defer_to(self, sender: NodeId, ask: r.AskResultCopies, now: float) -> None:
         """Postpone our check while another peer runs one."""
         job = ask.job
         asking = self._context.swim.get(sender)
@@ -402,7 +332,7 @@ class ResultKeeper(JobPart):
     def report_damage(self, job: str) -> None:
         """Report local damage to the peers that maintain the job's result, if the job has ended."""
         for node in sorted(self._context.member_ids()):
-            self._context.send(node, r.KeptHurt(job=job))
+            self._context.send(node, r.CheckResult(job=job))
 
     # ---- scheduling ----------------------------------------------------------------------------------------
 
@@ -463,13 +393,13 @@ class ResultKeeper(JobPart):
             if result and self._is_affected(result, staying):
                 self._check_soon(job, now)
 
-    def _is_affected(self, result: _Result, staying: frozenset[Process]) -> bool:
+    def _is_affected(self, result: ResultState, staying: frozenset[Process]) -> bool:
         if result.is_short or not result.relies_on <= staying:
             return True
         has_returned = any(node in result.missed for node, _ in staying)
         return has_returned or self._ring_has_grown(result)
 
-    def _ring_has_grown(self, result: _Result) -> bool:
+    def _ring_has_grown(self, result: ResultState) -> bool:
         return len(self._blocks.ring) >= result.needs_peers
 
     def _check_soon(self, job: str, now: float) -> None:
@@ -488,7 +418,7 @@ class ResultKeeper(JobPart):
 
     # ---- one check -----------------------------------------------------------------------------------------
 
-    def _begin(self, job: str, result: _Result, now: float) -> None:
+    def _begin(self, job: str, result: ResultState, now: float) -> None:
         if job in self._checks or (self._context.clock.is_new(now) and not self._is_leaving):
             self._schedule(job, now + RETRY_S)  # with a new clock, others might be told a wrong expiry
             return
@@ -507,9 +437,9 @@ class ResultKeeper(JobPart):
         here = self._context.member_ids()
         heard = set(here) - self._context.view.silent
         number = self._context.fresh_number()
-        check = self._checks[job] = _Check(number, now + ANSWER_LIMIT_S, heard, self._blocks.peers.awaited)
+        check = self._checks[job] = Check(number, now + ANSWER_LIMIT_S, heard, self._blocks.peers.awaited)
         graph = StageGraph(plan)
-        ask = r.AskKept(
+        ask = r.AskResultCopies(
             number=check.number,
             job=job,
             stage=graph.result_stage,
@@ -520,7 +450,7 @@ class ResultKeeper(JobPart):
         for node in sorted(here):
             self._context.send(node, ask)
 
-    def _learn_parts(self, job: str, result: _Result, plan: JobPlan, now: float) -> bool:
+    def _learn_parts(self, job: str, result: ResultState, plan: JobPlan, now: float) -> bool:
         """Take a result's parts from its record; return False if that has yet to be read."""
         if result.record and result.record == self._records.stored_number(job):
             return True
@@ -537,10 +467,10 @@ class ResultKeeper(JobPart):
             return not self._records.is_superseded(job, result.record)  # the check restores our copy
         if job not in self._handing_over or (can_read and result.tries < MAX_TRIES_LEAVING):
             return False
-        result.attempts = {attempt: _Part(part) for attempt, part in self._holder.parts(job).items()}
+        result.attempts = {attempt: Part(part) for attempt, part in self._holder.parts(job).items()}
         return True
 
-    def _order_copies(self, job: str, check: _Check, now: float) -> None:
+    def _order_copies(self, job: str, check: Check, now: float) -> None:
         """Order the missing copies, now that all peers have replied or timed out."""
         result = self._results[job]
         plan = self._table.plan(job)
@@ -576,13 +506,13 @@ class ResultKeeper(JobPart):
             if surplus:
                 self._drop_surplus(job, check, surplus, now)
 
-    def _is_inconclusive(self, check: _Check) -> bool:
+    def _is_inconclusive(self, check: Check) -> bool:
         """Whether a member has not replied, or a wait has ended since the check began."""
         have_all_replied = self._context.member_ids() <= check.held.keys()
         return not have_all_replied or not check.awaited <= self._blocks.peers.awaited
 
     def _order_parts(
-        self, job: str, result: _Result, check: _Check, plan: JobPlan, now: float
+        self, job: str, result: ResultState, check: Check, plan: JobPlan, now: float
     ) -> dict[NodeId, set[int]]:
         """Order the missing copies of parts; return the attempts that are surplus on each peer."""
         # A peer that has returned since the check began was not asked, so it still counts as awaited.
@@ -601,7 +531,7 @@ class ResultKeeper(JobPart):
             match verdict:
                 case Copy(sender=sender, targets=targets, is_calm=is_calm):
                     for node in targets:
-                        order = r.SendKept(
+                        order = r.CopyPart(
                             number=check.number,
                             job=job,
                             stage=stage,
@@ -619,7 +549,7 @@ class ResultKeeper(JobPart):
                 break
         return surplus
 
-    def _item(self, job: str, attempt: int, plan: JobPlan, check: _Check, peers: Peers) -> Item:
+    def _item(self, job: str, attempt: int, plan: JobPlan, check: Check, peers: Peers) -> Item:
         result = self._results[job]
         part = result.attempts[attempt]
         return Item(
@@ -631,7 +561,7 @@ class ResultKeeper(JobPart):
             recorded=part.recorded,
         )
 
-    def _has_room(self, check: _Check, size_bytes: int, node: NodeId) -> bool:
+    def _has_room(self, check: Check, size_bytes: int, node: NodeId) -> bool:
         ordered_bytes = sum(
             self._results[job].attempts[attempt].size_bytes
             for job, one in self._checks.items()
@@ -641,7 +571,7 @@ class ResultKeeper(JobPart):
         # Each peer may have ordered as much for other results as we have.
         return ordered_bytes * len(check.held) + size_bytes <= check.room_bytes.get(node, inf)
 
-    def _drop_surplus(self, job: str, check: _Check, surplus: dict[NodeId, set[int]], now: float) -> None:
+    def _drop_surplus(self, job: str, check: Check, surplus: dict[NodeId, set[int]], now: float) -> None:
         result = self._results[job]
         me = self._context.me
         if self._blocks.inputs.is_reused(job):
@@ -654,14 +584,14 @@ class ResultKeeper(JobPart):
             # One at a time, or their checks would forbid each other's drops. Each then asks the next.
             with_record = [node for node in sorted(surplus) if check.records[node] > 0]
             for node in with_record[:1]:
-                self._context.send(node, r.KeptHurt(job=job))
+                self._context.send(node, r.CheckResult(job=job))
                 self._schedule(job, now + SURPLUS_AGAIN_S + self._stagger_s(job))
         elif not (check.may_drop and result.record and are_ranks_shared and is_fresh):
             self._schedule(job, now + REST_S + self._stagger_s(job))
         elif self._holder.drop_parts(job, surplus[me]):
             self._schedule(job, now)
 
-    def _order_records(self, job: str, result: _Result, check: _Check, holding: set[NodeId]) -> None:
+    def _order_records(self, job: str, result: ResultState, check: Check, holding: set[NodeId]) -> None:
         """Order the latest record for the job's owners, the holders of its parts, and any with an older."""
         latest = max((result.record, *check.records.values()))
         me = self._context.me
@@ -684,7 +614,7 @@ class ResultKeeper(JobPart):
                 )
                 check.orders[r.RECORD_ATTEMPT, node] = (node, order)
 
-    def _send_orders(self, check: _Check, now: float) -> None:
+    def _send_orders(self, check: Check, now: float) -> None:
         check.again_at = now + ORDER_AGAIN_S
         for node, order in check.orders.values():
             self._context.send(node, order)
@@ -692,7 +622,7 @@ class ResultKeeper(JobPart):
     def _check_again(self, job: str, now: float) -> None:
         """End a check that has not found all copies."""
         check = self._checks.pop(job)
-        if any(isinstance(order, r.SendKept) and order.is_calm for _, order in check.orders.values()):
+        if any(isinstance(order, r.CopyPart) and order.is_calm for _, order in check.orders.values()):
             self._results[job].tries = 0  # a calm copy may wait long for its turn
         if check.has_copied:
             self._results[job].tries = 0
@@ -742,14 +672,14 @@ class ResultKeeper(JobPart):
         return sum(member.node in here for member in group.members) >= majority(group.members)
 
 
-def _parts_of(record: JobRecord, plan: JobPlan) -> dict[int, _Part]:
+def _parts_of(record: JobRecord, plan: JobPlan) -> dict[int, Part]:
     """Return {attempt: part} for the parts that are not empty: of kept steps, and of a result."""
     graph = StageGraph(plan)
     stages = list(graph.kept_stages)
     if record.status is JobStatus.COMMITTED:
         stages.append(graph.result_stage)
     return {
-        winner.attempt: _Part(part, winner.size_bytes, tuple([record.nodes[one] for one in winner.places]))
+        winner.attempt: Part(part, winner.size_bytes, tuple([record.nodes[one] for one in winner.places]))
         for stage in stages
         for part, winner in enumerate(record.stages[stage].winners if stage < len(record.stages) else ())
         if winner is not None and not winner.is_empty

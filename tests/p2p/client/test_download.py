@@ -116,6 +116,7 @@ def waiting() -> list[bytes]:
 
 def published(handle: Any, output: str = "out", *, overwrite: bool = False) -> list[bytes]:
     view = MagicMock(job=JOB, out_format="text", counters={}, task_folder=None)
+    view.awaits_reader = False
     SwarmResult(handle, view).deliver(output, overwrite=overwrite, tell=str)
     assert Path(output, "_SUCCESS").exists()
     return [path.read_bytes() for path in sorted(Path(output).glob("part-*"))]

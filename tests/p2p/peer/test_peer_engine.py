@@ -34,7 +34,7 @@ from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT
 from p2p.messages.leader_worker import pack_record
-from p2p.messages.results import AskKept
+from p2p.messages.results import AskResultCopies
 from p2p.messages.roles import Role
 from p2p.messages.specs import pack_spec, spec_digest
 from p2p.peer.engine import SWEEP_AFTER_S, PeerEngine
@@ -413,7 +413,7 @@ def test_a_lock_vote_stays_where_no_other_vote_is_until_the_job_is_known_to_be_o
     try:
         keeper.leave_alone(ORPHAN_S)
         assert keeper.has_lock_vote()
-        keeper.hear(AskKept(number=1, job=JOB, stage=0, left_s=5.0), "b")
+        keeper.hear(AskResultCopies(number=1, job=JOB, stage=0, left_s=5.0), "b")
         keeper.advance(4.0)
         assert keeper.has_lock_vote()
         keeper.advance(3.0)

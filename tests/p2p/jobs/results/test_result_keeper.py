@@ -24,7 +24,14 @@ from p2p.jobs.results.result_keeper import ORDER_AGAIN_S, ResultKeeper
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT
 from p2p.messages.leader_worker import pack_record
-from p2p.messages.results import AskKept, KeptHere, KeptHurt, KeptSent, SendKept, TimeIsOver
+from p2p.messages.results import (
+    AskResultCopies,
+    CheckResult,
+    CopyOutcome,
+    CopyPart,
+    ResultCopiesAre,
+    TimeIsOver,
+)
 from p2p.messages.specs import pack_spec
 from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
@@ -181,7 +188,7 @@ def test_after_a_holders_death_there_are_r_copies_again_and_the_next_one_may_die
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("lost_type", [SendKept, KeptSent])
+@pytest.mark.parametrize("lost_type", [CopyPart, CopyOutcome])
 def test_an_order_or_its_answer_that_is_lost_delays_copies_by_seconds(
     monkeypatch: pytest.MonkeyPatch, swarm: Ended, lost_type: type
 ) -> None:
@@ -209,11 +216,11 @@ def test_a_members_parts_are_copied_only_if_it_fails_to_reply_again_and_again(
     hear, mute = ResultKeeper.hear, swarm.nodes["d"].id
 
     def losing(keeper: ResultKeeper, message: object, sender: NodeId, now: float) -> None:
-        if not (isinstance(message, KeptHere) and sender == mute):
+        if not (isinstance(message, ResultCopiesAre) and sender == mute):
             hear(keeper, message, sender, now)
 
     monkeypatch.setattr(ResultKeeper, "hear", losing)
-    swarm.nodes["a"].engine.parts.context.send(swarm.nodes["b"].id, KeptHurt(job=JOB))
+    swarm.nodes["a"].engine.parts.context.send(swarm.nodes["b"].id, CheckResult(job=JOB))
     assert not swarm.run(15, lambda: swarm.copies_made > 0)
     assert swarm.run(60, lambda: swarm.copies_made > 0)
     keepers = [node.engine.parts.results for node in swarm.nodes.values()]
@@ -237,7 +244,7 @@ def test_who_leaves_does_not_rest_while_another_looks(swarm: Ended) -> None:
     swarm.run(SETTLED_S)
     keeper = swarm.nodes["e"].engine.parts.results
     keeper.drain(swarm.now)
-    keeper.hear(AskKept(number=1, job=JOB, stage=STAGE, left_s=TTL_S), NodeId("a"), swarm.now)
+    keeper.hear(AskResultCopies(number=1, job=JOB, stage=STAGE, left_s=TTL_S), NodeId("a"), swarm.now)
     assert keeper.next_deadline() <= swarm.now
     assert not keeper.has_handed_over()
 
@@ -315,7 +322,7 @@ def test_who_keeps_a_record_and_its_spec_believes_nobody_who_says_that_its_time_
     node = swarm.nodes["a"]
     node.engine.parts.results.hear(TimeIsOver(job=JOB), NodeId("d"), swarm.now)
     node.engine.parts.results.hear(
-        AskKept(number=1, job=JOB, stage=STAGE, left_s=1.0), NodeId("d"), swarm.now
+        AskResultCopies(number=1, job=JOB, stage=STAGE, left_s=1.0), NodeId("d"), swarm.now
     )
     swarm.run(5.0)
     assert "a" in keeping(swarm)

@@ -24,7 +24,14 @@ from p2p.jobs.results.result_keeper import (
     STAGGER_S,
     part_key,
 )
-from p2p.messages.results import AskKept, KeepRecord, KeptHere, KeptHurt, KeptSent, SendKept
+from p2p.messages.results import (
+    AskResultCopies,
+    CheckResult,
+    CopyOutcome,
+    CopyPart,
+    KeepRecord,
+    ResultCopiesAre,
+)
 from tests.p2p.result_house import (
     END_S,
     JOB,
@@ -72,7 +79,7 @@ def test_a_holder_that_starts_anew_or_is_about_to_leave_counts_no_more(about: di
     asked = house.tick(2.0 + SETTLE_S)
     assert [to for to, _ in asked] == list(PEERS)
     assert {message for _, message in asked} == {
-        AskKept(number=house.look, job=JOB, stage=0, left_s=END_S - 2.5, record=NUMBER)
+        AskResultCopies(number=house.look, job=JOB, stage=0, left_s=END_S - 2.5, record=NUMBER)
     }
     assert house.keeper._checks
     said = house.answer({A: (10,), B: (10, 11), C: (), D: (11,), E: ()}, 3.0)
@@ -94,7 +101,7 @@ def test_a_holder_that_is_full_still_has_what_it_has() -> None:
 def test_of_a_part_with_too_few_copies_its_holder_sends_one_to_the_next_owner_and_then_all_is_well() -> None:
     house, order = ordering()
     owners = house.blocks.ring.owners(part_key(JOB, 1), 4)
-    assert order == SendKept(
+    assert order == CopyPart(
         number=house.look,
         job=JOB,
         stage=0,
@@ -102,7 +109,7 @@ def test_of_a_part_with_too_few_copies_its_holder_sends_one_to_the_next_owner_an
         to=next(node for node in owners if node != B),
         is_calm=True,
     )
-    assert house.hear(KeptSent(number=house.look, job=JOB, attempt=11, to=order.to), B, 4.0) == []
+    assert house.hear(CopyOutcome(number=house.look, job=JOB, attempt=11, to=order.to), B, 4.0) == []
     assert house.keeper.next_deadline() == 4.0
     house.tick(4.0)
     held = {A: (10,), B: (10, 11), C: (), E: ()}
@@ -120,7 +127,7 @@ def test_a_copy_is_asked_for_until_it_is_known_how_that_ended() -> None:
     house, order = ordering()
     assert house.keeper.next_deadline() == 3.0 + ORDER_AGAIN_S
     assert house.tick(3.0 + ORDER_AGAIN_S) == [(B, order)]
-    late = KeptSent(number=7, job=JOB, attempt=11, to=order.to)
+    late = CopyOutcome(number=7, job=JOB, attempt=11, to=order.to)
     house.hear(late, B, 9.0)
     house.hear(replace(late, number=house.look, attempt=10), B, 9.0)
     assert house.keeper._checks
@@ -133,7 +140,7 @@ def try_in_vain(house: House, now: float) -> float:
     """Let the peer look, and let the copy that it wants fail; returns when it looks again."""
     house.tick(now)
     ((holder, order),) = house.answer({A: (10,), B: (10, 11), C: (), E: ()}, now)
-    house.hear(KeptSent(number=house.look, job=JOB, attempt=11, to=order.to, reason="full"), holder, now)
+    house.hear(CopyOutcome(number=house.look, job=JOB, attempt=11, to=order.to, reason="full"), holder, now)
     return house.keeper.next_deadline()
 
 
@@ -153,7 +160,7 @@ def test_a_copy_that_cannot_be_made_is_tried_again_after_a_while_and_not_for_eve
         house.tick(now + 1.0)
         assert house.keeper.next_deadline() == inf
         house.log.clear()
-        house.hear(KeptHurt(job=JOB), B, now)  # that may change something
+        house.hear(CheckResult(job=JOB), B, now)  # that may change something
         now += SETTLE_S
         assert house.keeper.next_deadline() == now
     house.keeper.forget_job(JOB)
@@ -168,7 +175,7 @@ def test_who_does_not_answer_holds_nothing_and_is_sent_nothing_and_is_asked_agai
     assert orders[0][1].to in (A, C)
     house = looking()
     house.answer({A: (10,), C: ()}, 3.0)
-    assert house.hear(KeptHere(number=9, job=JOB, attempts=()), B, 3.0) == []
+    assert house.hear(ResultCopiesAre(number=9, job=JOB, attempts=()), B, 3.0) == []
     ((_, order),) = house.tick(2.5 + ANSWER_LIMIT_S)  # of part 1 nobody who has answered has a copy
     assert order.attempt == 10
     assert order.to == C
@@ -189,7 +196,7 @@ def test_copies_are_made_together_and_looked_at_when_all_have_ended(monkeypatch:
     for order, reason in zip(orders, ("", "full"), strict=True):
         assert house.keeper._checks
         house.hear(
-            KeptSent(number=house.look, job=JOB, attempt=order.attempt, to=order.to, reason=reason), A, 4.0
+            CopyOutcome(number=house.look, job=JOB, attempt=order.attempt, to=order.to, reason=reason), A, 4.0
         )
     assert house.keeper.next_deadline() == 4.0  # one has come: there is hope
     monkeypatch.setattr(result_keeper, "MAX_SENDING", 1)
@@ -231,7 +238,7 @@ def is_checked_when_the_ring_grows(house: House, peers: int, record: int = NUMBE
     house.tick(FIRST_CHECK_S + SETTLE_S)
     for node in PEERS[:peers]:
         attempts = (10, 11) if node in (A, B) else ()
-        house.hear(KeptHere(number=house.look, job=JOB, attempts=attempts, record=record), node, 2.0)
+        house.hear(ResultCopiesAre(number=house.look, job=JOB, attempts=attempts, record=record), node, 2.0)
     assert house.keeper.next_deadline() == inf
     house.members[PEERS[peers]] = members[PEERS[peers]]
     house.change()
@@ -256,8 +263,8 @@ def test_a_peer_that_holds_a_part_gets_the_record_although_it_does_not_own_the_j
     house.keeper.job_is_over(JOB, 0.0)
     house.tick(FIRST_CHECK_S)
     for node, attempts in {A: (10,), B: (10, 11), C: ()}.items():
-        house.hear(KeptHere(number=house.look, job=JOB, attempts=attempts, record=NUMBER), node, 3.0)
-    said = house.hear(KeptHere(number=house.look, job=JOB, attempts=(11,), record=0), D, 3.0)
+        house.hear(ResultCopiesAre(number=house.look, job=JOB, attempts=attempts, record=NUMBER), node, 3.0)
+    said = house.hear(ResultCopiesAre(number=house.look, job=JOB, attempts=(11,), record=0), D, 3.0)
     assert [(to, type(order)) for to, order in said] == [(D, KeepRecord)]
 
 
@@ -269,7 +276,9 @@ def test_who_goes_while_it_is_asked_is_not_waited_for() -> None:
     house.tick(3.0)
     assert house.keeper.next_deadline() == 3.0 + SETTLE_S
     assert asked == []
-    ((_, order),) = house.hear(KeptHere(number=house.look, job=JOB, attempts=(), record=NUMBER), C, 3.1)
+    ((_, order),) = house.hear(
+        ResultCopiesAre(number=house.look, job=JOB, attempts=(), record=NUMBER), C, 3.1
+    )
     assert order.attempt == 11
 
 
@@ -285,7 +294,7 @@ def test_a_job_that_ended_without_a_result_needs_copies_of_its_record_only() -> 
     house.keeper.job_is_over(JOB, 0.0)
     house.tick(FIRST_CHECK_S)
     assert house.answer(dict.fromkeys((A, B, D, E), ()), 1.0) == []
-    ((to, order),) = house.hear(KeptHere(number=house.look, job=JOB, attempts=(), record=0), C, 1.0)
+    ((to, order),) = house.hear(ResultCopiesAre(number=house.look, job=JOB, attempts=(), record=0), C, 1.0)
     assert (to, order) == (
         C,
         KeepRecord(number=house.look, job=JOB, record=NUMBER, spec_digest="ab", source=A),
@@ -357,7 +366,7 @@ def test_the_members_of_a_group_act_one_after_another() -> None:
 def test_an_answer_to_an_earlier_check_does_not_count_as_a_copy() -> None:
     house = looking()
     house.answer({A: (10,), B: (10, 11), E: ()}, 3.0)
-    house.hear(KeptHere(number=house.look - 1, job=JOB, attempts=(11,), record=NUMBER), C, 3.0)
+    house.hear(ResultCopiesAre(number=house.look - 1, job=JOB, attempts=(11,), record=NUMBER), C, 3.0)
     ((_, order),) = house.answer({C: ()}, 3.1)
     assert order.attempt == 11
 
@@ -388,7 +397,7 @@ def test_an_absent_peer_that_had_no_part_is_waited_for_only_if_another_may_have_
     house.blocks.peers.present = frozenset(house.members)
     house.tick(2.0)
     if another_has_checked:
-        house.hear(AskKept(number=7, job=JOB, stage=0, left_s=END_S, record=NUMBER), B, 2.1)
+        house.hear(AskResultCopies(number=7, job=JOB, stage=0, left_s=END_S, record=NUMBER), B, 2.1)
     house.swim.get = dict(house.members).get  # membership remembers the dead
     house.change(E)
     house.blocks.peers.awaited = frozenset({E})
@@ -406,5 +415,5 @@ def test_the_holder_of_a_surplus_part_is_told_again_until_it_has_dropped_it() ->
         assert now < inf
         house.tick(now)
         said = house.answer({A: (10,), B: (10, 11), C: on_c, D: (11,), E: ()}, now)
-        assert said == ([(C, KeptHurt(job=JOB))] if on_c else [])
+        assert said == ([(C, CheckResult(job=JOB))] if on_c else [])
     assert house.keeper.next_deadline() == inf

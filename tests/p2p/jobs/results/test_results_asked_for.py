@@ -17,18 +17,27 @@ from p2p.jobs.results.result_keeper import (
     SETTLE_S,
     part_key,
 )
-from p2p.messages.results import AskKept, KeptHere, KeptHurt, KeptSent, SendKept, TimeIsOver
+from p2p.messages.results import (
+    AskResultCopies,
+    CheckResult,
+    CopyOutcome,
+    CopyPart,
+    ResultCopiesAre,
+    TimeIsOver,
+)
 from p2p.transfers.bulk import SendFailed, Sent
 from tests.p2p.result_house import END_S, JOB, NUMBER, PEERS, A, B, C, D, E, House, looking
 
 # -- being asked ----------------------------------------------------------------------------------------
 
-ASKED = AskKept(number=9, job=JOB, stage=0, left_s=50.0, record=NUMBER)
+ASKED = AskResultCopies(number=9, job=JOB, stage=0, left_s=50.0, record=NUMBER)
 
 
 def test_who_is_asked_says_which_whole_parts_lie_here_and_keeps_them() -> None:
     house = House(B)
-    assert house.hear(ASKED, C, 1.0) == [(C, KeptHere(number=9, job=JOB, attempts=(10, 11), record=NUMBER))]
+    assert house.hear(ASKED, C, 1.0) == [
+        (C, ResultCopiesAre(number=9, job=JOB, attempts=(10, 11), record=NUMBER))
+    ]
     assert house.kept == [(JOB, 51.0)]
     house.gone.add(JOB)
     assert house.hear(ASKED, C, 1.0) == []
@@ -57,13 +66,13 @@ def test_a_peer_that_is_no_owner_of_the_job_leaves_the_check_to_the_peer_that_ru
 
 
 def test_a_copy_is_sent_once_and_whoever_asked_last_hears_how_that_ended() -> None:
-    order = SendKept(number=5, job=JOB, stage=0, attempt=10, to=C)
+    order = CopyPart(number=5, job=JOB, stage=0, attempt=10, to=C)
     for event, reason in ((Sent(tag=0, size_bytes=1), ""), (SendFailed(tag=0, reason="full"), "full")):
         house = House()
         assert house.hear(order, B, 1.0) == house.hear(replace(order, number=6), D, 1.1) == []
         (copy_ended,) = house.sending
         copy_ended(event, 2.0)
-        assert house.said == [(D, KeptSent(number=6, job=JOB, attempt=10, to=C, reason=reason))]
+        assert house.said == [(D, CopyOutcome(number=6, job=JOB, attempt=10, to=C, reason=reason))]
         assert house.keeper.copies_made == (not reason)
         house.hear(order, B, 3.0)
         assert len(house.sending) == 2
@@ -73,7 +82,7 @@ def test_what_does_not_lie_here_or_has_nobody_to_take_it_is_not_sent() -> None:
     house = House()
     house.change(E)
     for attempt, to in ((11, C), (10, E)):
-        ((asker, answer),) = house.hear(SendKept(number=5, job=JOB, stage=0, attempt=attempt, to=to), B, 1.0)
+        ((asker, answer),) = house.hear(CopyPart(number=5, job=JOB, stage=0, attempt=attempt, to=to), B, 1.0)
         assert (asker, answer.to, bool(answer.reason)) == (B, to, True)
     assert house.sending == []
 
@@ -81,14 +90,14 @@ def test_what_does_not_lie_here_or_has_nobody_to_take_it_is_not_sent() -> None:
 def test_when_something_was_damaged_everybody_is_told_and_who_looks_after_it_looks() -> None:
     house = House()
     house.keeper.report_damage(JOB)
-    assert house.said == [(node, KeptHurt(job=JOB)) for node in PEERS]
+    assert house.said == [(node, CheckResult(job=JOB)) for node in PEERS]
     house.settle()
-    house.hear(KeptHurt(job=JOB), D, 5.0)
+    house.hear(CheckResult(job=JOB), D, 5.0)
     assert house.keeper.next_deadline() == 5.0 + SETTLE_S
-    house.hear(KeptHurt(job=JOB), D, 5.2)
+    house.hear(CheckResult(job=JOB), D, 5.2)
     assert house.keeper.next_deadline() == 5.0 + SETTLE_S
     house.tick(5.0 + SETTLE_S)
-    house.hear(KeptHurt(job=JOB), D, 5.6)
+    house.hear(CheckResult(job=JOB), D, 5.6)
     assert house.keeper.next_deadline() == 5.6 + SETTLE_S  # the reply may predate the damage
 
 
@@ -129,7 +138,7 @@ def test_who_is_about_to_leave_sees_to_what_lies_with_it_first() -> None:
     house.hear(ASKED, A, 1.1)  # it has no time to rest
     ((holder, order),) = house.answer({A: (), B: (11,), C: (), D: (11,), E: ()}, 1.2)
     assert (holder, order.attempt) == (B, 11)
-    house.hear(KeptSent(number=house.look, job=JOB, attempt=11, to=order.to), B, 2.0)
+    house.hear(CopyOutcome(number=house.look, job=JOB, attempt=11, to=order.to), B, 2.0)
     house.tick(2.0)
     house.answer({**dict.fromkeys((A, C, D, E), ()), B: (11,), order.to: (11,)}, 2.1)
     assert (house.keeper.has_handed_over(), house.keeper.to_hand_over) == (True, 0)

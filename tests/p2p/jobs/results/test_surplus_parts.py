@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from p2p.files.absences import REPAIR_AFTER_META
-from p2p.messages.results import AskKept, KeptHere, KeptHurt, SendKept
+from p2p.messages.results import AskResultCopies, CheckResult, CopyPart, ResultCopiesAre
 from tests.p2p.jobs.results.test_result_keeper import PARTS, PLACES, Ended
 from tests.p2p.result_house import JOB, NUMBER, A, B, C, D, E, House, looking
 
@@ -20,7 +20,7 @@ def with_surplus() -> tuple[House, Mock]:
     house = House()
     house.settle()
     dropping = house.holder.drop_parts = Mock()  # type: ignore[method-assign]
-    house.hear(KeptHurt(job=JOB), B, 2.0)
+    house.hear(CheckResult(job=JOB), B, 2.0)
     house.tick(2.5)
     house.answer({A: (10, 11), B: (10, 11), C: (), E: ()}, 3.0)
     return house, dropping
@@ -37,9 +37,9 @@ def test_a_surplus_part_stays_in_doubt(doubt: str) -> None:
     house, dropping = with_surplus()
     house.blocks.inputs.is_reused = lambda _job: doubt == "it is read"
     if doubt == "another peer counts on it":
-        house.hear(AskKept(number=9, job=JOB, stage=0, left_s=9.0), B, 3.0)
+        house.hear(AskResultCopies(number=9, job=JOB, stage=0, left_s=9.0), B, 3.0)
     is_leaving = doubt == "a holder leaves"
-    reply = KeptHere(number=house.look, job=JOB, attempts=(11,), record=NUMBER, is_leaving=is_leaving)
+    reply = ResultCopiesAre(number=house.look, job=JOB, attempts=(11,), record=NUMBER, is_leaving=is_leaving)
     house.hear(reply, D, 100.0 if doubt == "a pause" else 3.0)
     dropping.assert_not_called()
     assert house.keeper.next_deadline() < 200
@@ -54,7 +54,7 @@ def test_a_part_waits_for_its_holder_until_a_job_reads_it() -> None:
     house.tick(4.0)
     house.tick(5.0)
     ((_, order),) = house.answer(held, 5.0)
-    assert isinstance(order, SendKept)
+    assert isinstance(order, CopyPart)
     assert not order.is_calm
 
 

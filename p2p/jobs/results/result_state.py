@@ -1,0 +1,82 @@
+"""What a peer remembers of a result and of its current check; see `p2p.jobs.results.result_keeper`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from math import inf
+
+from membership.view import NodeId
+from p2p.messages import results as r
+
+__all__ = ["Check", "Part", "Process", "ResultState"]
+
+Process = tuple[NodeId, int]
+"""A peer and its session."""
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """A part that is not empty. `recorded` are its holders at commit."""
+
+    number: int
+    size_bytes: int = 0
+    recorded: tuple[NodeId, ...] = ()
+
+
+@dataclass(slots=True)
+class Check:
+    """One check of a result: first the pending replies, then the pending copies.
+
+    Attributes:
+        awaited: the peers that were awaited when it began.
+        held, records, room_bytes: from the replies: each peer's attempts, record number and room for repairs.
+        may_drop: no leaving peer can be involved.
+        orders: the pending copies by (attempt, to): the peer that was asked, and the request.
+        again_at: when to repeat the orders.
+    """
+
+    number: int
+    until: float
+    waiting: set[NodeId]
+    awaited: frozenset[NodeId]
+    may_drop: bool = True
+    room_bytes: dict[NodeId, int] = field(default_factory=dict)
+    held: dict[NodeId, frozenset[int]] = field(default_factory=dict)
+    records: dict[NodeId, int] = field(default_factory=dict)
+    orders: dict[tuple[int, NodeId], tuple[NodeId, r.CopyPart | r.KeepRecord]] = field(default_factory=dict)
+    again_at: float = inf
+    has_copied: bool = False
+
+
+@dataclass(slots=True)
+class ResultState:
+    """A result that this peer maintains.
+
+    Attributes:
+        record, spec_digest: the number of its final record, and its spec's digest; 0 and "" if unknown.
+        attempts: {attempt: part} for the parts that are not empty.
+        held: each peer's attempts, as of the last check that it answered.
+        may_hold_more: the peers to which a repair may have sent parts since then.
+        missed: the holders that did not answer the last check. They may return with surplus copies.
+        read_at: when a job was last known to read it.
+        relies_on: the processes that held parts or the record at the last check.
+        is_short: copies may be missing, so every membership change starts a check.
+        needs_peers: a ring of this size has room for more copies, or may have an outdated record.
+    """
+
+    record: int = 0
+    spec_digest: str = ""
+    attempts: dict[int, Part] = field(default_factory=dict)
+    held: dict[NodeId, frozenset[int]] = field(default_factory=dict)
+    may_hold_more: frozenset[NodeId] = frozenset()
+    missed: frozenset[NodeId] = frozenset()
+    read_at: float = -inf
+    relies_on: frozenset[Process] = frozenset()
+    is_short: bool = True
+    needs_peers: float = inf
+    tries: int = 0
+    is_postponed: bool = False
+
+    def may_hold(self, node: NodeId, attempt: int) -> bool:
+        """False only if the peer is known to lack this part."""
+        return node not in self.held or node in self.may_hold_more or attempt in self.held[node]
