@@ -1,13 +1,13 @@
 """The peer messages about the results of ended jobs; see `p2p.jobs.results.result_keeper`.
 
-=============  ==========================================================================================
-AskResultCopies        a peer asks all peers which parts and which final record they hold; `ResultCopiesAre`
-answers CopyPart       it asks a holder to send a part to another peer; `CopyOutcome` reports the outcome
-KeepRecord     it asks a peer to fetch the job's spec and final record; `CopyOutcome` reports the outcome
-CheckResult       asks for a check: a holder tells all that it has lost parts, or is told of surplus ones
-TimeIsOver     a former record keeper replies to a message about a job that has expired Released       a peer
-tells all peers that a client has released a job =============
-==========================================================================================
+===============  ===========================================================================================
+AskResultCopies  a peer asks all peers which parts and final record they hold; `ResultCopiesAre` answers
+CopyPart         it asks a holder to send a part to another peer; `CopyOutcome` answers
+KeepRecord       it asks a peer to fetch the job's spec and final record; `CopyOutcome` answers
+CheckResult      asks for a check: a holder tells all that it has lost parts, or is told of surplus ones
+TimeIsOver       a former record keeper replies to a message about a job that has expired
+Released         a peer tells all peers that a job is released
+===============  ===========================================================================================
 """
 
 from __future__ import annotations
