@@ -23,19 +23,22 @@ this peer starts                        all that it remembers are awaited: after
 ======================================  ======================================================================
 
 A wait only delays copies, so peers need not agree on it. No drop relies on an awaited peer.
+Jobs wait by other rules (`p2p.files.returning`).
 
 Pure: no clock, socket, file or process.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from math import inf
 from typing import Final
 
 from mapreduce.engines.ring.replicas.placement import can_work
 from membership.view import Member, NodeId, View
+from p2p.files.returning import Returning
+from p2p.messages.entries import Parting
 
 __all__ = ["REJOIN_S", "REPAIR_AFTER_META", "REPAIR_AFTER_S", "Absences"]
 
@@ -44,14 +47,11 @@ REPAIR_AFTER_S: Final = 300
 REJOIN_S: Final = 10.0
 
 
-@dataclass
+@dataclass(slots=True)
 class _Absence:
     since: float
     is_gone: bool = False
     cut_short_at: float = inf
-
-    def __post_init__(self) -> None:
-        self.cut_short_for_jobs_at = self.cut_short_at
 
 
 class Absences:
@@ -64,7 +64,7 @@ class Absences:
     """
 
     def __init__(
-        self, me: Member, remembered: Collection[NodeId], former: Iterable[NodeId], now: float
+        self, me: Member, remembered: Collection[NodeId], former: Mapping[NodeId, Parting], now: float
     ) -> None:
         self._own_wait_s = _wait_s(me)
         self._waits_s: dict[NodeId, float] = {}  # a long wait outlasts the peer's record in the view
@@ -73,6 +73,8 @@ class Absences:
         self._present: set[NodeId] = set()
         self._staying: set[NodeId] = set()
         self._ends: dict[NodeId, float] = {}
+        dropped_at_s = {node: parting.dropped_at_s for node, parting in former.items()}
+        self.returning = Returning(self._absent, dropped_at_s, now)
         self._ends_for_jobs: dict[NodeId, float] = {}
 
     def update(self, view: View, present: Collection[NodeId], now: float) -> None:
@@ -93,8 +95,10 @@ class Absences:
         for node in sorted(self._staying - staying):
             self._absent.setdefault(node, _Absence(now, cut_short_at=now))
         self._note_gone(staying, now)
+        self.returning.update(present, lambda node: self._limit_s(node, view), now)
         if not arrived <= self._known:
-            self.give_up(view)
+            self._start_repairs(view)
+            self.returning.end_waits(staying - view.silent)
         self._known |= arrived
         self._staying = staying
         self._present = set(present)
@@ -105,11 +109,7 @@ class Absences:
             for node, absence in self._absent.items()
         }
         self._ends = {node: end for node, end in ends.items() if end > now}
-        ends = {
-            node: min(absence.since + self._limit_s(node, view), absence.cut_short_for_jobs_at)
-            for node, absence in self._absent.items()
-        }
-        self._ends_for_jobs = {node: end for node, end in ends.items() if end > now}
+        self._ends_for_jobs = {node: end for node, end in self.returning.ends.items() if end > now}
 
     def _note_gone(self, staying: Collection[NodeId], now: float) -> None:
         before = {node for node, absence in self._absent.items() if absence.is_gone}
@@ -132,6 +132,10 @@ class Absences:
 
     def give_up(self, view: View) -> None:
         """End the waits for the peers that are gone or silent, from the next `update` on."""
+        self._start_repairs(view)
+        self.returning.forget(self._staying - view.silent)
+
+    def _start_repairs(self, view: View) -> None:
         for node, absence in list(self._absent.items()):
             if absence.is_gone or node in view.silent:
                 del self._absent[node]

@@ -24,6 +24,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import InitVar, dataclass
+from functools import partial
 from math import inf
 
 from mapreduce.engines.ring.replicas.link_shares import shares_of
@@ -34,6 +35,7 @@ from p2p.blobs import is_blob
 from p2p.blocks import attempt_of, block_of, is_file_id, places
 from p2p.core.context import Context
 from p2p.files.absences import Absences
+from p2p.files.absent_blocks import absent_for
 from p2p.files.blobs.cache import BlobCache
 from p2p.files.block_puts import BlockPuts
 from p2p.files.block_repair import LOOK_PAUSE_S, BlockRepair
@@ -77,6 +79,7 @@ class BlockKeeper:
 
     Attributes:
         is_behind: this peer may not know which files are named or read, so it drops none.
+        stored_at_start: the jobs and files that were on the disk when this peer started.
         staying: the members that answer and are not leaving.
         peers: the members and the awaited peers, for the rule.
         room_bytes: how much repairs may add to each peer that has said so.
@@ -100,6 +103,7 @@ class BlockKeeper:
             self._store, lambda file: self.wanted(file) is not None, lambda: self.is_behind
         )
         self._found_at_start = set(self._store.touched)
+        self.stored_at_start = frozenset(self._store.jobs)
         self.holdings = Holdings()
         self.mine: dict[str, int] = {}
         self.copies_made = 0
@@ -121,6 +125,7 @@ class BlockKeeper:
         self._shares: dict[NodeId, float] = {}
         self._used_at: dict[str, float] = {}
         self._store.is_input = lambda file: file in self._used_at
+        self._context.absent_for = partial(absent_for, self._context, self)
         self._single: dict[str, bool] = {}
 
     # -- where blocks belong ---------------------------------------------------------------------------
@@ -222,11 +227,11 @@ class BlockKeeper:
 
     def end_waits(self, now: float) -> frozenset[NodeId]:
         """Have all peers replace the copies of the absent ones now, on an operator's word; return those."""
-        awaited = self.peers.awaited
+        awaited = self.peers.awaited.union(self.absences.returning.ends)
         self.absences.give_up(self._context.view)
         self._review_peers(now)
         self._tell_others(f.CompareBlocks(state=state_of(self.mine), ends_waits=True))
-        return awaited - self.peers.awaited
+        return awaited.difference(self.peers.awaited, self.absences.returning.ends)
 
     def jobs_read(self, files: Iterable[str]) -> None:
         """Jobs have begun to read these files, so their repair may not wait."""
@@ -446,7 +451,7 @@ class BlockKeeper:
         reported = {self._context.me, *self._confirmed_at}
         self.absences.update(view, reported.intersection(self.staying), now)
         peers = Peers.of(view, reported, self.absences.awaited)
-        self.holdings.keep_gone(peers.awaited)
+        self.holdings.keep_gone(peers.awaited.union(self.absences.returning.ends))
         if peers != self.peers:
             self.peers = peers
             self.inputs.announces_named = bool(peers.awaited)

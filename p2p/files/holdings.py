@@ -46,8 +46,12 @@ class Holdings:
 
     def may_hold(self, node: NodeId, file: str, block: int) -> bool:
         """Whether an absent peer had a block when it last reported, or has never reported."""
+        return bool(self.last_bits(node, file) >> block & 1)
+
+    def last_bits(self, node: NodeId, file: str) -> int:
+        """The blocks of a file that an absent peer has last reported; all if it has never reported."""
         held = self._of_gone.get(node, self._held.get(node))
-        return held is None or bool(held.get(file, 0) >> block & 1)
+        return -1 if held is None else held.get(file, 0)
 
     def keep_gone(self, nodes: Collection[NodeId]) -> None:
         """Drop the last reports of the peers that are gone, except of these."""

@@ -20,7 +20,7 @@ from p2p.blocks import RingPath, block_count
 if TYPE_CHECKING:
     from p2p.files.block_keeper import BlockKeeper
 
-__all__ = ["locate_splits"]
+__all__ = ["block_ranges", "locate_splits"]
 
 LEAST_BLOB_REPLICAS = 2
 
@@ -36,7 +36,7 @@ def locate_splits(
     of_file: dict[str, _Marks] = {}
     located: list[StoredInput | None] = []
     for split in splits:
-        ranges = _block_ranges(split)
+        ranges = block_ranges(split)
         held_bytes: dict[NodeId, int] = {}
         for path, blocks in ranges:
             if path.file not in of_file:
@@ -51,7 +51,7 @@ def locate_splits(
     return located
 
 
-def _block_ranges(split: InputSplit) -> list[tuple[RingPath, range]]:
+def block_ranges(split: InputSplit) -> list[tuple[RingPath, range]]:
     """Return the blocks that a split reads. Those that the files of a pack share are listed once."""
     spans = [(file.path, 0, -1) for file in split.files] or [(split.path, split.start, split.end)]
     found: dict[tuple[str, range], tuple[RingPath, range]] = {}

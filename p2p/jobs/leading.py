@@ -196,6 +196,7 @@ class JobLeading(JobPart):
             is_clock_sure=self._context.clock.is_sure,
             paces=self.paces,
             locate=self._locate,
+            find_absent=partial(self._context.absent_for, job, plan, leading.record.born_at_s),
         )
         self._context.log(f"leads job {job[:12]} ({plan.name})")
         failpoint("lead.begin")

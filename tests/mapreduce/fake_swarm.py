@@ -22,6 +22,7 @@ from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failures import INPUT_GONE
 from mapreduce.engines.protocol.messages import AttemptResult
 from mapreduce.engines.protocol.record import Failure, JobRecord, JobStatus, StageKind, born
+from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT
 from mapreduce.engines.ring.leader.job_endings import dissolve_of
 from mapreduce.engines.ring.leader.leader import Leader
 from mapreduce.engines.ring.leader.locality import Locate, nowhere
@@ -101,6 +102,7 @@ class FakeSwarm:
         self.leads: dict[str, NodeId] = {}
         self.paces: tuple[tuple[NodeId, float], ...] = ()  # that new leaders are told
         self.locate: Locate = nowhere
+        self.absent = NOBODY_ABSENT
         self.proposals = 0
         self.quorum = True
         self.record_bytes_max = inf  # what makes a record larger is refused
@@ -153,6 +155,7 @@ class FakeSwarm:
             wall_offset_s=0.0,
             paces=self.paces,
             locate=self.locate,
+            find_absent=lambda _now: self.absent,
         )
         self.peers[node(by)].leaders[job] = leader
         self._perform(node(by), leader.start(self.now), job)

@@ -150,8 +150,9 @@ class LossWatch:
             self._no_quorum_since = min(self._no_quorum_since, now)
         else:
             self._no_quorum_since = inf
-        has_advanced = self.view is None or view.stages != self.view.stages
-        if has_advanced or view.running or view.condition is Condition.QUORUM_LOST:
+        has_advanced = self.view is not None and view.stages != self.view.stages
+        is_at_work = (has_advanced or view.running) and view.condition is not Condition.STALLED
+        if self.view is None or is_at_work or view.condition is Condition.QUORUM_LOST:
             self._idle_since = now
         self.uses_locks |= view.uses_locks
         self.view = view
@@ -161,7 +162,7 @@ class LossWatch:
         return now - self._no_quorum_since >= self._grace_s() and now - self._suspected_at >= TAKEOVER_S
 
     def is_idle(self, now: float) -> bool:
-        """Whether no task has run for a while, as when all wait for an input."""
+        """Whether no task has run for a while, or some cannot, as when they wait for an input."""
         return now - self._idle_since >= IDLE_S
 
     def _grace_s(self) -> float:

@@ -133,7 +133,12 @@ def test_a_lock_and_a_peer_are_remembered_when_later_news_lack_them() -> None:
 
 @pytest.mark.parametrize(
     ("condition", "stages", "is_idle"),
-    [(Condition.NONE, (), True), (Condition.NONE, ("map",), False), (Condition.QUORUM_LOST, (), False)],
+    [
+        (Condition.NONE, (), True),
+        (Condition.NONE, ("map",), False),
+        (Condition.QUORUM_LOST, (), False),
+        (Condition.STALLED, ("map",), True),
+    ],
 )
 def test_a_job_that_advances_or_lacks_its_quorum_is_not_idle(
     condition: Condition, stages: tuple[str, ...], is_idle: bool

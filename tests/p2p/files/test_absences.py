@@ -6,6 +6,7 @@ import pytest
 
 from membership.view import Member, NodeId, Status, View
 from p2p.files.absences import REJOIN_S, REPAIR_AFTER_META, Absences
+from p2p.files.returning import Returning
 
 WAIT_S = 100
 
@@ -14,7 +15,7 @@ class Observer:
     """Peer a, which starts at 0 and remembers b, c, d and t. Only t does not ask to be awaited."""
 
     def __init__(self, present: str = "abcdt") -> None:
-        self.absences = Absences(member("a", is_up=True), list(map(NodeId, "abcdt")), (), 0.0)
+        self.absences = Absences(member("a", is_up=True), list(map(NodeId, "abcdt")), {}, 0.0)
         self.seen: set[str] = set()
         self.awaits(0.0, present)
 
@@ -146,3 +147,46 @@ def test_a_second_absence_does_not_end_the_wait_of_jobs() -> None:
     observer.awaits(10, "abct")
     observer.awaits(20, "abt")
     assert observer.absences.awaited_by_jobs == {"d": 10 + WAIT_S, "c": 20 + WAIT_S}
+
+
+def test_after_a_long_outage_each_return_renews_the_wait_of_jobs() -> None:
+    observer = Observer()
+    observer.awaits(10, "a")
+    observer.awaits(5_000, "a")
+    assert not observer.absences.awaited_by_jobs
+    observer.awaits(6_000, "ab")
+    observer.awaits(6_090, "abc")
+    assert observer.absences.awaited_by_jobs == {"d": 6_090 + WAIT_S}
+
+
+def test_a_later_reboot_does_not_renew_the_wait_for_a_lost_peer() -> None:
+    observer = Observer()
+    observer.awaits(10, "abct")
+    observer.awaits(10 + WAIT_S, "abt")
+    observer.awaits(20 + WAIT_S, "abct")
+    assert not observer.absences.awaited_by_jobs
+
+
+def test_a_new_peer_ends_the_wait_of_jobs_but_a_holder_may_return_until_it_is_forgotten() -> None:
+    observer = Observer()
+    observer.awaits(10, "ab")
+    observer.awaits(20, "abn")
+    observer.awaits(30, "abcn")
+    assert not observer.absences.awaited_by_jobs
+    assert set(observer.absences.returning.ends) == {"d"}
+    observer.absences.give_up(View.of([]))
+    assert not observer.absences.returning.ends
+
+
+def test_a_job_does_not_wait_for_a_peer_that_went_before_it_began() -> None:
+    observer = Observer()
+    observer.awaits(10, "abct")
+    observer.awaits(30, "abt")
+    assert set(observer.absences.returning.gone_after(20, 0)) == {"c"}
+
+
+def test_after_a_restart_older_jobs_still_wait_for_a_peer_that_the_voters_have_dropped() -> None:
+    returning = Returning([], {NodeId("d"): 7_000.0}, 0.0)
+    returning.update([], lambda _node: WAIT_S, 0.0)
+    assert returning.gone_after(0.0, 6_000.0) == {"d": WAIT_S}
+    assert not returning.gone_after(0.0, 8_000.0)

@@ -20,6 +20,7 @@ from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import Offer, Piece
 from mapreduce.engines.protocol.record import NOBODY, Failure, JobRecord, StageKind
 from mapreduce.engines.protocol.stages import Stage, StageGraph, TaskInput
+from mapreduce.engines.ring.leader.absent_peers import AbsentPeers
 from mapreduce.engines.ring.leader.leader_counts import LeaderCounts
 from mapreduce.engines.ring.leader.locality import Locate, StoredInput, homes_at
 from mapreduce.engines.ring.leader.stage_run import StageRun
@@ -46,6 +47,7 @@ class CurrentStage:
         config: see there.
         run_type: what runs a stage.
         locate: tells where the blocks of splits lie.
+        absent: tells which peers the job waits for.
 
     Attributes:
         run: the stage while it runs; None before the first is entered and after the job's end.
@@ -60,6 +62,7 @@ class CurrentStage:
     _config: JobsConfig
     _run_type: type[StageRun]
     _locate: Locate
+    _absent: AbsentPeers
 
     def __post_init__(self) -> None:
         self.run: StageRun | None = None
@@ -97,6 +100,7 @@ class CurrentStage:
             eligible=eligible,
             peers=self._peers,
             keeper=self._keeper,
+            absent=self._absent,
             counts=self._counts,
             config=self._config,
             now=now,

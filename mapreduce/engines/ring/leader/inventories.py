@@ -4,6 +4,7 @@ Only the holders know which outputs they have. A new leader asks all workers (`A
 every `retry_s`. It grants nothing until all live workers have answered or `gather_s` has passed, because a
 task that seems undone may be in progress. It declares no output lost until *all* members have answered,
 however long that takes, and then only by the rules of `mapreduce.engines.ring.replicas.losses`.
+Nor is any output lost while a peer is awaited (`mapreduce.engines.ring.leader.absent_peers`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from math import inf
 from mapreduce.engines.protocol.changes import Change
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import AskInventory
+from mapreduce.engines.ring.leader.absent_peers import AbsentPeers
 from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.engines.ring.replicas.keeper import Keeper
 from mapreduce.engines.ring.replicas.losses import Losses
@@ -31,6 +33,7 @@ class Inventories:
         peers: the workers.
         keeper: records the reported holdings.
         config: see there.
+        absent: is told which outputs are awaited.
 
     Attributes:
         gather_until: when to stop waiting for silent workers.
@@ -41,6 +44,7 @@ class Inventories:
     _peers: PeerStates
     _keeper: Keeper
     _config: JobsConfig
+    _absent: AbsentPeers
 
     def __post_init__(self) -> None:
         self.gather_until = inf
@@ -83,7 +87,12 @@ class Inventories:
         Returns none if an output is newly missing: all workers must first be asked again.
         Call this only if it `knows_all`.
         """
-        if self.losses.miss(self._keeper.gone(), now):
+        gone = self._keeper.gone()
+        self._absent.outputs = gone if self._absent.may_have_outputs else frozenset()
+        if self._absent.outputs:
+            self.losses.reset_missing()
+            return []
+        if self.losses.miss(gone, now):
             for peer in self._peers:
                 peer.knows_inventory = False
                 peer.asked_at = -inf

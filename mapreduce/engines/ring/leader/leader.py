@@ -54,14 +54,14 @@ from mapreduce.engines.protocol.messages import (
     HeldAttempt,
     Inventory,
     Missing,
-    Phase,
     Returned,
     ToLeader,
     Working,
 )
-from mapreduce.engines.protocol.record import Failure, JobRecord, StageKind
+from mapreduce.engines.protocol.record import Failure, JobRecord
 from mapreduce.engines.protocol.report_limits import reportable_failure
 from mapreduce.engines.protocol.stages import StageGraph
+from mapreduce.engines.ring.leader.absent_peers import AbsentPeers, FindAbsent, nobody_absent
 from mapreduce.engines.ring.leader.current_stage import CurrentStage
 from mapreduce.engines.ring.leader.departures import Departures
 from mapreduce.engines.ring.leader.inventories import Inventories
@@ -72,7 +72,7 @@ from mapreduce.engines.ring.leader.openings import warnings_of
 from mapreduce.engines.ring.leader.outbox import Outbox
 from mapreduce.engines.ring.leader.peer_deaths import PeerDeaths
 from mapreduce.engines.ring.leader.proposals import Proposals
-from mapreduce.engines.ring.leader.room_watch import RoomWatch, is_room_away
+from mapreduce.engines.ring.leader.room_watch import RoomWatch
 from mapreduce.engines.ring.leader.runtime_limit import RuntimeLimit
 from mapreduce.engines.ring.leader.stage_run import StageRun
 from mapreduce.engines.ring.leader.stalls import StallWatch, node_set
@@ -115,6 +115,7 @@ class Leader:
         is_clock_sure: whether that is known.
         paces: of the workers in earlier jobs, see `mapreduce.engines.ring.leader.paces`.
         locate: tells where the blocks of splits lie.
+        find_absent: tells which peers the job waits for.
     """
 
     # The simulator substitutes faulty classes here to check that it detects their bugs.
@@ -137,6 +138,7 @@ class Leader:
         is_clock_sure: bool = True,
         paces: Sequence[tuple[NodeId, float]] = (),
         locate: Locate = nowhere,
+        find_absent: FindAbsent = nobody_absent,
     ) -> None:
         self.record = record
         self.phase = LeaderPhase.TAKING_OVER
@@ -153,9 +155,10 @@ class Leader:
         self.journal = self._counts.journal
         self._keeper = self.keeper_type(self._graph, record.job, self._places_view, config)
         self._peers = PeerStates(paces)
-        self._inventories = self.inventories_type(record.job, self._peers, self._keeper, config)
+        self._absent = absent = AbsentPeers(find_absent, plan.replicas)
+        self._inventories = self.inventories_type(record.job, self._peers, self._keeper, config, absent)
         self._stage = CurrentStage(
-            plan, self._graph, self._peers, self._keeper, self._counts, config, self.run_type, locate
+            plan, self._graph, self._peers, self._keeper, self._counts, config, self.run_type, locate, absent
         )
         self._granted_generation = -1
         self._proposals = Proposals(me, token, self._graph, self._keeper, self._counts, config, wall_offset_s)
@@ -179,6 +182,7 @@ class Leader:
         if self.record.status.is_final:
             self._end(now)
             return self._out.take()
+        self._absent.look(now)
         joined, _ = self._peers.follow(self._view)
         if not self.record.stages:  # a job that has not begun has no outputs
             for peer in joined:
@@ -330,6 +334,7 @@ class Leader:
             return self._ending.tick(self._view, now)
         if now >= self._beat_at:
             self._beat_at = now + self._config.beat_s
+            self._absent.look(now)
             self._out.send_all((node, self._beat(node)) for node in self._spec_readers())
             self._ask_inventories(now)
             for source, order in self._keeper.copies.unanswered(now):
@@ -451,7 +456,7 @@ class Leader:
                 self._keeper.inventory(peer.node, message.groups)
                 peer.knows_inventory = peer.knows_inventory or message.is_last
             case Copied():
-                if message.reason == NO_ROOM and self._awaits_partitions(run):
+                if message.reason == NO_ROOM and run.awaits_partitions:
                     self._room.refused(peer.node, 0, now)
                 if text := self._keeper.copied(message.number, message.reason, now):
                     self._out.event("copied", peer.node, text, now, is_recorded=False)
@@ -591,19 +596,12 @@ class Leader:
         if text is not None:
             self._out.add(Announce(event=Stalled(job=self._job, text=text)))
 
-    def _awaits_partitions(self, run: StageRun) -> bool:
-        """Whether no reduce task is granted although a worker has a free slot for one."""
-        if run.stage.kind is not StageKind.REDUCE or run.pool.attempts or run.suitability.unserved:
-            return False
-        return any(peer.idle and peer.node in run.suitability.workers for peer in self._peers)
-
     def _check_room(self, run: StageRun, now: float) -> None:
         if run.suitability.has_no_room_for_input:
             self._room.refused(self._me, 0, now)
-        runs_tasks = any(attempt.phase is Phase.RUNNING for attempt in run.pool.attempts.values())
         age_s = now + self._out.wall_offset_s - (self.record.began_at_s or self.record.born_at_s)
-        is_away = bool(self._room.waiting_for) and is_room_away(self._view)
-        if self._room.is_over(self._counts.moves, age_s, now, runs_tasks=runs_tasks, room_may_return=is_away):
+        awaited = self._absent.with_room(self._view)
+        if self._room.is_over(self._counts.moves, age_s, now, runs_tasks=run.runs_tasks, awaited=awaited):
             self._fail(self._room.failure(self.record, self._plan.replicas, self._plan.task_folder), now)
 
     def _grant_more(self, run: StageRun, now: float) -> None:
@@ -629,6 +627,7 @@ class Leader:
                 text = f"{len(loss.tasks)} outputs of stage {loss.stage} have no copy left"
                 self._out.event("again", self._me, text + ": they are recomputed", now)
         takes_over = self.phase is LeaderPhase.TAKING_OVER
+        proposals.holders_may_be_absent = takes_over and self._absent.may_have_outputs
         run = self._stage.run
         deaths = None
         is_urgent = False

@@ -12,8 +12,9 @@ InputGone      a part or a map output could not be read    The task pauses. Copi
 
 An input that a worker could not store is also InputGone; see `mapreduce.engines.ring.leader.full_peers`.
 
-Only tries that follow a pause count towards the limit, so a peer has time to restart. The counts belong to
-one run of a stage: a recomputation or a takeover resets them.
+Only tries that follow a pause count towards the limit, and none while an awaited peer may have the input
+(`mapreduce.engines.ring.leader.absent_peers`). The counts belong to one run of a stage: a recomputation or a
+takeover resets them.
 """
 
 from __future__ import annotations
@@ -62,7 +63,9 @@ class MissingInputs:
         """Return the workers that may get tasks."""
         return (workers - self._lacking or workers) if self._lacking else workers
 
-    def failed(self, task: int, failure: Failure, workers: frozenset[NodeId]) -> Response:
+    def failed(
+        self, task: int, failure: Failure, workers: frozenset[NodeId], *, is_awaited: bool
+    ) -> Response:
         """Take an attempt's failure of any kind; `workers` are all that take tasks."""
         if failure.kind not in MAX_TRIES:
             return Response()
@@ -71,8 +74,10 @@ class MissingInputs:
             self._lacking.add(failure.node)
             if workers - self._lacking:
                 return Response(moves=True)
-        self._tries[task, failure.kind] += 1
-        tries = self._tries[task, failure.kind]
+        tries = self._tries[task, failure.kind] + 1
+        if is_awaited:
+            tries = min(tries, TRIES_BEFORE_MOVING)
+        self._tries[task, failure.kind] = tries
         if tries < MAX_TRIES[failure.kind]:
             return Response(pauses=True, moves=is_file or tries >= TRIES_BEFORE_MOVING)
         if is_file:

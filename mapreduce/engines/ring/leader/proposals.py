@@ -79,6 +79,7 @@ class Proposals:
         self._count = 0
         self._final_tries = 0
         self.due_at = inf
+        self.holders_may_be_absent = False  # during a takeover, before the keeper knows any holders
         self._finish_by = inf
         self._events: list[EventRecord] = []
 
@@ -203,6 +204,10 @@ class Proposals:
 
     def _waits_for_copies(self, changes: Iterable[Change], now: float) -> bool:
         """Whether the job, which is done, should not end yet: its result has fewer copies than it could."""
+        if self.holders_may_be_absent or self._keeper.gone():
+            # Once it has ended, nothing would compute a part again whose holders never return.
+            self.due_at = now + self._config.retry_s
+            return True
         new = [commit for change in changes if isinstance(change, CommitTasks) for commit in change.commits]
         enough = self._keeper.copies_possible
         lasting = (self._graph.result_stage, *self._graph.kept_stages)

@@ -12,34 +12,28 @@ full disk is no evidence: the job may be slow for another reason. These count as
 Meanwhile places move, spares yield, other jobs end, and the user may free space. Failing loses the job's
 work, so a job that has run for long also waits for longer. A leader that takes over begins the wait anew.
 
-A peer that had room and is away may only be rebooting, and must fail no job. It adds `REBOOT_S` to the wait.
-An earlier job frees its outputs when it ends, so the wait also lasts while such a job runs tasks.
+The wait also lasts while a peer with room is awaited (`mapreduce.engines.ring.leader.absent_peers`), and
+while an earlier job runs tasks, since that job frees its outputs when it ends.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from math import inf
 
 from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.engines.protocol.record import JobRecord
-from mapreduce.engines.ring.replicas.placement import can_work, lacks_room
+from mapreduce.engines.ring.leader.stalls import node_set
 from mapreduce.errors import Cause
 from mapreduce.packing.specs.spec import TaskFolder
 from mapreduce.system.plain_text import seconds_text, size_text
-from membership.view import NodeId, View
+from membership.view import NodeId
 
-__all__ = ["RoomWatch", "is_room_away"]
+__all__ = ["RoomWatch"]
 
 SHARE_OF_AGE = 0.1
-REBOOT_S = 300.0
 QUIET_S = 10.0  # without a refusal for so long, the job waits for something else
 ADVICE = "'ringreduce df' shows what takes the space: free some, raise --max-disk, or add a peer"
-
-
-def is_room_away(view: View) -> bool:
-    """Whether a peer that had room is silent, leaving or gone, and no other has taken its address."""
-    here = {member.address for member in view if can_work(member) and member.id not in view.silent}
-    return any(member.weight and not lacks_room(member) and member.address not in here for member in view)
 
 
 class RoomWatch:
@@ -51,7 +45,7 @@ class RoomWatch:
         self._refused_at = -inf
         self._fails_at = inf
         self._patience_s = wait_s
-        self._awaits_reboot = False
+        self._awaited: Sequence[NodeId] = ()
         self._refused_bytes: dict[NodeId, int] = {}  # by worker
 
     def refused(self, worker: NodeId, size_bytes: int, now: float) -> None:
@@ -65,7 +59,7 @@ class RoomWatch:
         self._fails_at = max(self._fails_at, now + self._wait_s / 2)
 
     def is_over(
-        self, progress: int, age_s: float, now: float, *, runs_tasks: bool, room_may_return: bool = False
+        self, progress: int, age_s: float, now: float, *, runs_tasks: bool, awaited: Sequence[NodeId] = ()
     ) -> bool:
         """Return whether the job has lacked room for too long. `progress` grows whenever a task moves."""
         if runs_tasks or progress != self._progress or now >= self._refused_at + QUIET_S:
@@ -73,15 +67,13 @@ class RoomWatch:
             self._fails_at = inf
             self._refused_at = -inf
             self._refused_bytes.clear()
-            self._awaits_reboot = False
             return False
         if self._fails_at == inf:
             self._patience_s = max(self._wait_s, SHARE_OF_AGE * age_s)
             self._fails_at = now + self._patience_s
-        if room_may_return and not self._awaits_reboot:
-            self._awaits_reboot = True
-            self._patience_s += REBOOT_S
-            self._fails_at += REBOOT_S
+        self._awaited = awaited
+        if awaited:
+            self._fails_at = now + self._patience_s
         return self._refused_at >= self._fails_at
 
     @property
@@ -89,6 +81,8 @@ class RoomWatch:
         """What the job waits for if it lacks room; else ""."""
         if self._fails_at == inf:
             return ""
+        if self._awaited:
+            return f"waiting for room on the ring, or for {node_set(self._awaited)} to return; {ADVICE}"
         patience = seconds_text(self._patience_s)
         return f"waiting for room on the ring (the job fails after {patience} without it); {ADVICE}"
 

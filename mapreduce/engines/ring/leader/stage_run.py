@@ -33,6 +33,7 @@ from mapreduce.engines.protocol.messages import (
 from mapreduce.engines.protocol.record import Failure, StageKind, StageRecord
 from mapreduce.engines.protocol.stages import Stage, TaskInput
 from mapreduce.engines.protocol.task_pool import GrantedAttempt, TaskPool, TaskState
+from mapreduce.engines.ring.leader.absent_peers import AbsentPeers
 from mapreduce.engines.ring.leader.grants import Addressed, Grants, Messages
 from mapreduce.engines.ring.leader.leader_counts import LeaderCounts
 from mapreduce.engines.ring.leader.running_attempts import RunningAttempts
@@ -62,6 +63,7 @@ class StageRun:
         eligible: which members may run them.
         peers: the workers.
         keeper: tracks the holders of outputs.
+        absent: tells which peers the job waits for.
         counts: of this leadership.
         config: see there.
     """
@@ -77,6 +79,7 @@ class StageRun:
         eligible: Eligibility,
         peers: PeerStates,
         keeper: Keeper,
+        absent: AbsentPeers,
         counts: LeaderCounts,
         config: JobsConfig,
         now: float,
@@ -95,6 +98,7 @@ class StageRun:
             pool=self.pool,
             peers=peers,
             keeper=keeper,
+            absent=absent,
             config=config,
             now=now,
         )
@@ -125,6 +129,18 @@ class StageRun:
     def is_finished(self) -> bool:
         """Whether every task has finished, committed or not."""
         return self.pool.finished_count + self.pool.committed_count == self.pool.count
+
+    @property
+    def runs_tasks(self) -> bool:
+        """Whether some attempt is computing."""
+        return any(attempt.phase is Phase.RUNNING for attempt in self.pool.attempts.values())
+
+    @property
+    def awaits_partitions(self) -> bool:
+        """Whether no reduce task is granted although a worker has a free slot for one."""
+        if self.stage.kind is not StageKind.REDUCE or self.pool.attempts or self.suitability.unserved:
+            return False
+        return any(peer.idle and peer.node in self.suitability.workers for peer in self._peers)
 
     def waiting_for(self, storage_problem: str) -> str:
         """Describe what the stage waits for.

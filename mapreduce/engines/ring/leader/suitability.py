@@ -4,7 +4,8 @@
 a task prefers those with room (`mapreduce.engines.ring.leader.full_peers`), then those on which it has not
 failed, then those that do not rest (`mapreduce.engines.protocol.rests`). A worker with a slow link gets it
 only if that delays nothing (`mapreduce.engines.ring.leader.weak_links`). A reduce task also needs its
-partition (`mapreduce.engines.ring.leader.reducers`).
+partition (`mapreduce.engines.ring.leader.reducers`). No worker gets a task whose input is on absent peers
+(`mapreduce.engines.ring.leader.absent_peers`).
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from mapreduce.engines.protocol.record import Failure, StageKind
 from mapreduce.engines.protocol.rests import Rests
 from mapreduce.engines.protocol.stages import Stage, TaskInput
 from mapreduce.engines.protocol.task_pool import TaskPool, TaskState
+from mapreduce.engines.ring.leader.absent_peers import AbsentPeers, HeldTasks
 from mapreduce.engines.ring.leader.full_peers import ReturnedTasks
 from mapreduce.engines.ring.leader.locality import Locality
 from mapreduce.engines.ring.leader.missing_inputs import MissingInputs
@@ -76,6 +78,7 @@ class Suitability:
         pool: TaskPool,
         peers: PeerStates,
         keeper: Keeper,
+        absent: AbsentPeers,
         config: JobsConfig,
         now: float,
     ) -> None:
@@ -90,6 +93,7 @@ class Suitability:
         self._pool = pool
         self._peers = peers
         self._config = config
+        self._held = HeldTasks(absent, inputs, pool)
         self._missing = MissingInputs()
         self._returned = ReturnedTasks()
 
@@ -107,7 +111,7 @@ class Suitability:
         lacking = "" if is_finished else self.eligible.lacking(lambda task: states[task] in unfinished)
         if not lacking and self.eligible.full and self._pool.waiting_count:
             lacking = self._returned.lacking(self.candidates, self.eligible.full)
-        return lacking and f"waiting for {lacking}"
+        return f"waiting for {lacking}" if lacking else self._held.waiting_for
 
     @property
     def has_no_room_for_input(self) -> bool:
@@ -120,7 +124,7 @@ class Suitability:
         """Whether a worker may have a task: it has what the task reads, and has not failed on it."""
         if self.reducers is not None and not self.reducers.may_take(node, task):
             return False
-        return self._is_preferred(node, task)
+        return task not in self._held and self._is_preferred(node, task)
 
     def _is_welcome(self, node: NodeId, task: int) -> bool:
         """Whether a worker may have a reduce task, once it holds the partition."""
@@ -167,8 +171,9 @@ class Suitability:
 
     def failed(self, node: NodeId, report: Failed, failure: Failure, now: float) -> Setback:
         """Return a failed attempt's task to the pool, and note which workers it should avoid."""
-        counts = not is_innocent(failure)
-        missing = self._missing.failed(report.task, failure, self.eligible.workers)
+        is_awaited = self._held.excuse(self._pool.attempts[report.attempt], failure)
+        counts = not (is_innocent(failure) or is_awaited)
+        missing = self._missing.failed(report.task, failure, self.eligible.workers, is_awaited=is_awaited)
         if self.reducers is not None and (missing.moves or not report.missing):
             self.reducers.failed(node, report.task, self.workers)
         # What was not there a moment ago is not there now: without a pause the task would spin.

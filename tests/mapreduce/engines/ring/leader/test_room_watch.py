@@ -7,6 +7,7 @@ import pytest
 from mapreduce.engines.protocol.effects import Push, Stalled
 from mapreduce.engines.protocol.failures import INPUT_GONE, NO_ROOM
 from mapreduce.engines.protocol.record import Failure, JobStatus, StageKind
+from mapreduce.engines.ring.leader.absent_peers import Absent
 from mapreduce.engines.ring.leader.room_watch import RoomWatch
 from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.packing.specs.spec import TaskFolder
@@ -75,17 +76,19 @@ def test_a_job_fails_if_its_input_fits_on_no_peer_of_a_full_ring(folder: TaskFol
 def test_a_job_outlasts_the_reboot_of_the_only_peer_with_room() -> None:
     swarm = filled_during_a_job(peers=4)
     swarm.kill(3)
+    swarm.absent = Absent(awaited=frozenset([node(3)]))
     swarm.run_for(90.0)
     assert swarm.record().status is JobStatus.RUNNING
     swarm.restart(3)
     assert swarm.commit().totals.failed_attempts == 0
 
 
-def test_a_peer_that_stays_away_delays_the_failure_only_once() -> None:
+def test_a_peer_that_stays_away_delays_the_failure_only_while_it_is_awaited() -> None:
     watch = RoomWatch(60.0)
     for now in range(0, 361, 5):
         watch.refused(node(0), 1, now)
-        assert watch.is_over(0, 0.0, now, runs_tasks=False, room_may_return=now > 0) is (now == 360)
+        awaited = [node(3)] if now <= 300 else []
+        assert watch.is_over(0, 0.0, now, runs_tasks=False, awaited=awaited) is (now == 360)
 
 
 def test_a_job_of_ten_hours_waits_for_one() -> None:

@@ -14,6 +14,7 @@ from mapreduce.engines.protocol.messages import Phase
 from mapreduce.engines.protocol.record import Failure
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.leader import grants
+from mapreduce.engines.ring.leader.absent_peers import AbsentPeers, nobody_absent
 from mapreduce.engines.ring.leader.grants import Messages
 from mapreduce.engines.ring.leader.leader_counts import LeaderCounts
 from mapreduce.engines.ring.leader.stage_run import StageRun
@@ -64,6 +65,7 @@ class Table:
             homes=[A] * tasks,
             eligible=Eligibility(job_plan, graph[0], swarm.view),
             peers=self.seats,
+            absent=AbsentPeers(nobody_absent, 2),
             keeper=self.keeper,
             counts=self.numbers,
             config=CONFIG,

@@ -1,0 +1,76 @@
+"""Tells a job's leader which peers are absent, and which of the job's blocks only they may hold.
+
+A block is *away* if no peer that answers holds it, and a peer that may return (`p2p.files.returning`) has
+reported it. After our own start, the last reports are unknown, so any such peer may hold it. A blob that a
+client is still sending is not away.
+
+Pure: no clock, socket, file or process.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import inf
+from typing import TYPE_CHECKING
+
+from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
+from mapreduce.packing.specs.spec import InputSplit, JobPlan
+from membership.view import NodeId
+from p2p.blobs import is_blob
+from p2p.blocks import RingPath
+from p2p.core.context import Context
+from p2p.files.split_holders import block_ranges
+
+if TYPE_CHECKING:
+    from p2p.files.block_keeper import BlockKeeper
+
+__all__ = ["absent_for"]
+
+
+@dataclass(frozen=True, slots=True)
+class _AwayBlocks:
+    """A bitmap for each file that has such blocks."""
+
+    by_file: dict[str, int]
+    has_side_file: bool
+
+    def hold_up(self, split: InputSplit | None) -> bool:
+        """Whether a task needs one of them to begin. Every task needs the side files."""
+        ranges = () if split is None else block_ranges(split)
+        return self.has_side_file or any(_has_any(self.by_file, path, blocks) for path, blocks in ranges)
+
+
+def absent_for(
+    context: Context, keeper: BlockKeeper, job: str, plan: JobPlan, born_at_s: float, now: float
+) -> Absent:
+    """Return the absences that concern a job, which was submitted at this ring time."""
+    # Clocks may be far off after a power cut.
+    may_be_older = job in keeper.stored_at_start or not context.clock.is_sure
+    began_at = -inf if may_be_older else born_at_s - context.clock.offset_s
+    took_part = keeper.absences.returning.gone_after(began_at, born_at_s)
+    # A named file may be older than the job, and so may the absence of its holders.
+    any_holders = {*took_part, *keeper.absences.awaited_by_jobs}
+    if not any_holders:
+        return NOBODY_ABSENT
+    answering = context.member_ids() - context.view.silent
+    by_file: dict[str, int] = {}
+    holders: set[NodeId] = set()
+    for row in keeper.inputs.of(job):
+        if is_blob(row.file) and keeper.is_leased(row.file, now):
+            continue
+        lacking = ((1 << row.blocks) - 1) & ~keeper.holdings.with_copies(row.file, 1, answering)
+        for node in took_part if is_blob(row.file) else any_holders:
+            if away := lacking & keeper.holdings.last_bits(node, row.file):
+                by_file[row.file] = by_file.get(row.file, 0) | away
+                holders.add(node)
+    side_files = filter(None, (RingPath.parse(one.path) for one in plan.side_inputs))
+    has_side_file = any(_has_any(by_file, path, path.blocks(0, -1)) for path in side_files)
+    return Absent(
+        awaited=frozenset(node for node, until in took_part.items() if until > now),
+        holders=frozenset(holders),
+        blocks=_AwayBlocks(by_file, has_side_file) if by_file else None,
+    )
+
+
+def _has_any(by_file: dict[str, int], path: RingPath, blocks: range) -> bool:
+    return bool(by_file.get(path.file, 0) >> blocks.start & (1 << len(blocks)) - 1)
