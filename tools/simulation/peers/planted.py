@@ -16,6 +16,7 @@ from mapreduce.engines.kept import step_planning
 from mapreduce.engines.protocol.record import JobStatus
 from mapreduce.engines.ring.leader import lock_keeping as keeping
 from mapreduce.engines.ring.leader import peer_deaths
+from mapreduce.engines.ring.leader.absent_peers import AbsentPeers
 from mapreduce.engines.ring.leader.lock_keeping import LockKeeper
 from mapreduce.engines.ring.replicas.restoring import Copies
 from mapreduce.engines.ring.worker import worker_job
@@ -34,6 +35,7 @@ from p2p.files.catching_up import CatchingUp
 from p2p.files.claim_file import ClaimFile
 from p2p.files.comparing import Comparisons
 from p2p.files.confirming import Confirming
+from p2p.files.holdings import Holdings
 from p2p.files.job_inputs import JobInputs
 from p2p.files.service import RingFiles
 from p2p.files.voter_file import VoterFile
@@ -440,6 +442,15 @@ _OF_LAUNCHES = (
 
 _OF_MONTHS = (
     Plant("reboots-repaired", "no absent peer is waited for", _answers(absences, "_wait_s", 0.0), "month"),
+    Plant(
+        "outputs-not-awaited",
+        "an absent peer's outputs are lost",
+        lambda interception: interception.replace(AbsentPeers, "may_have_outputs", False),
+        "power",
+    ),
+    Plant(
+        "inputs-not-awaited", "an absent peer's blocks are lost", _answers(Holdings, "last_bits", 0), "power"
+    ),
     Plant("surplus-stays", "no copy is surplus", _answers(replication, "_is_surplus", False), "month"),
     Plant(
         "all-drop",

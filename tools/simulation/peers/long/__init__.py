@@ -18,6 +18,7 @@ faults, in an order that chance would hardly find. The seed decides sizes, victi
 `standstill`      a story about copies that must return while no task ends
 `stored`          what lies on the disks and what arrives there, checked for `month`
 `month`           a story about a ring with unlike disks that is kept for a month
+`power`           a story about a job whose machines lose power, and return one by one
 `stories`         which seed has which story
 ================  ======================================================================================
 """

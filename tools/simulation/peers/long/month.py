@@ -26,6 +26,7 @@ from p2p.files.absences import REPAIR_AFTER_S
 from p2p.storage.segments import FILE_STAGE
 from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.long.loops import packed
+from tools.simulation.peers.long.power import PowerCut
 from tools.simulation.peers.long.ring import DAY_S, Ring
 from tools.simulation.peers.long.stored import Stored
 from tools.simulation.peers.long.users import LINE_BYTES, LINES, Users, file_client, lines_of
@@ -113,6 +114,9 @@ class _Month:
             event()
             if day in nights:
                 self._night()
+        if len(days) == DAYS or self._random.random() < 0.3:
+            PowerCut(ring, users, "input").play()
+            self._come_to_rest()
         self._idle(began_at + (DAYS + 0.5) * DAY_S - ring.now)
         self._doze_until(self._stored.misplaced)
         users.call("get archive", self._get_archive, must=True)

@@ -19,6 +19,7 @@ from tools.simulation.peers.long import (
     outages,
     outputs,
     pairs,
+    power,
     results,
     standstill,
 )
@@ -81,6 +82,7 @@ _LONG: dict[str, Plot] = {
     "links": links.links,
     "standstill": standstill.standstill,
     "month": month.month,
+    "power": power.power,
     WHOLE_MONTH: month.whole_month,
 }
 NAMES = (STORM, STORM_OF_TWO, *_LONG)
