@@ -437,8 +437,6 @@ class Leader:
                     if message.runs_earlier_job:
                         self._room.earlier_job_runs(now)
             case Finished():
-                sent = sum(item.replica_bytes for item in message.items)
-                self._counts.activity.note("pushed", peer.node, len(message.items), now, size_bytes=sent)
                 if message.stage == run.stage.index:
                     self._out.send_all(run.finished(peer.node, message, now))
                     self._proposals.soon(self._stage.run, now)

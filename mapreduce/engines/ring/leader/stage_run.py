@@ -254,6 +254,7 @@ class StageRun:
             self.pool.grant(item.task, item.attempt, worker, 0, now)
             self._journal.granted(item.attempt, item.task, worker)
         self._journal.finished(item.attempt, item.result.measures, item.pushed_at, item.reported_at, places)
+        self._counts.activity.note("pushed", worker, 1, now, size_bytes=item.replica_bytes)
         winner = self.pool.attempts[item.attempt]
         self._end(worker, item.attempt, None if has_read_nothing(item.result) else item.result.took_s)
         self.suitability.finished(worker, item.task, item.result, now)

@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from mapreduce.engines.protocol.messages import Finished
 from mapreduce.engines.protocol.outcome import EventRecord
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.activity import MAX_OPEN, Activity
@@ -98,3 +99,15 @@ def test_what_is_counted_is_bounded() -> None:
     for number in range(2 * MAX_OPEN):
         activity.note("granted", NodeId(f"n{number}"), 1, 1.0)
     assert len(activity.take(1.0, 0.0, everything=True)) == MAX_OPEN
+
+
+def test_a_push_that_is_reported_twice_counts_once() -> None:
+    class Repeating(FakeSwarm):
+        def _send(self, sender: NodeId, to: NodeId, message: object) -> None:
+            for _ in range(2 if isinstance(message, Finished) else 1):
+                super()._send(sender, to, message)
+
+    swarm = Repeating(2)
+    swarm.submit(plan(tasks=4))
+    record = swarm.commit()
+    assert counted(record, "pushed") == counted(record, "committed")
