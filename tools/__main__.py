@@ -12,6 +12,7 @@ _GUARD = 'if __name__ == "__main__":'
 # Other tools start these as their processes.
 _PARTS_OF_OTHERS = (
     "tools.benchmarks.by_hand",
+    "tools.benchmarks.cost.",
     "tools.benchmarks.engines.",
     "tools.benchmarks.links.",
     "tools.benchmarks.public.data",

@@ -15,6 +15,7 @@
 ``tables``         Markdown and text
 ``plots``          pictures
 ``whole_runs/``    a real project on separate machines: its first, an unchanged and an edited run
+``cost/``          CPU time and bytes of four large jobs, beside the best tool for one machine
 ``links/``         six jobs on separate machines over slow links, beside the least that two copies need
 ``growth/``        how the cost grows with input, tasks and peers, real or simulated; lost peers
 ``micro/``         the hot paths one by one, with pytest-benchmark
