@@ -20,7 +20,7 @@ __all__ = ["finish_output"]
 def finish_output(url: str) -> int:
     """Complete an output whose job was interrupted while it published to a URL.
 
-    Afterwards that job has been applied, so do not repeat it. A complete output stays as it is.
+    It says whether that job has been applied. A complete output stays as it is.
     """
     from mapreduce.records.inputs.names import is_url, shown
     from mapreduce.records.outputs.url_outputs import UrlDirectory
@@ -32,5 +32,8 @@ def finish_output(url: str) -> int:
     if was_interrupted:
         click.echo("The output is now complete. Its job has been applied, so do not repeat it.")
     else:
-        click.echo("The output was already complete, and is unchanged.")
+        click.echo(
+            "The output was already complete, and is unchanged. If its _SUCCESS is older than the "
+            "interrupted job, that job has not been applied."
+        )
     return 0

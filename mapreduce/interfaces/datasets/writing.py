@@ -47,6 +47,7 @@ from mapreduce.records.inputs.local_files import with_home
 from mapreduce.records.inputs.names import codec_of, is_remote, is_ring, is_shared_url, is_url, shown
 from mapreduce.records.outputs.cells import cell_of
 from mapreduce.records.outputs.places import local_directory, place_of
+from mapreduce.records.outputs.repeats import may_read
 from mapreduce.records.outputs.styles import COMPRESSIONS, CSV_HEADER, Dialect, style_of
 from mapreduce.records.readers.parquet import Parquet
 from mapreduce.records.values.json_text import text_of
@@ -214,8 +215,22 @@ def _write_by_copying(
     with work:
         result, keeps = work.run(close)
         result.close()
-        for path, keep in zip(paths, keeps, strict=True):
-            session.kept.write(keep.id, path, overwrite=options.overwrite)
+        _copy_outputs(session, dict(zip(paths, keeps, strict=True)), _inputs_of(ends), options)
+
+
+def _copy_outputs(
+    session: Session, keeps: Mapping[str, Keep], inputs: Sequence[str], options: _WriteOptions
+) -> None:
+    """Copy each keep to its path. Inputs are replaced last, since until then the job can be repeated."""
+    in_place = [path for path in keeps if options.overwrite and any(may_read(one, path) for one in inputs)]
+    for path in sorted(keeps, key=lambda path: path in in_place):
+        try:
+            session.kept.write(keeps[path].id, path, overwrite=options.overwrite)
+        except BaseException as error:
+            if path in in_place[1:]:
+                replaced = ", ".join(map(shown, in_place[: in_place.index(path)]))
+                error.add_note(f"this job has already replaced its input {replaced}, so do not repeat it")
+            raise
 
 
 def _formatted(compiler: Compiler, flows: Sequence[Flow], options: _WriteOptions) -> list[tuple[Flow, str]]:

@@ -64,7 +64,7 @@ def place_of(
     elif overwrite:
         from mapreduce.records.outputs.replacing import ReplacedDirectory
 
-        place = ReplacedDirectory(path, ending=style.ending)
+        place = ReplacedDirectory(path, ending=style.ending, inputs=inputs)
     else:
         place = OutputDirectory(path, ending=style.ending)
     return styled(place, style, workers)

@@ -53,6 +53,9 @@ repeated. A changed journal does not disturb it, but cannot complete it after a 
 is a request for a visible name that the later publication also writes: it is a second writer that never
 withdraws. Neither can a late removal on a server that refuses to rename over a file (`Storage.move`).
 
+Before a job on a ring, its client tries step 1 and aborts. That trial is an earlier publication which touches
+no visible name, so its late requests can only fail the real one. The ring still has the result then.
+
 Two publishers
 --------------
 The marker makes a second job fail at its start. A second job with `overwrite` cannot tell a running job from
@@ -171,7 +174,7 @@ class RemoteOutput(NumberedParts):
             found = {name: size for name, size in self._storage.sizes().items() if not is_task_folder(name)}
             if self._overwrite:
                 if self._complete_earlier_run(found):
-                    announce_earlier_run(self._storage, self._inputs)
+                    announce_earlier_run(self.path, self._inputs, shown_as=self._name)
                 if JOURNAL in found:
                     found = self._storage.sizes()
                 # Parts without `_SUCCESS` are known as a killed job's only by the marker.

@@ -20,18 +20,22 @@ The announcement is an error if the job reads the output, and otherwise a warnin
 A publisher that is interrupted once it has sent that last request has finished, and leaves no proof. A stamp
 that stays after a successful run stops one job needlessly.
 
-Shell: writes to stderr.
+A local output is replaced in one step, so it needs only a stamp (`mapreduce.records.outputs.local_stamps`).
+A `ring:` output has none. Peers publish it without the client, so an interrupted client is a detached one.
+
+Shell: resolves paths, and writes to stderr.
 """
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
 
 from mapreduce.errors import OutputError
+from mapreduce.records.inputs.local_files import with_home
 from mapreduce.records.inputs.names import is_url, links_of
-from mapreduce.records.outputs.staging import Storage
 from mapreduce.system.warning_lines import warn
 
 __all__ = ["announce_earlier_run", "is_stamp", "may_read", "stamp_name"]
@@ -47,10 +51,10 @@ def is_stamp(name: str) -> bool:
     return re.fullmatch(r"_temporary\.[0-9a-f]{16}0000", name) is not None
 
 
-def announce_earlier_run(output: Storage, inputs: Iterable[str]) -> None:
+def announce_earlier_run(output: str, inputs: Iterable[str], *, shown_as: str) -> None:
     """Say that an output holds an interrupted run's result. Raise `OutputError` if the inputs include it."""
-    news = f"{output.shown}: an earlier run was interrupted while publishing, and its output is now complete"
-    if any(may_read(given, output.address) for given in inputs):
+    news = f"{shown_as}: an earlier run was interrupted while publishing, and its output is now complete"
+    if any(may_read(given, output) for given in inputs):
         raise OutputError(
             f"{news}. That run has already been applied, so this job, which reads the output, has not run. "
             "Run it again only to apply it to the new rows"
@@ -59,8 +63,10 @@ def announce_earlier_run(output: Storage, inputs: Iterable[str]) -> None:
 
 
 def may_read(given: str, output: str) -> bool:
-    """Whether an input names an output's URL, a file in it or a folder above it, perhaps by a pattern."""
-    if not is_url(given):
+    """Whether an input names an output, a file in it or a folder above it, perhaps by a pattern."""
+    given = _as_url(given)
+    output = _as_url(output)
+    if given.startswith("file://") != output.startswith("file://"):
         return False
     for pattern, name in zip(_levels(given), _levels(output), strict=False):
         if "**" in pattern:
@@ -70,9 +76,16 @@ def may_read(given: str, output: str) -> bool:
     return True
 
 
+def _as_url(path: str) -> str:
+    """Return the innermost URL of a chain. All spellings of a local path give the same one."""
+    if is_url(path):
+        path = links_of(path)[-1].removeprefix("file://").removeprefix("local://")
+    return path if is_url(path) else f"file://{os.path.realpath(with_home(path))}"
+
+
 def _levels(url: str) -> list[str]:
     """Return a URL's folders. A bucket has several protocols, and a host has several logins and ports."""
-    protocol, _, rest = links_of(url)[-1].partition("://")
+    protocol, _, rest = url.partition("://")
     host, *folders = rest.split("/")
     is_azure = protocol in ("abfs", "abfss", "az")  # CONTAINER@ACCOUNT
     host = host.partition("@")[0] if is_azure else host.rpartition("@")[2].partition(":")[0]

@@ -8,7 +8,8 @@ A file system that cannot exchange names gets two renames.  A crash between them
 in hidden directories, and the next job that replaces this output puts the old one back first.
 
 No request can arrive late: a system call has ended when it returns or its process has died. Files are removed
-only below a hidden name. After the exchange the job is applied, and an interrupted one says so.
+only below a hidden name. After the exchange the job is applied, and an interrupted one says so. So does its
+repeat (`mapreduce.records.outputs.local_stamps`).
 
 Only a directory that a job wrote is replaced: it holds `_SUCCESS`, parts, and the files that `_SUCCESS`
 lists (`mapreduce.records.outputs.by_key`), and nothing else but the files of the Finder of macOS.
@@ -23,6 +24,7 @@ import os
 import re
 import shutil
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 
 from xxhash import xxh3_128_hexdigest
@@ -30,10 +32,12 @@ from xxhash import xxh3_128_hexdigest
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.remarks import is_of_finder
+from mapreduce.records.outputs.local_stamps import stamped, take_stamp
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY, OutputDirectory, folders_of
+from mapreduce.records.outputs.repeats import announce_earlier_run
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.system.warning_lines import warn
-from mapreduce.system.whole_files import read_bytes
+from mapreduce.system.whole_files import discard, read_bytes
 
 __all__ = ["ReplacedDirectory", "WaitingRoom", "names_listed"]
 
@@ -50,20 +54,30 @@ class ReplacedDirectory(OutputDirectory):
     Args:
         path: the directory.
         ending: of the parts' names.
+        inputs: The job reads these, and stops if an interrupted run has already replaced one.
     """
 
-    def __init__(self, path: str | os.PathLike[str], *, ending: str = "") -> None:
+    def __init__(self, path: str | os.PathLike[str], *, ending: str = "", inputs: Sequence[str] = ()) -> None:
         super().__init__(path, ending=ending)
         # A link stays, and leads to the new output.  Whole, as user code may change the current directory.
         self._place = os.path.realpath(self.path)
+        parent, name = os.path.split(self._place)
+        self._stamp = os.path.join(parent, f"{_hidden(name)}stamp")
+        self._inputs = inputs
         self._lock = -1
 
     def check(self) -> None:
-        """See whether the directory can be made, or replaced; changes nothing.
+        """See whether the directory can be made, or replaced. Announce an interrupted replacement.
 
         Raises:
             OutputError: no; one line, with a remedy.
         """
+        self._check_replaceable()
+        if take_stamp(self._stamp, self._place):
+            _sweep(*os.path.split(self._place))
+            announce_earlier_run(self.path, self._inputs, shown_as=shown(self.path))
+
+    def _check_replaceable(self) -> None:
         if not os.path.isdir(self._place) or all(map(is_of_finder, os.listdir(self._place))):
             super().check()
             return
@@ -101,7 +115,12 @@ class ReplacedDirectory(OutputDirectory):
             EnvironmentFailed: the disk is full, or fails.
         """
         super().finish(listing)
-        self.check()
+        self._check_replaceable()
+        with stamped(self._stamp, self._directory):
+            self._replace()
+            self._let_go()
+
+    def _replace(self) -> None:
         try:
             if os.path.isdir(self._place):
                 with suppress(OSError):  # some file systems have no modes
@@ -112,16 +131,25 @@ class ReplacedDirectory(OutputDirectory):
         except OSError as error:
             reason = error.strerror or error
             raise EnvironmentFailed(f"{shown(self.path)}: cannot be replaced: {reason}") from error
-        self._let_go()
 
     def abort(self) -> None:
         """Remove what was made for the new output; the old one stays."""
-        if self._lock >= 0:
+        if self._lock < 0:
+            return
+        if self._has_replaced():
+            warn(f"{shown(self.path)}: has already been replaced, so do not repeat this job")
+        else:
             with suppress(OSError):
-                if os.path.samestat(os.fstat(self._lock), os.stat(self._place)):
-                    warn(f"{shown(self.path)}: has already been replaced, so do not repeat this job")
+                _put_back(self._place)
+            if os.path.exists(os.path.join(self._directory, SUCCESS)):  # else any stamp is another job's
+                discard(self._stamp)
             super().abort()
-            self._let_go()
+        self._let_go()
+
+    def _has_replaced(self) -> bool:
+        with suppress(OSError):
+            return os.path.samestat(os.fstat(self._lock), os.stat(self._place))
+        return False
 
     def _let_go(self) -> None:
         _remove(self._directory)

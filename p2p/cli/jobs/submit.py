@@ -28,7 +28,7 @@ from mapreduce.packing.user_code import finding
 from mapreduce.packing.user_code.code import name_of
 from mapreduce.packing.user_code.environment import variables_set
 from mapreduce.packing.user_code.finding import note_on
-from mapreduce.records.inputs.names import is_ring, is_url
+from mapreduce.records.inputs.names import is_ring
 from mapreduce.system.peer_names import named
 from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, FollowOptions, follow_job
 from p2p.cli.options import job_timeout, key_options, peer_settings, token_option, via_parameter
@@ -74,9 +74,8 @@ def submit(job_argument: str, inputs: tuple[str, ...], **given: Any) -> int:
     """
     from mapreduce.packing.specs.step_inputs import paths_of_steps
 
-    # The check of such an output may complete an earlier run, so it must know the steps' own inputs too.
-    replaces_url = given["overwrite"] and is_url(given["output"] or "")
-    following = None if replaces_url else follow_options(given, [job_argument, *inputs])
+    # With --overwrite the check may find an interrupted run, so it must know the steps' own inputs too.
+    following = None if given["overwrite"] else follow_options(given, [job_argument, *inputs])
     options = options_from(given)
     options["name"] = name_of(job_argument)
     with loading_a_job(), variables_set(options["env"]):

@@ -16,8 +16,9 @@ from mapreduce.interfaces.sessions.job_ownership import (
     result_retention,
 )
 from mapreduce.plan import LAUNCH_VARIABLE
+from mapreduce.system.warning_lines import warn
 from p2p.client.connection import RETRY_S
-from p2p.client.jobs import JobClient, JobHandle, JobUnknown, close_task_folder
+from p2p.client.jobs import ID_CHARS, JobClient, JobHandle, JobUnknown, close_task_folder
 from p2p.errors import PeerError
 
 if TYPE_CHECKING:
@@ -42,10 +43,17 @@ def release(handle: JobHandle, view: JobView) -> bool:
 
 def abandon(handle: JobHandle, *, may_release: bool = True) -> None:
     """Cancel a job. If it has ended by itself, its error or undelivered result stays for the user."""
+    view = None
     with suppress(PeerError):
         view = handle.cancel()
         if may_release and view is not None and view.state is JobStatus.CANCELLED:
             release(handle, view)
+    if handle.promised and handle.promised.overwrite and (view is None or view.failure is None):
+        job = handle.id[:ID_CHARS]
+        warn(
+            f"job {job} could not be cancelled, so ring:{handle.promised.name} may be replaced all the same; "
+            f"see 'ringreduce status {job}' before you repeat it"
+        )
 
 
 def ending_with_process(client: SubmitClient) -> AbstractContextManager[None]:

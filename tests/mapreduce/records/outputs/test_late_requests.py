@@ -280,3 +280,18 @@ def test_a_server_that_renames_over_no_file_gets_the_new_parts(is_silent: bool) 
                 raise FileExistsError(path)
 
     assert_applied_once(Refusing("webhdfs" if is_silent else "smb", {}))
+
+
+@pytest.mark.parametrize("old", [OLD, {}])
+def test_a_late_request_of_the_trial_before_a_ring_job_costs_at_most_a_repeat(old: dict[str, bytes]) -> None:
+    def after_trial(faults: dict[int, Fault]) -> Server:
+        server = Server("s3", faults, old)
+        trial = RemoteOutput(Client(server), overwrite=bool(old))
+        trial.prepare()
+        trial.abort()
+        return server
+
+    for kind in ("write", "remove"):
+        at = after_trial({}).asked.index((kind, "out/_temporary"))
+        for delay in range(2 * len(calm_requests("s3"))):
+            assert_applied_once(after_trial({at: (RETRIED, delay)}), always_stages=True)

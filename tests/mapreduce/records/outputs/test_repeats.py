@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import errno
+import os
+from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -10,12 +13,14 @@ from unittest.mock import Mock
 import pytest
 import ringreduce as rr
 
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.errors import EnvironmentFailed, InputError, OutputError
 from mapreduce.interfaces.cli.finish_output import finish_output
 from mapreduce.packing.specs.options import checked
 from mapreduce.records.outputs import repeats, replacing
 from mapreduce.records.outputs.url_outputs import UrlDirectory, UrlStorage
 from p2p.cli.jobs.submit import submit
+from p2p.client.receiving import owned_jobs
 from p2p.client.receiving.delivery import check_destinations
 from tests.mapreduce.records.outputs.test_remote_outputs import NEW, OLD, URL, fill, visible, written
 from tests.mapreduce.records.outputs.test_remote_outputs import store as store  # noqa: PLC0414 - a fixture
@@ -104,3 +109,81 @@ def test_an_interrupted_job_says_if_it_has_replaced_its_folder(
         output.finish()
     output.abort()
     assert warn.call_count == warnings
+
+
+def add_one(line: str) -> int:
+    return int(line) + 1
+
+
+@pytest.fixture
+def folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.chdir(tmp_path)
+    with rr.session(inline=True):
+        for name in "ab":
+            rr.items([100]).write(name)
+        yield
+
+
+def add_one_in_place() -> None:
+    rr.read("./a/part-*").map(add_one).write("a", overwrite=True)
+
+
+@pytest.mark.usefixtures("folders")
+@pytest.mark.parametrize("step", ["_exchange", "_remove"])
+def test_a_killed_job_and_its_repeat_change_a_folder_once(step: str) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(replacing, step, Mock(side_effect=KeyboardInterrupt))
+        patch.setattr(replacing.ReplacedDirectory, "abort", lambda output: os.close(output._lock))
+        with pytest.raises(KeyboardInterrupt):
+            add_one_in_place()
+    with pytest.raises(OutputError, match="already been applied") if step == "_remove" else nullcontext():
+        add_one_in_place()
+    assert rr.read("a").collect() == ["101"]
+    assert sorted(os.listdir()) == ["a", "b"]
+
+
+@pytest.mark.usefixtures("folders")
+def test_a_publisher_that_is_still_cleaning_up_stops_no_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        replacing, "_remove", lambda _: replacing.ReplacedDirectory("a", inputs=["a"]).check()
+    )
+    add_one_in_place()
+
+
+@pytest.mark.usefixtures("folders")
+def test_ctrl_c_between_two_renames_leaves_the_old_folder(monkeypatch: pytest.MonkeyPatch) -> None:
+    def half_exchange(_: str, output: str) -> None:
+        os.rename(output, replacing._aside(output))
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(replacing, "_exchange", half_exchange)
+    with pytest.raises(KeyboardInterrupt):
+        add_one_in_place()
+    assert sorted(os.listdir()) == ["a", "b"]
+
+
+@pytest.mark.usefixtures("folders")
+@pytest.mark.parametrize(("source_of_b", "value"), [("a", "100"), ("b", "101")])
+def test_a_failed_write_of_two_outputs_keeps_its_input_or_says_so(
+    source_of_b: str, value: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    exchange = replacing._exchanged_by_system
+    monkeypatch.setattr(
+        replacing,
+        "_exchanged_by_system",
+        lambda new, old: errno.EIO if old.endswith("b") else exchange(new, old),
+    )
+    with pytest.raises(EnvironmentFailed) as raised:
+        rr.write({"a": rr.read("a").map(add_one), "b": rr.read(source_of_b)}, overwrite=True)
+    assert rr.read("a").collect() == [value]
+    assert ("replaced its input a," in str(getattr(raised.value, "__notes__", ""))) == (value == "101")
+
+
+def test_a_script_that_cannot_cancel_says_that_peers_may_replace_its_output(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cancelled = Mock(state=JobStatus.CANCELLED)
+    for view in (None, Mock(state=JobStatus.COMMITTED, failure=None), cancelled):
+        monkeypatch.setattr(owned_jobs, "warn", warn := Mock())
+        owned_jobs.abandon(Mock(id="job", cancel=Mock(return_value=view)), may_release=False)
+        assert warn.called == (view is not cancelled)
