@@ -62,6 +62,8 @@ class StepSetup:
         task_timeout_s: of this step, if it has a limit of its own; only the embedded engine sets it.
         needs: of each task, see `mapreduce.needs`; only the embedded engine sets it, while it runs maps.
         may_lack_partitions: the user has not chosen them, and there may be slots for more.
+        compresses_runs: map tasks compress their runs where that pays.
+        digests_runs: map tasks report a digest of each run.
     """
 
     step: str
@@ -82,6 +84,8 @@ class StepSetup:
     task_timeout_s: float | None = None
     needs: Mapping[str, int] = field(default_factory=dict)
     may_lack_partitions: bool = False
+    compresses_runs: bool = False
+    digests_runs: bool = False
 
 
 class InPlaceFiles(NamedTuple):
@@ -130,7 +134,7 @@ class ReduceOrder:
     @property
     def size_bytes(self) -> int:
         """How much the task reads."""
-        return self.indexed_bytes + sum(run.length for run in self.runs)
+        return self.indexed_bytes + sum(run.plain_bytes for run in self.runs)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""A segment's entries, stored as columns: about ten bytes per entry instead of an object.
+"""A segment's entries, stored as columns: about twenty bytes per entry instead of an object.
 
 Theory
 ------
@@ -17,16 +17,18 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from operator import add, lt
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
-__all__ = ["WHOLE", "Entries", "Entry"]
+__all__ = ["DIGEST_BYTES", "WHOLE", "Entries", "Entry"]
 
 WHOLE: Final = -1
 """The partition of an entry that is a whole output."""
 
 ENTRY_FIELDS: Final = 8
+DIGESTED_FIELDS: Final = 10
+DIGEST_BYTES: Final = 16
 
 
 class Entry(Struct, frozen=True, kw_only=True, gc=False):
@@ -34,7 +36,8 @@ class Entry(Struct, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         offset, length: its bytes in the body.
-        keys, values, is_sorted: of a run, as in `mapreduce.records.shuffle.run_ranges.RunRange`.
+        keys, values, is_sorted, saved_bytes: of a run; see `mapreduce.records.shuffle.run_ranges.RunRange`.
+        digest: the xxh3-128 of its bytes, as their producer made it; of a run, the first half. May be empty.
     """
 
     task: int
@@ -45,23 +48,35 @@ class Entry(Struct, frozen=True, kw_only=True, gc=False):
     keys: int = 0
     values: int = 0
     is_sorted: bool = False
+    saved_bytes: int = 0
+    digest: bytes = b""
 
 
 class Entries:
     """The entries of one segment.
 
     Args:
-        columns: one column for each field of `Entry`, in field order.
+        columns: one column for each field of `Entry`, in field order. The last two may be missing.
         size: the length in bytes of the body or file that the offsets refer to.
 
     Raises:
         ValueError, TypeError: the columns are not valid entries for a body of this size.
     """
 
-    __slots__ = ("_keys", "_lengths", "_offsets", "_partitions", "_sorted", "_spans", "_values")
+    __slots__ = (
+        "_digests",
+        "_keys",
+        "_lengths",
+        "_offsets",
+        "_partitions",
+        "_saved",
+        "_sorted",
+        "_spans",
+        "_values",
+    )
 
-    def __init__(self, columns: Sequence[Sequence[int]], size: int) -> None:
-        if len(columns) < ENTRY_FIELDS or not all(map(_are_numbers, columns)):
+    def __init__(self, columns: Sequence[Sequence[Any]], size: int) -> None:
+        if len(columns) < ENTRY_FIELDS or not all(map(_are_numbers, columns[: DIGESTED_FIELDS - 1])):
             raise ValueError("an entry")
         tasks, attempts, partitions, offsets, lengths, *_ = columns
         if len(tasks) and not (
@@ -87,16 +102,23 @@ class Entries:
         self._keys = _packed(columns[5])
         self._values = _packed(columns[6])
         self._sorted = bytes(map(bool, columns[7]))
+        saved, digests = columns[ENTRY_FIELDS:] or ((), ())
+        self._saved = _packed(saved) if any(saved) else None
+        # They are equally long, unless user code has tampered with a report. Then none is kept.
+        self._digests = b"".join(digests) if len({*map(len, digests)}) == 1 else b""
 
     @classmethod
-    def of_rows(cls, rows: Sequence[Sequence[int]], size: int) -> Entries:
+    def of_rows(cls, rows: Sequence[Sequence[Any]], size: int, *, are_digested: bool = False) -> Entries:
         """Build entries from rows, ignoring fields that a later release appended.
 
         Raises:
             ValueError, TypeError: see the class.
         """
         columns = list(zip(*rows, strict=False)) if rows else [()] * ENTRY_FIELDS
-        return cls(columns[:ENTRY_FIELDS], size)
+        entries = cls(columns[: DIGESTED_FIELDS if are_digested else ENTRY_FIELDS], size)
+        if are_digested and not entries._digests:
+            raise ValueError("an entry's digest")
+        return entries
 
     def __len__(self) -> int:
         return len(self._sorted)
@@ -118,6 +140,15 @@ class Entries:
         stop = bisect_right(self._partitions, partition - WHOLE, start, stop)
         return [self._entry(task, attempt, at) for at in range(start, stop)]
 
+    def digested(self) -> list[tuple[int, int, bytes]]:
+        """Return the start, the end and the digest of each entry."""
+        ends = map(add, self._offsets, self._lengths)
+        return list(zip(self._offsets, ends, map(self._digest, range(len(self))), strict=True))
+
+    def _digest(self, at: int) -> bytes:
+        width = len(self._digests) // len(self._sorted)
+        return self._digests[at * width : (at + 1) * width]
+
     def _entry(self, task: int, attempt: int, at: int) -> Entry:
         return Entry(
             task=task,
@@ -128,6 +159,8 @@ class Entries:
             keys=self._keys[at],
             values=self._values[at],
             is_sorted=bool(self._sorted[at]),
+            saved_bytes=self._saved[at] if self._saved else 0,
+            digest=self._digest(at),
         )
 
 

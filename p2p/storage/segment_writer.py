@@ -12,11 +12,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import BinaryIO
 
-import xxhash
-
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.whole_files import discard, private_opener
 from p2p.storage import disk
+from p2p.storage.body_checks import BodyCheck
 from p2p.storage.segments import Covers, DamagedSegment, Header, with_head
 from p2p.storage.syncing import Syncing, Syncs, give_name
 
@@ -54,7 +53,7 @@ class SegmentWriter:
         self._file: BinaryIO | None = open(f"{path}.tmp", "wb", buffering=0, opener=private_opener)  # noqa: SIM115 - see abort
         self._syncs = syncs
         self._syncing: Syncing | None = None
-        self._digest = xxhash.xxh3_128()
+        self._check = BodyCheck(parsed)
         self.received = 0
         self.rows = len(parsed.entries)
         try:
@@ -88,7 +87,7 @@ class SegmentWriter:
         assert self._file is not None
         if self.received + len(data) > self._header.size:
             raise DamagedSegment("more bytes than announced")
-        self._digest.update(data)
+        self._check.update(data)
         try:
             disk.write_body(self._file, data)
         except OSError as error:
@@ -104,7 +103,7 @@ class SegmentWriter:
             OSError: the disk is full or broken; nothing is left either.
         """
         assert self._file is not None
-        if self.received != self._header.size or self._digest.digest() != self._header.digest:
+        if not self._check.is_intact:
             self.abort()
             raise DamagedSegment("the body's digest is not the announced one")
         file, self._file = self._file, None

@@ -19,6 +19,10 @@ without pairs for a covered partition has no entry, and the holder knows that th
 A map task's spills are further entries of their partition. Releases before 0.4 would read only the first, so
 such a header begins with `_SEVERAL_RUNS`, which they refuse.
 
+A header that begins with `_DIGESTED` has a digest for each entry instead of one for the body. Any selection
+of such entries makes a new segment without being read (`p2p.storage.body_checks`). Release 0.9 refuses this
+header, so a single part or block, which may be copied to any peer, never gets it.
+
 Headers are untrusted and are validated before use (`parse_header`). A segment is immutable once written. A
 copy is built from its *sources* (`describing`, `read_ranges`).
 
@@ -43,11 +47,12 @@ import xxhash
 from msgspec import Struct
 
 from p2p.blocks import MAX_BLOCKS, block_of
-from p2p.storage.entries import WHOLE, Entries, Entry
+from p2p.storage.entries import DIGEST_BYTES, WHOLE, Entries, Entry
 from p2p.storage.file_ranges import FileRange, read_ranges
 
 __all__ = [
     "COPY_BYTES",
+    "ENTRY_DIGESTS_LEVEL",
     "FILE_STAGE",
     "HEAD_BYTES",
     "SPEC_STAGE",
@@ -60,7 +65,8 @@ __all__ = [
     "Located",
     "OwnFile",
     "UnknownSegment",
-    "checking_body",
+    "are_compressed",
+    "are_digested",
     "describing",
     "head_of",
     "heading",
@@ -77,6 +83,8 @@ __all__ = [
 
 SPEC_STAGE: Final = -1
 FILE_STAGE: Final = -2
+ENTRY_DIGESTS_LEVEL: Final = 29
+"""Jobs from this level on have a digest for each entry, and may have compressed runs."""
 
 MAX_HEADER_BYTES: Final = 8 << 20
 MAX_ENTRIES: Final = 1 << 18
@@ -89,6 +97,7 @@ _MAGIC: Final = b"RSEG"
 _VERSION: Final = 2
 _HEADER_BEHIND: Final = 3
 _SEVERAL_RUNS: Final = 2
+_DIGESTED: Final = 3
 _HEAD = struct.Struct("<4sBxxxI16s")
 HEAD_BYTES: Final = _HEAD.size
 """The size of the fixed head that precedes a segment's header and body."""
@@ -157,7 +166,7 @@ class Header(Struct, frozen=True, kw_only=True):
 
     Attributes:
         size: bytes of the body.
-        digest: of the body.
+        digest: of the body; empty if each entry has its own.
         checksum: of the header; detects a different segment at the same path.
         bytes_before: where the body begins in a file.
         file_bytes: the length of such a file.
@@ -177,7 +186,7 @@ class Header(Struct, frozen=True, kw_only=True):
 def describing(
     job: str, stage: int, sources: Sequence[EntrySource], covers: Covers | None = None, known: bytes = b""
 ) -> Generator[int, None, tuple[bytes, int]]:
-    """Build the header of a segment that concatenates these sources.
+    """Build the header of a segment that concatenates these sources. They are read only for want of digests.
 
     Args:
         covers: what the sources hold completely; by default, whole outputs.
@@ -192,20 +201,22 @@ def describing(
     Raises:
         OSError: a source cannot be read.
     """
-    digest = xxhash.xxh3_128()
-    rows: list[tuple[int, ...]] = []
+    by_entry = _is_digested_by_entry(sources)
+    rows = []
     size = 0
     for source in sources:
-        rows.append(_row(source.entry, size))
+        rows.append(_row(source.entry, size, by_entry))
         size += source.entry.length
     if len(rows) >= MANY_ROWS:
         yield ROW_COST_BYTES * len(rows)
-    known = known or known_digest(sources)
-    if not known:
+    digest = b"" if by_entry else known or known_digest(sources)
+    if not (by_entry or digest):
+        state = xxhash.xxh3_128()
         for chunk in read_ranges(ranges_of(sources), COPY_BYTES):
-            digest.update(chunk)
+            state.update(chunk)
             yield len(chunk)
-    return pack_header(job, stage, size, known or digest.digest(), rows, covers or _whole_of(sources)), size
+        digest = state.digest()
+    return pack_header(job, stage, size, digest, rows, covers or _whole_of(sources)), size
 
 
 def heading(job: str, stage: int, sources: Sequence[EntrySource], covers: Covers | None = None) -> bytes:
@@ -216,12 +227,36 @@ def heading(job: str, stage: int, sources: Sequence[EntrySource], covers: Covers
     """
     own = sources[0].own
     assert own is not None
-    rows = [_row(source.entry, source.offset - HEAD_BYTES) for source in sources]
-    return pack_header(job, stage, own.size_bytes, own.digest, rows, covers or _whole_of(sources))
+    by_entry = _is_digested_by_entry(sources)
+    rows = [_row(source.entry, source.offset - HEAD_BYTES, by_entry) for source in sources]
+    digest = b"" if by_entry else own.digest
+    return pack_header(job, stage, own.size_bytes, digest, rows, covers or _whole_of(sources))
+
+
+def are_digested(sources: Sequence[EntrySource]) -> bool:
+    """Whether each of these sources has its producer's digest."""
+    return bool(sources) and all(source.entry.digest for source in sources)
+
+
+def are_compressed(sources: Sequence[EntrySource]) -> bool:
+    """Whether their producers have compressed nearly all of these bytes, so that a link need not try."""
+    entries = [source.entry for source in sources]
+    other_bytes = sum(entry.length for entry in entries if entry.saved_bytes < entry.length)
+    return 10 * other_bytes < sum(entry.length for entry in entries)
+
+
+def _is_digested_by_entry(sources: Sequence[EntrySource]) -> bool:
+    return are_digested(sources) and not _is_one_digested_part(sources)
+
+
+def _is_one_digested_part(sources: Sequence[EntrySource]) -> bool:
+    return len(sources) == 1 and len(sources[0].entry.digest) == DIGEST_BYTES
 
 
 def known_digest(sources: Sequence[EntrySource]) -> bytes:
-    """Return the digest if the sources make up exactly one attempt's own file; otherwise b""."""
+    """Return the digest if the sources are one part, or all of one attempt's own file; otherwise b""."""
+    if _is_one_digested_part(sources):
+        return sources[0].entry.digest
     ranges = list(islice(ranges_of(sources), 2))
     own = sources[0].own if sources else None
     if own is None or len(ranges) != 1 or ranges[0][1:] != (HEAD_BYTES, own.size_bytes):
@@ -229,9 +264,10 @@ def known_digest(sources: Sequence[EntrySource]) -> bytes:
     return own.digest
 
 
-def _row(entry: Entry, offset: int) -> tuple[int, ...]:
+def _row(entry: Entry, offset: int, is_digested: bool) -> tuple[int | bytes, ...]:
     place = (entry.task, entry.attempt, entry.partition, offset, entry.length)
-    return (*place, entry.keys, entry.values, int(entry.is_sorted))
+    row = (*place, entry.keys, entry.values, int(entry.is_sorted))
+    return (*row, entry.saved_bytes, entry.digest) if is_digested else row
 
 
 def _whole_of(sources: Sequence[EntrySource]) -> Covers:
@@ -242,11 +278,15 @@ def _whole_of(sources: Sequence[EntrySource]) -> Covers:
 
 
 def pack_header(
-    job: str, stage: int, size: int, digest: bytes, rows: Sequence[tuple[int, ...]], covers: Covers
+    job: str, stage: int, size: int, digest: bytes, rows: Sequence[tuple[int | bytes, ...]], covers: Covers
 ) -> bytes:
-    """Encode a header. `rows` are the fields of the entries, in order."""
+    """Encode a header. `rows` are the fields of the entries, in order: all of them if `digest` is empty."""
     spoken_of = [covers.partitions, covers.tasks, covers.attempts]
-    mark = [_SEVERAL_RUNS] if len({row[:3] for row in rows}) < len(rows) else []
+    mark = []
+    if not digest:
+        mark = [_DIGESTED]
+    elif len({row[:3] for row in rows}) < len(rows):
+        mark = [_SEVERAL_RUNS]
     header: bytes = msgpack.packb([*mark, job, stage, size, digest, rows, spoken_of])
     return header
 
@@ -297,14 +337,17 @@ def parse_header(header: bytes, *, is_behind: bool = False) -> Header:
         raise DamagedSegment("the header is too long")
     try:
         fields = msgpack.unpackb(header, use_list=False)
-        if isinstance(fields, tuple) and fields[:1] == (_SEVERAL_RUNS,):
+        mark = fields[:1] if isinstance(fields, tuple) else ()
+        by_entry = mark == (_DIGESTED,)
+        if by_entry or mark == (_SEVERAL_RUNS,):
             fields = fields[1:]
         job, stage, size, digest, rows, (partitions, tasks, attempts, *_), *_ = fields
         if not (isinstance(job, str) and is_job(job) and type(stage) is int and type(size) is int):
             raise ValueError("its first fields")
         if size < 0:
             raise ValueError("its size")
-        if not (isinstance(digest, bytes) and len(digest) == 16 and len(rows) <= MAX_ENTRIES):
+        digest_bytes = 0 if by_entry and stage >= 0 else DIGEST_BYTES  # readers of blocks need it
+        if not (isinstance(digest, bytes) and len(digest) == digest_bytes and len(rows) <= MAX_ENTRIES):
             raise ValueError("its digest or its number of entries")
         if not 0 < len(attempts) == len(tasks) <= MAX_ENTRIES:
             raise ValueError("what it covers")
@@ -314,7 +357,7 @@ def parse_header(header: bytes, *, is_behind: bool = False) -> Header:
         # Peers report their blocks as bitmaps, so block numbers must be bounded.
         if stage == FILE_STAGE and not all(0 <= block_of(attempt) < MAX_BLOCKS for attempt in attempts):
             raise ValueError("the number of a block")
-        entries = Entries.of_rows(rows, size)
+        entries = Entries.of_rows(rows, size, are_digested=by_entry)
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise DamagedSegment(f"a segment's header is malformed: {error}") from error
     covers = Covers(partitions=tuple(partitions), tasks=tuple(tasks), attempts=tuple(attempts))
@@ -396,21 +439,3 @@ def read_checksum(path: str) -> bytes:
         return os.read(descriptor, HEAD_BYTES)[-16:]
     finally:
         os.close(descriptor)
-
-
-def checking_body(file: BinaryIO, header: Header) -> Iterator[None]:
-    """Verify a body, yielding after every `COPY_BYTES`. `file` must be positioned at the body.
-
-    Raises:
-        DamagedSegment: it is too short, or its digest is not the header's.
-        OSError: it cannot be read.
-    """
-    digest = xxhash.xxh3_128()
-    left = header.size
-    while left and (chunk := file.read(min(left, COPY_BYTES))):
-        digest.update(chunk)
-        left -= len(chunk)
-        if left:
-            yield
-    if left or digest.digest() != header.digest:
-        raise DamagedSegment("its body is damaged")

@@ -38,6 +38,7 @@ from typing import Final
 from p2p.blobs import CACHE_BYTES, is_blob
 from p2p.blocks import is_file_id
 from p2p.storage.adoption import adopt, is_adoptable
+from p2p.storage.body_checks import checking_body, checking_sources
 from p2p.storage.disk import LOW_FREE_BYTES, Disk, is_want_of_ours
 from p2p.storage.file_ranges import read_ranges
 from p2p.storage.removals import IN_PLACE, Removals
@@ -51,9 +52,10 @@ from p2p.storage.segments import (
     EntrySource,
     Header,
     Located,
-    checking_body,
+    are_digested,
     describing,
     heading,
+    known_digest,
     parse_header,
     ranges_of,
     read_checksum,
@@ -225,7 +227,7 @@ class Store(SegmentIndex):
     def offering(
         self, job: str, stage: int, sources: Sequence[EntrySource], covers: Covers | None = None
     ) -> Generator[int, None, tuple[bytes, int]]:
-        """Verify the stored segments that contain the sources, then do what `describing` does.
+        """Do what `describing` does. If a digest must be made, first verify the sources' segments.
 
         Otherwise a copy of damaged bytes would get a matching digest.
 
@@ -233,14 +235,33 @@ class Store(SegmentIndex):
             OSError: a source cannot be read.
             DamagedSegment: a source's segment was damaged and has been removed.
         """
-        for path in dict.fromkeys(source.path for source in sources):
-            if not self.holds_path(path):
-                continue  # what a task wrote; its readers check it
+        known = self.body_digest(sources)
+        if not (known or are_digested(sources)):
+            yield from self._checking_segments(sources)
+        return (yield from describing(job, stage, sources, covers, known))
+
+    def checking(self, sources: Sequence[EntrySource]) -> Generator[int, None, None]:
+        """Look for damage in sources whose copy has failed, yielding the number of bytes read now and then.
+
+        Raises:
+            OSError: a source cannot be opened, and nothing is known of it.
+            DamagedSegment: a source's segment was damaged and has been removed.
+            DamagedOutput: what an attempt wrote is damaged.
+        """
+        yield from self._checking_segments(sources)
+        written = [source for source in sources if not source.path.endswith(".seg")]
+        if are_digested(written):
+            for source in written:
+                yield from checking_sources([source], source.entry.digest)
+        elif digest := known_digest(written):
+            yield from checking_sources(written, digest)
+
+    def _checking_segments(self, sources: Sequence[EntrySource]) -> Iterator[int]:
+        for path in filter(self.holds_path, dict.fromkeys(source.path for source in sources)):
             for sound in self.verifying(path):
                 if not sound:
                     raise DamagedSegment(f"{path} is damaged")
                 yield COPY_BYTES
-        return (yield from describing(job, stage, sources, covers, self.body_digest(sources)))
 
     def taking(
         self, job: str, stage: int, sources: Sequence[EntrySource], covers: Covers | None = None
@@ -254,13 +275,13 @@ class Store(SegmentIndex):
 
         Raises:
             OSError: a source cannot be read, or the disk is full.
-            DamagedSegment: a source changed while it was read.
+            DamagedSegment: a source is damaged; see `checking`.
         """
         if self._knows_links and is_adoptable(sources):
             is_adopted = yield from self._adopting(job, stage, sources, covers)
             if is_adopted:
                 return
-        header, _ = yield from describing(job, stage, sources, covers)
+        header, _ = yield from self.offering(job, stage, sources, covers)
         incoming = self.receive(header, own=True)
         try:
             for chunk in read_ranges(ranges_of(sources), COPY_BYTES):
@@ -269,9 +290,11 @@ class Store(SegmentIndex):
             incoming.finish()
             while not incoming.is_stored():
                 yield SYNCING
-        except BaseException:  # includes the caller closing the generator
+        except BaseException as error:  # includes the caller closing the generator
             incoming.abort()
             self._leave_if_empty(job)
+            if isinstance(error, DamagedSegment | OSError) and not is_lack_of_room(error):
+                yield from self.checking(sources)
             raise
 
     def _check_room(self, header: Header, *, own: bool, written_bytes: int) -> None:
@@ -556,7 +579,8 @@ class Store(SegmentIndex):
         directory = os.path.join(self._directory, header.job)
         os.makedirs(directory, mode=0o700, exist_ok=True)
         self._number += 1
-        name = f"{header.stage}.{os.getpid()}.{self._number}.{header.digest.hex()[:12]}.seg"
+        digest = header.digest or header.checksum
+        name = f"{header.stage}.{os.getpid()}.{self._number}.{digest.hex()[:12]}.seg"
         return os.path.join(directory, name)
 
     def _admit(self, header: Header, path: str) -> None:

@@ -46,7 +46,7 @@ from mapreduce.tasks.orders import (
 from p2p.blocks import RingPath
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.pieces import pieces_here, pieces_of_blocks
-from p2p.storage.segments import HEAD_BYTES, Located
+from p2p.storage.segments import ENTRY_DIGESTS_LEVEL, HEAD_BYTES, Located
 from p2p.storage.store import Store
 from p2p.tasks.events import BlockWanted
 
@@ -165,6 +165,8 @@ class TaskOrders:
             staging=self._staging(setup.job, opened.plan) if is_result else None,
             map_tasks=len(opened.plan.steps[setup.step].splits),
             may_lack_partitions=not has_chosen_partitions and setup.partitions < ENOUGH_PARTITIONS,
+            compresses_runs=opened.plan.level >= ENTRY_DIGESTS_LEVEL,
+            digests_runs=opened.plan.level >= ENTRY_DIGESTS_LEVEL,
         )
         plan = opened.plan
         timeout_s = plan.steps[setup.step].task_timeout_s or plan.task_timeout_s
@@ -255,4 +257,5 @@ def _as_split(given: InputFile | InputSplit, path: str, **more: Any) -> Split:
 
 def _run_range(located: Located) -> RunRange:
     entry = located.entry
-    return RunRange(located.path, located.offset, located.length, entry.keys, entry.values, entry.is_sorted)
+    contents = entry.keys, entry.values, entry.is_sorted, entry.saved_bytes
+    return RunRange(located.path, located.offset, located.length, *contents)

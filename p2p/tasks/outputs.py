@@ -31,7 +31,7 @@ from mapreduce.records.shuffle.run_table import RunTable
 from mapreduce.tasks.noticing import notices
 from mapreduce.tasks.orders import TaskDone
 from p2p.storage.entries import WHOLE, Entries, Entry
-from p2p.storage.segments import HEAD_BYTES, EntrySource, OwnFile
+from p2p.storage.segments import ENTRY_DIGESTS_LEVEL, HEAD_BYTES, EntrySource, OwnFile
 from p2p.storage.store import Store
 
 __all__ = ["TaskOutputs"]
@@ -54,7 +54,7 @@ class _Output:
             yield EntrySource(entry=self.entries, path=self.path, offset=self.entries.offset, own=self.own)
             return
         wanted = [self.entries.find(attempt, partition) for partition in dict.fromkeys(partitions)]
-        # In the file's order: the whole of it is then one range, whose digest is known.
+        # In the file's order: neighbours are then read as one range.
         for entry in sorted(chain(*wanted) if wanted else self.entries, key=attrgetter("offset")):
             yield EntrySource(entry=entry, path=self.path, offset=entry.offset, own=self.own)
 
@@ -70,13 +70,14 @@ class TaskOutputs:
         self._store = store
         self._outputs: dict[str, dict[int, _Output]] = {}
 
-    def take(self, effect: RunTask, done: TaskDone, took_s: float) -> TaskOutput:
+    def take(self, effect: RunTask, done: TaskDone, took_s: float, level: int = 0) -> TaskOutput:
         """Take note of what an attempt has written; return what its leader is told of it.
 
         Args:
             effect: the attempt.
             done: the child's report.
             took_s: how long it took, in seconds.
+            level: of the job's plan.
         """
         setup = effect.setup
         is_part = setup.kind is StageKind.REDUCE or setup.map_only
@@ -86,7 +87,7 @@ class TaskOutputs:
                 # A table without rows still has a block with its columns, which the next step reads.
                 is_empty = not (done.bytes_out if setup.out_format else done.records_out or done.cuts)
             if done.path:
-                self._keep(effect, done, is_part=is_part)
+                self._keep(effect, done, level, is_part=is_part)
             elif done.staged:  # the ring has nothing to hold
                 is_empty = True
         sample = PackedColumn(form=done.sample[0], data=done.sample[1])
@@ -111,15 +112,19 @@ class TaskOutputs:
             ),
         )
 
-    def _keep(self, effect: RunTask, done: TaskDone, *, is_part: bool) -> None:
+    def _keep(self, effect: RunTask, done: TaskDone, level: int, *, is_part: bool) -> None:
         is_own = not done.path.endswith(".runs")
         own = OwnFile(size_bytes=done.bytes_out, digest=done.digest) if is_own else None
         entries: Entries | Entry
         if is_part:
-            offset = HEAD_BYTES if is_own else done.offset
-            task = effect.task
-            attempt = effect.attempt
-            entries = Entry(task=task, attempt=attempt, partition=WHOLE, offset=offset, length=done.bytes_out)
+            entries = Entry(
+                task=effect.task,
+                attempt=effect.attempt,
+                partition=WHOLE,
+                offset=HEAD_BYTES if is_own else done.offset,
+                length=done.bytes_out,
+                digest=done.digest if level >= ENTRY_DIGESTS_LEVEL else b"",
+            )
         else:
             columns = RunTable.of(done.ranges).columns
             count = len(done.ranges)

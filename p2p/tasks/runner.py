@@ -635,9 +635,10 @@ class TaskRunner:
             self._events.append(Checked(run.job, None, "".join(done.notices)))
             return
         failpoint("task.done")
-        if done.notices and (opened := self._files.get(run.job)) is not None:
+        opened = self._files.get(run.job)
+        if done.notices and opened is not None:
             done.notices = list(map(opened.as_users, done.notices))
-        output = self._outputs.take(run.task, done, took_s)
+        output = self._outputs.take(run.task, done, took_s, opened.plan.level if opened else 0)
         self._events.append(TaskFinished(run.job, run.task.attempt, output))
 
     def _failed(self, run: _Run, error: TaskError) -> None:

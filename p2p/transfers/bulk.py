@@ -43,9 +43,11 @@ its partial file. If that notice is lost, or the receiver is of release 0.8, a t
 *Memory is bounded.*  The sender reads a chunk when it may send it; what is on its way to one peer is at most
 `WINDOW_BYTES`, and to all peers together at most `ALL_WINDOWS_BYTES`.  The receiver holds one chunk.
 
-*The loop is not blocked.* Before a transfer starts, its bytes are read once for the header's digest. Data
-that stays on this peer or comes from the same machine is copied. Both happen in bounded steps, one per turn
-of the loop.
+*Damage* is found by the receiver, since the header has the producers' digests. Only then does the sender
+check its own copy (`p2p.storage.body_checks`).
+
+*The loop is not blocked.* Data that stays on this peer or comes from the same machine is copied. Copies and
+checks happen in bounded steps, one per turn of the loop.
 
 *Fairness.* Transfers to one peer take turns, one chunk each, so a large one does not delay a small one.
 But the outputs that one stage's tasks push go oldest first, or all of them would end together at the last.
@@ -69,8 +71,16 @@ import msgpack
 from mapreduce.engines.protocol.failures import NO_ROOM
 from mapreduce.system.failpoints import failpoint
 from membership.view import NodeId
+from p2p.storage.body_checks import DamagedOutput
 from p2p.storage.file_ranges import FileRange, read_ranges
-from p2p.storage.segments import ROW_COST_BYTES, Covers, DamagedSegment, EntrySource, known_digest, ranges_of
+from p2p.storage.segments import (
+    ROW_COST_BYTES,
+    Covers,
+    DamagedSegment,
+    EntrySource,
+    are_compressed,
+    ranges_of,
+)
 from p2p.storage.store import SYNCING, Store, is_lack_of_room
 from p2p.transfers.compression import Delivered
 from p2p.transfers.inbound import Answer, Inbound, NotReadable, Received, Stored
@@ -133,7 +143,7 @@ class _Transfer:
     size: int
     sources: Sequence[EntrySource]
     ranges: Sequence[FileRange]
-    writer: int  # see `_writer_of`
+    is_compressed: bool  # by its producers
     is_repair: bool
     line: _Line | None
     # The receiver is to read the ranges itself.
@@ -154,7 +164,10 @@ class _Transfer:
 
 @dataclass(slots=True, kw_only=True)
 class _Preparing:
-    """A transfer in preparation. `steps` returns the header and size, or None after a local copy."""
+    """A transfer in preparation. `steps` returns the header and size, or None after a local copy.
+
+    With a `failure`, the transfer is over, and `steps` looks for the cause.
+    """
 
     to: NodeId
     tag: object
@@ -163,6 +176,7 @@ class _Preparing:
     line: _Line | None
     steps: Generator[int, None, tuple[bytes, int] | None]
     size_bytes: int
+    failure: str = ""
 
     def row_cost(self, read_bytes: int) -> int:
         """Return what the runs in so many bytes cost besides, in bytes: tiny runs take time too."""
@@ -302,7 +316,9 @@ class Bulk:
                     self._step_left -= step_bytes + one.row_cost(step_bytes)
             except StopIteration as end:
                 self._step_left -= len(one.sources) * ROW_COST_BYTES
-                if end.value is None:
+                if one.failure:
+                    events.append(SendFailed(tag=one.tag, reason=one.failure))
+                elif end.value is None:
                     events.append(Sent(tag=one.tag, size_bytes=0))
                 elif (header_bytes := len(end.value[0])) > MAX_SENT_HEADER_BYTES:
                     reason = f"its header of {header_bytes} bytes fits no message; send fewer outputs at once"
@@ -310,7 +326,7 @@ class Bulk:
                 else:
                     self._begin(one, end.value[0], end.value[1], now)
             except (OSError, DamagedSegment) as error:
-                damaged = _writer_of(one.sources) if isinstance(error, DamagedSegment) else 0
+                damaged = error.attempt if isinstance(error, DamagedOutput) else 0
                 reason = NO_ROOM if is_lack_of_room(error) else f"it cannot be read here: {error}"
                 events.append(SendFailed(tag=one.tag, reason=reason, damaged_attempt=damaged))
         self._awaits_disk = idle == len(self._preparing)
@@ -339,7 +355,7 @@ class Bulk:
             size=size,
             sources=one.sources,
             ranges=ranges,
-            writer=_writer_of(one.sources),
+            is_compressed=are_compressed(one.sources),
             is_repair=one.is_repair,
             line=one.line,
             is_offered=not one.is_repair and self._may_offer(one.to, size, ranges),
@@ -356,6 +372,23 @@ class Bulk:
         lane.turns.append(self._number)
         if one.line is not None:
             lane.lines.setdefault(one.line, []).append(self._number)
+
+    def _find_damage(self, transfer: _Transfer, reason: str) -> None:
+        """End a transfer. Its failure is reported once its sources are checked, so no retry meets them."""
+        self._end(transfer)
+        self._preparing.append(
+            _Preparing(
+                to=transfer.to,
+                line=None,
+                tag=transfer.tag,
+                sources=transfer.sources,
+                is_repair=transfer.is_repair,
+                steps=self.store.checking(transfer.sources),
+                size_bytes=transfer.size,
+                failure=reason,
+            )
+        )
+        self._awaits_disk = False
 
     def _may_offer(self, to: NodeId, size: int, ranges: Sequence[FileRange]) -> bool:
         """Whether a peer is to read a transfer's bytes itself."""
@@ -437,8 +470,7 @@ class Bulk:
                 try:
                     moved = self._send_next(transfer, lane, now)
                 except OSError as error:
-                    self._end(transfer)
-                    events.append(SendFailed(tag=transfer.tag, reason=f"it cannot be read here: {error}"))
+                    self._find_damage(transfer, f"it cannot be read here: {error}")
                     lane = self._lanes.get(node)
                     idle = 0
                     continue
@@ -490,7 +522,7 @@ class Bulk:
             transfer.chunk_bytes = size
             transfer.chunks = read_ranges(_without(transfer.ranges, transfer.sent), size)
         data = next(transfer.chunks, b"")
-        packed = pace.packed(data) if pace.is_slow else b""
+        packed = pace.packed(data) if pace.is_slow and not transfer.is_compressed else b""
         return len(data), packed or data
 
     def receive(self, message: Answer, sender: NodeId, now: float) -> list[BulkEvent]:
@@ -505,10 +537,11 @@ class Bulk:
                 self._acknowledge(transfer, transfer.size, now)
                 self._end(transfer)
                 events.append(Sent(tag=transfer.tag, size_bytes=transfer.size))
-            case Stored(reason=reason, is_damaged=is_damaged):
+            case Stored(reason=reason, is_damaged=True):
+                self._find_damage(transfer, reason)
+            case Stored(reason=reason):
                 self._end(transfer)
-                damaged = transfer.writer if is_damaged else 0
-                events.append(SendFailed(tag=transfer.tag, reason=reason, damaged_attempt=damaged))
+                events.append(SendFailed(tag=transfer.tag, reason=reason))
             case NotReadable():
                 self._apart.add(sender)
                 if transfer.is_offered:
@@ -618,11 +651,6 @@ class Bulk:
         """Remove partially received segments."""
         self._unprepare(lambda _: True)
         self.inbound.close()
-
-
-def _writer_of(sources: Sequence[EntrySource]) -> int:
-    """Return the attempt that computed these sources' digest; 0 if this peer computes it."""
-    return sources[0].entry.attempt if known_digest(sources) else 0
 
 
 def _without(ranges: Iterable[FileRange], count: int) -> Iterator[FileRange]:

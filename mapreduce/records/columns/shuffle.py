@@ -40,8 +40,8 @@ from mapreduce.records.columns.schemas import (
     without_marks,
 )
 from mapreduce.records.shuffle.partitioner import split_by_function
-from mapreduce.records.shuffle.run_format import BLOCK_BYTES, RunWriter, read_payloads
-from mapreduce.records.shuffle.run_ranges import OpenFiles, RunRange, Spills, finished
+from mapreduce.records.shuffle.run_format import BLOCK_BYTES, read_payloads
+from mapreduce.records.shuffle.run_ranges import OpenFiles, RunRange, Spills, finished, shuffle_writer
 from mapreduce.records.values.keys import order_key
 
 FAN_IN = 16
@@ -233,7 +233,7 @@ class TableOutput:
         for partition, held in enumerate(self._held):
             spilled = self.spills.to_copy(partition) if is_last else []
             if spilled or held:
-                writer = RunWriter(file, f"{self._label}/{partition}")
+                writer = shuffle_writer(file, f"{self._label}/{partition}")
                 for run in spilled:
                     for block in read_payloads(self.spills.files.open(run.path), run.offset, run.length):
                         writer.write_payload(*block, 0)

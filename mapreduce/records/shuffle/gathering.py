@@ -17,7 +17,6 @@ from mapreduce.records import compiled
 from mapreduce.records.shuffle.groups import Groups
 from mapreduce.records.shuffle.run_format import (
     PLAIN_CODEC,
-    ZSTD_CODEC,
     decode_block,
     layout_of,
     read_payloads,
@@ -62,7 +61,7 @@ def gather(runs: Sequence[RunRange], files: OpenFiles, value_order: ValueOrder |
 
     A `value_order` is user code, so it runs now and not between the calls of the reducer.
     """
-    are_small = sum(run.length for run in runs) < LARGE_BYTES * sum(run.values for run in runs)
+    are_small = sum(run.plain_bytes for run in runs) < LARGE_BYTES * sum(run.values for run in runs)
     if not (compiled.core and are_small):  # large values gain nothing from the cache
         return GroupLists(*gather_decoded(runs, files, value_order))
     groups = _sorted_encoded(deque(_payloads(runs, files)))
@@ -88,7 +87,7 @@ def _payloads(runs: Sequence[RunRange], files: OpenFiles) -> Iterator[tuple[int,
 
 def _sorted_encoded(payloads: deque[tuple[int, bytes]]) -> SortedGroups:
     assert compiled.core
-    if all(codec in (PLAIN_CODEC, ZSTD_CODEC) for codec, _ in payloads):
+    if all(codec == PLAIN_CODEC for codec, _ in payloads):
         blocks = tuple((data, *layout_of(data)) for _, data in payloads)
         groups = compiled.core.SortedBlocks.sort(blocks, built)
         if groups is not None:

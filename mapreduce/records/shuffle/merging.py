@@ -79,7 +79,7 @@ def merge_runs(
 def _fitting_fan_in(runs: Sequence[RunRange], files: OpenFiles, fan_in: int) -> int:
     """Return how many of these runs fit into the memory that `fan_in` runs of usual blocks take."""
     usual_bytes = DECODED_FACTOR * BLOCK_BYTES
-    long_runs = (run for run in runs if LARGE_BLOCK_FACTOR * run.length > usual_bytes)
+    long_runs = (run for run in runs if LARGE_BLOCK_FACTOR * run.plain_bytes > usual_bytes)
     largest = max(
         (largest_block(files.open(run.path), run.offset, run.length) for run in long_runs), default=0
     )

@@ -11,7 +11,7 @@ from typing import BinaryIO, cast
 from mapreduce.records.shuffle.groups import Rows
 from mapreduce.records.shuffle.partitioner import Splitter
 from mapreduce.records.shuffle.run_format import RunWriter
-from mapreduce.records.shuffle.run_ranges import RunRange
+from mapreduce.records.shuffle.run_ranges import RunRange, range_of, shuffle_writer
 
 __all__ = ["OpenRuns"]
 
@@ -28,7 +28,7 @@ class OpenRuns:
     """Unsorted runs that grow by blocks.
 
     Attributes:
-        size_bytes: the length of all runs.
+        size_bytes: the length of all runs, without compression.
         largest_bytes: the length of the longest.
     """
 
@@ -46,10 +46,10 @@ class OpenRuns:
                 continue
             if index not in self._runs:
                 pieces = _Pieces()
-                self._runs[index] = RunWriter(cast(BinaryIO, pieces), f"{self._label}/{index}"), pieces
+                self._runs[index] = shuffle_writer(cast(BinaryIO, pieces), f"{self._label}/{index}"), pieces
             writer, _ = self._runs[index]
             (writer.write_pairs if rows.is_single else writer.write_groups)(keys, some)
-        lengths = [writer.bytes_written for writer, _ in self._runs.values()]
+        lengths = [writer.plain_bytes for writer, _ in self._runs.values()]
         self.size_bytes = sum(lengths)
         self.largest_bytes = max(lengths, default=0)
 
@@ -59,8 +59,8 @@ class OpenRuns:
         for index in sorted(self._runs):
             writer, pieces = self._runs.pop(index)
             offset = file.tell()
-            length = writer.finish()
+            writer.finish()
             file.writelines(pieces)
-            ranges[index] = RunRange(path, offset, length, writer.keys_written, writer.values_written, False)
+            ranges[index] = range_of(writer, path, offset)
         self.size_bytes = self.largest_bytes = 0
         return ranges

@@ -25,7 +25,7 @@ from itertools import accumulate, chain, islice, repeat
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, NoReturn
 
 import msgpack
-from xxhash import xxh3_128_digest
+from xxhash import xxh3_128, xxh3_128_digest
 
 from mapreduce.context import task
 from mapreduce.errors import BadValue
@@ -33,6 +33,7 @@ from mapreduce.records.values.columns import TUPLES, is_constant, pack_column, u
 from mapreduce.records.values.memory_sizes import chunks, large_bytes
 
 if TYPE_CHECKING:
+    from mapreduce.records.shuffle.block_compression import BlockCompressor
     from mapreduce.records.values.keys import Pair
 
 MAGIC: Final = b"RRUN"
@@ -45,11 +46,16 @@ FIRST_BLOCK_VALUES: Final = 8_192
 MAX_BLOCK_VALUES: Final = 1 << 18
 
 PLAIN_CODEC: Final = 0
-ZSTD_CODEC: Final = 1
 # Blocks of rows with named columns: `mapreduce.records.columns.blocks` and
 # `mapreduce.records.columns.plain_rows`.
 ARROW_CODEC: Final = 2
 ROWS_CODEC: Final = 3
+# The codec under which each of these is stored as a zstd frame. Readers never see those.
+_COMPRESSED: Final = {PLAIN_CODEC: 1, ARROW_CODEC: 4, ROWS_CODEC: 5}
+_DECOMPRESSED: Final = {stored: codec for codec, stored in _COMPRESSED.items()}
+_FRAME_HEADER_BYTES: Final = 18  # at most (RFC 8878, 3.1.1)
+# A peer holds the digest of each of millions of runs in memory, so it is cut short.
+RUN_DIGEST_BYTES: Final = 8
 
 _HEADER = struct.Struct("<4sBBH")
 _BLOCK = struct.Struct("<IB16s")
@@ -72,25 +78,31 @@ class RunWriter:
     Args:
         file: where to write; not closed here.
         label: what the run is, for people and for checks: "job/task/attempt/partition".
-        compress: zstd level 1 for every block; worth it on slow links, not on a local disk.
+        compressor: is offered every block.
+        is_digested: `stored_digest` is wanted.
         are_small: the caller has weighed all keys and values, and none is large.
     """
 
     def __init__(
-        self, file: BinaryIO, label: str = "", *, compress: bool = False, are_small: bool = False
+        self,
+        file: BinaryIO,
+        label: str = "",
+        *,
+        compressor: BlockCompressor | None = None,
+        is_digested: bool = False,
+        are_small: bool = False,
     ) -> None:
         self._file = file
         self._are_small = are_small
         self._block_values = FIRST_BLOCK_VALUES
-        self._compress = None
-        if compress:
-            import zstandard
-
-            self._compress = zstandard.ZstdCompressor(level=1).compress
+        self._compressor = compressor
+        self._stored = xxh3_128() if is_digested else None
         encoded = label.encode()[:MAX_LABEL_BYTES]
         header = _HEADER.pack(MAGIC, VERSION, 0, len(encoded)) + encoded
         self._digested = [header]
-        self.bytes_written = self._file.write(header)
+        self.bytes_written = 0
+        self.saved_bytes = 0  # by compression
+        self._write(header)
         self.keys_written = 0
         self.values_written = 0
         # Offsets at which a reader may enter: the start of each block, relative to the run's start.
@@ -138,12 +150,14 @@ class RunWriter:
 
     def write_payload(self, codec: int, payload: bytes | memoryview, values: int) -> None:
         """Write one encoded block that holds so many values."""
+        if self._compressor is not None and (frame := self._compressor.compressed(payload)):
+            self.saved_bytes += len(payload) - len(frame)
+            codec, payload = _COMPRESSED[codec], frame
         checksum = xxh3_128_digest(payload, codec)
         self._digested.append(checksum)
         self.block_offsets.append(self.bytes_written)
-        self._file.write(_BLOCK.pack(len(payload), codec, checksum))
-        self._file.write(payload)
-        self.bytes_written += _BLOCK.size + len(payload)
+        self._write(_BLOCK.pack(len(payload), codec, checksum))
+        self._write(payload)
         self.values_written += values
 
     def finish(self) -> int:
@@ -152,13 +166,29 @@ class RunWriter:
         Returns:
             The run's length in bytes.
         """
-        self.bytes_written += self._file.write(_BLOCK.pack(0, 0, self.digest))
+        self._write(_BLOCK.pack(0, 0, self.digest))
         return self.bytes_written
 
     @property
     def digest(self) -> bytes:
         """The digest of everything written, as the footer holds it."""
         return xxh3_128_digest(b"".join(self._digested))
+
+    @property
+    def stored_digest(self) -> bytes:
+        """The beginning of the xxh3-128 of the run's bytes, by which peers verify copies; b"" if unwanted."""
+        return b"" if self._stored is None else self._stored.digest()[:RUN_DIGEST_BYTES]
+
+    @property
+    def plain_bytes(self) -> int:
+        """What `bytes_written` would be without compression."""
+        return self.bytes_written + self.saved_bytes
+
+    def _write(self, data: bytes | memoryview) -> None:
+        if self._stored is not None:
+            self._stored.update(data)
+        self._file.write(data)
+        self.bytes_written += len(data)
 
     def _write_block(self, keys: list[Any], counts: list[int] | None, values: list[Any]) -> None:
         if not self._are_small and len(values) > 1 and (_is_too_large(values) or _is_too_large(keys)):
@@ -182,10 +212,7 @@ class RunWriter:
             raise BadValue(f"one value takes {size:,} bytes; more than {MAX_BLOCK_BYTES:,} cannot be sent")
         head = _COLUMNS.pack(len(key_bytes), len(count_bytes), len(value_bytes), key_form, 0, value_form)
         payload = b"".join((head, key_bytes, count_bytes, value_bytes))
-        codec = PLAIN_CODEC
-        if self._compress is not None:
-            payload, codec = self._compress(payload), ZSTD_CODEC
-        self.write_payload(codec, payload, len(values))
+        self.write_payload(PLAIN_CODEC, payload, len(values))
         self.keys_written += len(keys)
         wanted = len(values) * BLOCK_BYTES // max(1, divisible_bytes)
         self._block_values = max(16, min(MAX_BLOCK_VALUES, wanted))
@@ -289,11 +316,11 @@ def _payloads(file: BinaryIO, offset: int, length: int, whole: bool) -> Iterator
             raise DamagedRun(f"checksum mismatch in the block at byte {offset}")
         digested.append(checksum)
         offset += _BLOCK.size + size
-        if codec == ZSTD_CODEC:
+        if codec in _DECOMPRESSED:
             import zstandard
 
-            payload = zstandard.ZstdDecompressor().decompress(payload)
-        elif codec not in (PLAIN_CODEC, ARROW_CODEC, ROWS_CODEC):
+            codec, payload = _DECOMPRESSED[codec], zstandard.decompress(payload)
+        elif codec not in _COMPRESSED:
             raise UnknownRun(f"a run is compressed by codec {codec}, which this release does not know")
         yield codec, payload
     if whole:
@@ -301,7 +328,7 @@ def _payloads(file: BinaryIO, offset: int, length: int, whole: bool) -> Iterator
 
 
 def largest_block(file: BinaryIO, offset: int, length: int) -> int:
-    """Return the bytes of a run's largest block, from the heads of its blocks. Nothing is verified.
+    """Return the plain bytes of a run's largest block, from the heads of its blocks. Nothing is verified.
 
     Raises:
         DamagedRun, UnknownRun: as `read_blocks` does, for the run's header.
@@ -311,11 +338,22 @@ def largest_block(file: BinaryIO, offset: int, length: int) -> int:
     offset += len(_read_header(file, offset, end))
     while offset + _BLOCK.size < end:
         file.seek(offset)
-        size = int.from_bytes(file.read(4), "little")
-        largest, offset = max(largest, size), offset + _BLOCK.size + size
+        head = file.read(_BLOCK.size + _FRAME_HEADER_BYTES).ljust(_BLOCK.size, b"\0")
+        size, codec, _ = _BLOCK.unpack_from(head)
         if not size:
             break
+        largest = max(largest, _stated_size(head[_BLOCK.size :]) if codec in _DECOMPRESSED else size)
+        offset += _BLOCK.size + size
     return largest
+
+
+def _stated_size(frame: bytes) -> int:
+    import zstandard
+
+    try:
+        return zstandard.frame_content_size(frame)
+    except zstandard.ZstdError:
+        return 0  # the block's reader will report the damage
 
 
 def _read_header(file: BinaryIO, offset: int, end: int) -> bytes:

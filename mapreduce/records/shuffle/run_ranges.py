@@ -8,23 +8,38 @@ choose between gathering it in memory and merging before a byte is read.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
+from contextvars import ContextVar
 from math import inf
 from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, Protocol
 
+from mapreduce.records.shuffle.block_compression import BlockCompressor
 from mapreduce.records.shuffle.run_format import RunWriter
 from mapreduce.records.values.memory_sizes import CHUNK_BYTES, LARGE_BYTES, large_bytes, next_chunk
 
 if TYPE_CHECKING:
     from mapreduce.records.shuffle.groups import Rows
 
-__all__ = ["OpenFiles", "RunRange", "Spills", "finished", "memory_needed", "write_merged", "write_rows"]
+__all__ = [
+    "OpenFiles",
+    "RunRange",
+    "Spills",
+    "encoding_runs",
+    "finished",
+    "memory_needed",
+    "range_of",
+    "shuffle_writer",
+    "write_merged",
+    "write_rows",
+]
 
 # What Python needs to keep a new key with its list, beside the key's own bytes; and a value's object.
 KEY_OVERHEAD_BYTES = 200
 VALUE_OVERHEAD_BYTES = 40
 # Of merged groups so many values are held before they are written.
 HELD_VALUES = 4096
+
+_encoding = ContextVar[tuple[BlockCompressor | None, bool]]("encoding", default=(None, False))
 
 
 class RunRange(NamedTuple):
@@ -35,6 +50,8 @@ class RunRange(NamedTuple):
         offset, length: the run's bytes in it.
         keys, values: how many it holds, to judge what it takes in memory.
         is_sorted: its keys are in key order, and each key's values in the job's value order if it has one.
+        saved_bytes: how much longer it would be without compression.
+        digest: see `RunWriter.stored_digest`.
     """
 
     path: str
@@ -43,6 +60,13 @@ class RunRange(NamedTuple):
     keys: int
     values: int
     is_sorted: bool
+    saved_bytes: int = 0
+    digest: bytes = b""
+
+    @property
+    def plain_bytes(self) -> int:
+        """The length without compression, which decides about memory and time."""
+        return self.length + self.saved_bytes
 
 
 class OpenFiles(Protocol):
@@ -97,16 +121,39 @@ class Spills:
         return [run for runs in self.runs[self.in_output :] if (run := runs[partition])]
 
 
+@contextmanager
+def encoding_runs(*, compresses: bool, digests: bool) -> Iterator[None]:
+    """Set how `shuffle_writer` encodes the runs of one attempt."""
+    token = _encoding.set((BlockCompressor() if compresses else None, digests))
+    try:
+        yield
+    finally:
+        _encoding.reset(token)
+
+
+def shuffle_writer(file: BinaryIO, label: str, *, are_small: bool = False) -> RunWriter:
+    """Begin a run of a shuffle. A part is never compressed: its offsets decide the next step's splits."""
+    compressor, is_digested = _encoding.get()
+    return RunWriter(file, label, compressor=compressor, is_digested=is_digested, are_small=are_small)
+
+
 def finished(writer: RunWriter, file: BinaryIO, path: str, *, is_sorted: bool = False) -> RunRange:
     """End the run that a writer is writing into a file, and return where it lies."""
     length = writer.finish()
-    return RunRange(path, file.tell() - length, length, writer.keys_written, writer.values_written, is_sorted)
+    return range_of(writer, path, file.tell() - length, is_sorted=is_sorted)
+
+
+def range_of(writer: RunWriter, path: str, offset: int, *, is_sorted: bool = False) -> RunRange:
+    """Describe a finished run that begins at this offset of a file."""
+    sizes = writer.bytes_written, writer.keys_written, writer.values_written
+    return RunRange(path, offset, *sizes, is_sorted, writer.saved_bytes, writer.stored_digest)
 
 
 def memory_needed(runs: Iterable[RunRange]) -> int:
     """Return about how many bytes it takes to hold all groups of some runs in memory."""
     return sum(
-        run.keys * KEY_OVERHEAD_BYTES + run.values * VALUE_OVERHEAD_BYTES + 2 * run.length for run in runs
+        run.keys * KEY_OVERHEAD_BYTES + run.values * VALUE_OVERHEAD_BYTES + 2 * run.plain_bytes
+        for run in runs
     )
 
 
@@ -122,7 +169,7 @@ def write_rows(
         is_sorted: what the range says of their order.
         are_small: see `RunWriter`.
     """
-    writer = RunWriter(file, label, are_small=are_small)
+    writer = shuffle_writer(file, label, are_small=are_small)
     (writer.write_pairs if rows.is_single else writer.write_groups)(rows.keys, rows.rows)
     return finished(writer, file, path, is_sorted=is_sorted)._replace(keys=len(rows.keys))
 
@@ -140,7 +187,7 @@ def write_merged(
     Returns:
         Where it lies; None when there was no group.
     """
-    writer = RunWriter(file, label)
+    writer = shuffle_writer(file, label)
     keys: list[Any] = []
     columns: list[list[Any]] = []
     held = held_bytes = 0

@@ -23,7 +23,7 @@ class RunTable(Sequence[tuple[int, RunRange]]):
 
     Attributes:
         path: the file.
-        partitions, offsets, lengths, keys, values, is_sorted: of each run, see `RunRange`.
+        partitions, offsets, lengths, keys, values, is_sorted, saved_bytes, digests: see `RunRange`.
 
     Raises:
         ValueError: these are no columns of runs.
@@ -36,11 +36,15 @@ class RunTable(Sequence[tuple[int, RunRange]]):
     keys: Sequence[int] = ()
     values: Sequence[int] = ()
     is_sorted: Sequence[bool] = ()
+    saved_bytes: Sequence[int] = ()
+    digests: Sequence[bytes] = ()
 
     def __post_init__(self) -> None:
-        numbers = (self.partitions, self.offsets, self.lengths, self.keys, self.values)
+        numbers = (self.partitions, self.offsets, self.lengths, self.keys, self.values, self.saved_bytes)
         if type(self.path) is not str or {*map(type, self.is_sorted)} - {bool}:
             raise ValueError("a run's path or order")
+        if len(self.digests) != len(self) or {*map(type, self.digests)} - {bytes}:
+            raise ValueError("a run's digest")
         for column in numbers:
             if len(column) != len(self) or {*map(type, column)} - {int} or min(column, default=0) < 0:
                 raise ValueError("a run's numbers")
@@ -58,9 +62,10 @@ class RunTable(Sequence[tuple[int, RunRange]]):
         return cls(path, *columns)
 
     @property
-    def columns(self) -> tuple[Sequence[int], ...]:
+    def columns(self) -> tuple[Sequence[Any], ...]:
         """All but the path."""
-        return (self.partitions, self.offsets, self.lengths, self.keys, self.values, self.is_sorted)
+        ranges = self.partitions, self.offsets, self.lengths
+        return (*ranges, self.keys, self.values, self.is_sorted, self.saved_bytes, self.digests)
 
     def __len__(self) -> int:
         return len(self.is_sorted)

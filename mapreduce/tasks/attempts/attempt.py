@@ -176,9 +176,7 @@ class Attempt(AttemptInput):
         """Return what the attempt has read, written and used so far, for the job's trace."""
         done = self._done
         order = self._order
-        bytes_in = (
-            sum(run.length for run in order.runs) if isinstance(order, ReduceOrder) else self._bytes_read
-        )
+        bytes_in = order.size_bytes if isinstance(order, ReduceOrder) else self._bytes_read
         cpu_s = done.cpu_s or time.process_time() - self._cpu_before_s
         records = self._records_read or done.records_in, self._pairs_mapped or done.records_out
         return self._meter.packed(cpu_s, *records, bytes_in, done.bytes_out)
@@ -262,7 +260,7 @@ class Attempt(AttemptInput):
         self._done.ranges = [(index, run) for index, runs in enumerate(by_partition) for run in runs if run]
         self._pairs_mapped = heavy.pairs
         if self._done.ranges:
-            lengths = [sum(run.length for run in runs if run) for runs in by_partition]
+            lengths = [sum(run.plain_bytes for run in runs if run) for runs in by_partition]
             self._meter.shuffled(heavy.located(splitter), lengths)
 
     def _combine(self, keys: list[Any], columns: Sequence[Iterable[Any]]) -> list[list[Pair]]:
@@ -342,7 +340,7 @@ class Attempt(AttemptInput):
             return self._checked(self._reduced(keys, columns))
 
         def on_progress(share: float) -> None:
-            self._bytes_read = int(share * sum(run.length for run in order.runs))
+            self._bytes_read = int(share * order.size_bytes)
             self._tell_progress()
 
         prefix = self._files.prefix

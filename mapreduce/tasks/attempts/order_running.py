@@ -13,6 +13,7 @@ from typing import Protocol
 from mapreduce.instances import InstanceCall, enter_step, is_mapper_class
 from mapreduce.job import Job, batch_kind
 from mapreduce.records.inputs.planned import reading_split
+from mapreduce.records.shuffle.run_ranges import encoding_runs
 from mapreduce.reports.traces.sampler import sampler
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.attempts.initializers import initialize
@@ -91,7 +92,8 @@ def run_order(
         attempt = kind(job, setup, order, shared(), tell, ask_lock, cores)
         if watch is not None:
             watch.begin(attempt)
-        with temporary_files, reading_split(None if isinstance(order, ReduceOrder) else order.split):
+        split = None if isinstance(order, ReduceOrder) else order.split
+        with temporary_files, reading_split(split), _encoding(job, setup, order):
             done = attempt.run()
         if first is not None:
             done.records_in = first.taken
@@ -113,6 +115,14 @@ def run_order(
     finally:
         if watch is not None:
             watch.end()
+
+
+def _encoding(job: Job, setup: StepSetup, order: Order) -> AbstractContextManager[None]:
+    if isinstance(order, ReduceOrder):  # its runs are temporary
+        return encoding_runs(compresses=False, digests=False)
+    # A kept reduce task is keyed by the bytes of its runs, which must not depend on the version of zstd.
+    compresses = setup.compresses_runs and not job.steps[setup.step].keep
+    return encoding_runs(compresses=compresses, digests=setup.digests_runs)
 
 
 def _with_instance(job: Job, name: str) -> Job:

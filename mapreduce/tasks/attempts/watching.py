@@ -59,7 +59,7 @@ class AttemptWatch:
         """Send the attempt's figures, and the stacks that were sampled since the last report."""
         order = self._order
         if isinstance(order, ReduceOrder):
-            size_bytes = sum(run.length for run in order.runs)
+            size_bytes = order.size_bytes
             records, bytes_read = _reduced(attempt, order, size_bytes)
         else:
             size_bytes = order.split.size_bytes

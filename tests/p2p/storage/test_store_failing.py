@@ -204,7 +204,9 @@ def test_for_want_of_descriptors_nothing_unchecked_passes_for_checked(
         with pytest.raises(OSError, match="Too many open files"):
             store.read(located)
         with pytest.raises(OSError, match="Too many open files"):
-            list(store.offering(JOB, 0, [source]))
+            list(store.offering(JOB, 0, [source, source]))  # no digest of these bytes is known
+        with pytest.raises(OSError, match="Too many open files"):
+            list(store.checking([source]))
     assert store.damaged == 0
     with pytest.raises(DamagedSegment):
         store.read(located)

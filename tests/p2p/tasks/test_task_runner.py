@@ -199,7 +199,9 @@ def test_nothing_is_told_of_a_failed_attempt_that_is_cancelled(runner: TaskRunne
     assert runner.pump() == []
 
 
-def test_a_segment_that_rotted_is_not_copied_and_its_loss_is_kept_to_be_told(store: Store) -> None:
+def test_a_segment_that_rotted_is_removed_after_a_failed_copy_and_its_loss_is_kept_to_be_told(
+    store: Store,
+) -> None:
     path = Path(keep(store, 0, a_run()))
     sources = store.sources(JOB, 0, (1,), (0,))
     assert sources is not None
@@ -207,6 +209,6 @@ def test_a_segment_that_rotted_is_not_copied_and_its_loss_is_kept_to_be_told(sto
     content[-1] ^= 1
     path.write_bytes(content)
     with pytest.raises(DamagedSegment):
-        list(store.offering(JOB, 0, sources))
+        list(store.checking(sources))
     assert store.rotted == [(JOB, 0, 0, 1)]
     assert store.find(JOB, 0, 1, 0) is None

@@ -379,7 +379,9 @@ def test_who_cannot_send_a_damaged_segment_says_that_it_is_damaged(
     with open(segment, "r+b") as file:
         file.seek(-1, os.SEEK_END)
         file.write(b"y")
-    (failed,) = pair.ends[A].send(JOB, 0, stored, B, "one", pair.now)
+    pair.ends[A].send(JOB, 0, stored, B, "one", pair.now)
+    pair.run()
+    (failed,) = pair.events
     assert isinstance(failed, SendFailed)
     assert "is damaged" in failed.reason
 

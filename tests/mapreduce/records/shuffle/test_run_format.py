@@ -7,11 +7,13 @@ from itertools import chain
 from typing import Any
 
 import pytest
+import zstandard
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mapreduce.errors import BadValue
 from mapreduce.records.shuffle import run_format
+from mapreduce.records.shuffle.block_compression import BlockCompressor
 from mapreduce.records.shuffle.run_format import BLOCK_BYTES, DamagedRun, RunWriter, columns_of, read_blocks
 
 Groups = list[tuple[Any, list[Any]]]
@@ -21,9 +23,14 @@ values = st.one_of(st.integers(), st.text(max_size=4), st.lists(st.integers(), m
 groups = st.lists(st.tuples(keys, st.lists(values, max_size=6)), max_size=12)
 
 
+class Always(BlockCompressor):
+    def compressed(self, payload: bytes | memoryview) -> bytes:
+        return zstandard.compress(payload)
+
+
 def written(some: Groups, *, block_values: int | None = None, compress: bool = False) -> bytes:
     file = io.BytesIO()
-    writer = RunWriter(file, "job/map-00001/1/0", compress=compress)
+    writer = RunWriter(file, "job/map-00001/1/0", compressor=Always() if compress else None)
     if block_values is not None:
         writer._block_values = block_values
     writer.write_groups([key for key, _ in some], [column for _, column in some])
@@ -237,7 +244,7 @@ def test_blocks_that_changed_places_are_damage() -> None:
 @pytest.mark.parametrize("compress", [False, True])
 def test_a_reader_that_enters_midway_sees_every_changed_byte_of_its_blocks(compress: bool) -> None:
     file = io.BytesIO()
-    writer = RunWriter(file, compress=compress)
+    writer = RunWriter(file, compressor=Always() if compress else None)
     writer.write_pairs(["a", "b"], ["value", 1])
     start, end = writer.block_offsets[0], writer.bytes_written
     writer.finish()
