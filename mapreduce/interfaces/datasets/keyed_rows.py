@@ -12,6 +12,7 @@ from typing import Any
 
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.verb_functions import Keyed
+from mapreduce.records import compiled
 from mapreduce.records.values.key_bytes import encoder_of
 from mapreduce.records.values.keys import Pair
 
@@ -23,7 +24,9 @@ def keyed_rows(call: Call, keyed: Keyed, rows: Iterator[Any]) -> Iterator[Pair]:
     assert not keyed.reverse
     is_grouped = keyed.purpose == "group"
     is_ordered = keyed.purpose in ("ascending", "descending")
-    encode = encoder_of(is_ordered=is_ordered, reverse=keyed.purpose == "descending")
+    reverse = keyed.purpose == "descending"
+    encode = encoder_of(is_ordered=is_ordered, reverse=reverse)
+    encode_plain = compiled.core.key_bytes if compiled.core else None
     key_of = None
     is_prepared = keyed.key is None
     for row in rows:
@@ -33,7 +36,8 @@ def keyed_rows(call: Call, keyed: Keyed, rows: Iterator[Any]) -> Iterator[Pair]:
                 key_of = keyed.key.prepared()
                 is_prepared = True
             key = row if key_of is None else key_of(row)
-            yield encode(key), (key, row) if is_grouped else row
+            data = None if encode_plain is None else encode_plain(key, reverse)
+            yield encode(key) if data is None else data, (key, row) if is_grouped else row
         except Exception as error:
             error.add_note(f"in {call.place}")
             raise

@@ -333,10 +333,10 @@ Outcome pack_place(Buffer *buffer, PyObject *key) {
     return wrap_in_extension(buffer, start, EXT_ORDER);
 }
 
-PyObject *core_moment_bytes(PyObject *Py_UNUSED(module), PyObject *moment) {
+Outcome put_moment_bytes(Buffer *buffer, PyObject *moment) {
     Place place;
-    Outcome outcome = atom_of(moment) == DATETIME ? place_of_moment(moment, &place) : DECLINED;
-    if (outcome != DONE || place.zone_name != NULL) return none_unless_failed(outcome);
+    TRY(atom_of(moment) == DATETIME ? place_of_moment(moment, &place) : DECLINED);
+    if (place.zone_name != NULL) return DECLINED;
     int64_t since_us = place.rank == OF_CLOCK ? place.high * DAY_US + (int64_t)place.low : place.high;
     since_us -= EPOCH_ORDINAL * DAY_US;
     /* 1000 * since_us + 2^79 needs 80 bits: its lowest 32, and the others. */
@@ -345,5 +345,5 @@ PyObject *core_moment_bytes(PyObject *Py_UNUSED(module), PyObject *moment) {
     char bytes[11] = {place.rank == OF_CLOCK ? 'T' : 'Z'};
     for (int i = 10; i > 6; i--, low >>= 8) bytes[i] = (char)low;
     for (int i = 6; i > 0; i--, high >>= 8) bytes[i] = (char)high;
-    return PyBytes_FromStringAndSize(bytes, sizeof bytes);
+    return put(buffer, bytes, sizeof bytes);
 }

@@ -6,28 +6,17 @@
  * prefetch a record in one piece.
  *
  * `sort` checks every byte and declines what is not plain, so `take` never meets a value that it does not know.
- * `unpack_marked` decodes one column in the same two passes.
+ * Where no reducer needs groups, `next_lines` and `next_pairs` walk through the pairs instead.
  */
-#include "core.h"
+#include "unpacking.h"
 
 #include <sys/mman.h>
 
-/* As in values/columns.py. */
-enum { TUPLES = 1, MARKED = 2, SURROGATES = 4, CONSTANT = 8 };
 #define HUGE_PAGE_BYTES ((uintptr_t)2 << 20)
 
 typedef struct {
-    const unsigned char *at, *end;
-} Cursor;
-
-/* What makes atoms.  Starts as {built}, and is closed by `close_builder`. */
-typedef struct {
-    PyObject *built; /* owned: `built` of values/kinds.py */
-    PyObject *zones; /* owned, or NULL: the zone that `built` has made of each encoded one */
-} Builder;
-
-typedef struct {
     PyObject *constant; /* owned: the one value of a constant column, else NULL */
+    const unsigned char *encoded_constant;
     bool keys_have_tuples, values_have_tuples; /* whether arrays that are not marked become tuples */
 } Block;
 
@@ -44,258 +33,42 @@ typedef struct {
     const Record **records;    /* once sorted, in (key, block, position) order */
     uint32_t *starts;          /* where in `records` each group begins, and where the last one ends */
     size_t block_count, record_count, group_count;
+    /* The next pair of the walk: its record, how many values of that have passed, and where the last one ended. */
+    size_t position;
+    uint32_t passed;
+    const unsigned char *passed_end;
 } SortedBlocks;
-
-/* -- msgpack ----------------------------------------------------------------------------------------- */
-
-typedef enum { NIL, BOOLEAN, SIGNED, UNSIGNED, FLOAT, STR, BIN, ARRAY, MAP, TUPLE, ATOM } Kind;
-
-/* The start of a value.  `number` is the value itself, or its size in bytes or items. */
-typedef struct {
-    Kind kind;
-    uint64_t number;
-} Head;
-
-static inline Outcome read_number(Cursor *in, int size, Kind kind, Head *head) {
-    if (in->end - in->at < size) return DECLINED;
-    uint64_t number = kind == SIGNED && *in->at >= 0x80 ? UINT64_MAX : 0;
-    while (size-- > 0) number = number << 8 | *in->at++;
-    *head = (Head){kind, number};
-    return DONE;
-}
-
-static Outcome read_long_head(Cursor *in, unsigned char tag, Head *head) {
-    switch (tag) {
-    case 0xC0: *head = (Head){NIL, 0}; return DONE;
-    case 0xC2: case 0xC3: *head = (Head){BOOLEAN, tag & 1}; return DONE;
-    case 0xC4: case 0xC5: case 0xC6: return read_number(in, 1 << (tag - 0xC4), BIN, head);
-    case 0xCB: return read_number(in, 8, FLOAT, head);
-    case 0xCC: case 0xCD: case 0xCE: case 0xCF: return read_number(in, 1 << (tag - 0xCC), UNSIGNED, head);
-    case 0xD0: case 0xD1: case 0xD2: case 0xD3: return read_number(in, 1 << (tag - 0xD0), SIGNED, head);
-    case 0xDA: case 0xDB: return read_number(in, 2 << (tag - 0xDA), STR, head);
-    case 0xDC: case 0xDD: return read_number(in, 2 << (tag - 0xDC), ARRAY, head);
-    case 0xDE: case 0xDF: return read_number(in, 2 << (tag - 0xDE), MAP, head);
-    case 0xC7: case 0xC8: case 0xC9: TRY(read_number(in, 1 << (tag - 0xC7), TUPLE, head)); break;
-    case 0xD4: case 0xD5: case 0xD6: case 0xD7: case 0xD8: *head = (Head){TUPLE, 1u << (tag - 0xD4)}; break;
-    default: return DECLINED;
-    }
-    if (in->at >= in->end) return DECLINED;
-    unsigned char code = *in->at++;
-    if (code >= DATETIME && code <= UUID) head->kind = ATOM;
-    return code == EXT_TUPLE || head->kind == ATOM ? DONE : DECLINED;
-}
-
-/* An item takes at least a byte, so no size that is returned exceeds the bytes that are left. */
-static inline __attribute__((always_inline)) Outcome read_head(Cursor *in, Head *head) {
-    if (in->at >= in->end) return DECLINED;
-    unsigned char tag = *in->at++;
-    if (tag < 0x80 || tag >= 0xE0) *head = (Head){SIGNED, (uint64_t)(int8_t)tag};
-    else if (tag < 0xA0) *head = (Head){tag < 0x90 ? MAP : ARRAY, tag & 15};
-    else if (tag < 0xC0) *head = (Head){STR, tag & 31};
-    else if (tag == 0xD9) TRY(read_number(in, 1, STR, head));
-    else TRY(read_long_head(in, tag, head));
-    return head->kind < STR || head->number <= (size_t)(in->end - in->at) ? DONE : DECLINED;
-}
-
-static inline Outcome read_array_size(Cursor *in, uint64_t *size) {
-    Head head;
-    TRY(read_head(in, &head));
-    *size = head.number;
-    return head.kind == ARRAY ? DONE : DECLINED;
-}
-
-static inline Outcome read_count(Cursor *in, uint64_t *count) {
-    Head head;
-    TRY(read_head(in, &head));
-    *count = head.number;
-    return (head.kind == SIGNED || head.kind == UNSIGNED) && *count > 0 && *count <= UINT32_MAX ? DONE : DECLINED;
-}
-
-static Outcome skip_container(Cursor *in, Head head, int depth);
-
-static inline Outcome skip(Cursor *in, uint64_t count, int depth) {
-    for (Head head; count > 0; count--) {
-        TRY(read_head(in, &head));
-        if (head.kind == STR || head.kind == BIN) in->at += head.number;
-        else if (head.kind >= ARRAY) TRY(skip_container(in, head, depth));
-    }
-    return DONE;
-}
-
-static Outcome skip_container(Cursor *in, Head head, int depth) {
-    if (depth >= MAX_DEPTH) return DECLINED;
-    const unsigned char *end = in->at + head.number;
-    if (head.kind == TUPLE) TRY(read_array_size(in, &head.number));
-    TRY(skip(in, head.kind == ATOM ? 1 : head.kind == MAP ? 2 * head.number : head.number, depth + 1));
-    return head.kind < TUPLE || in->at == end ? DONE : DECLINED;
-}
-
-static PyObject *decoded_container(Cursor *in, Head head, bool has_tuples, Builder *builder);
-static PyObject *decoded_atom(Cursor *in, Head head, Builder *builder);
-
-/* Return the next value, which `skip` has accepted. */
-static inline PyObject *decoded(Cursor *in, bool has_tuples, Builder *builder) {
-    Head head = {NIL, 0};
-    read_head(in, &head);
-    const char *data = (const char *)in->at;
-    double number;
-    switch (head.kind) {
-    case NIL: return Py_NewRef(Py_None);
-    case BOOLEAN: return PyBool_FromLong(head.number);
-    case SIGNED: return PyLong_FromLongLong((int64_t)head.number);
-    case UNSIGNED: return PyLong_FromUnsignedLongLong(head.number);
-    case FLOAT: memcpy(&number, &head.number, sizeof number); return PyFloat_FromDouble(number);
-    case STR: in->at += head.number; return PyUnicode_DecodeUTF8(data, head.number, "surrogatepass");
-    case BIN: in->at += head.number; return PyBytes_FromStringAndSize(data, head.number);
-    case ATOM: return decoded_atom(in, head, builder);
-    default: return decoded_container(in, head, has_tuples, builder);
-    }
-}
-
-static PyObject *decoded_container(Cursor *in, Head head, bool has_tuples, Builder *builder) {
-    if (head.kind == MAP) {
-        PyObject *dict = PyDict_New();
-        for (uint64_t i = 0; dict != NULL && i < head.number; i++) {
-            PyObject *key = decoded(in, has_tuples, builder), *value = key ? decoded(in, has_tuples, builder) : NULL;
-            if (value != NULL && PyUnicode_CheckExact(key)) PyUnicode_InternInPlace(&key); /* rows share names */
-            if (value == NULL || PyDict_SetItem(dict, key, value) < 0) Py_CLEAR(dict);
-            Py_XDECREF(key);
-            Py_XDECREF(value);
-        }
-        return dict;
-    }
-    if (head.kind == TUPLE) read_array_size(in, &head.number);
-    PyObject *items = head.kind == TUPLE || has_tuples ? PyTuple_New(head.number) : PyList_New(head.number);
-    for (uint64_t i = 0; items != NULL && i < head.number; i++)
-        if ((PySequence_Fast_ITEMS(items)[i] = decoded(in, has_tuples, builder)) == NULL) Py_CLEAR(items);
-    return items;
-}
-
-static PyObject *built_of_content(Cursor *in, Atom atom, Builder *builder) {
-    PyObject *content = decoded(in, false, builder);
-    if (content == NULL) return NULL;
-    PyObject *value = new_atom(atom, content);
-    if (value == NULL && !PyErr_Occurred()) value = PyObject_CallFunction(builder->built, "iO", atom, content);
-    Py_DECREF(content);
-    return value;
-}
-
-/* Read the content of a datetime up to its zone. */
-static Outcome read_clock(Cursor *in, int parts[8]) {
-    uint64_t size;
-    TRY(read_array_size(in, &size));
-    for (int i = 0; i < 8; i++) {
-        Head head;
-        TRY(size == 9 ? read_head(in, &head) : DECLINED);
-        if ((head.kind != SIGNED && head.kind != UNSIGNED) || head.number > INT_MAX) return DECLINED;
-        parts[i] = (int)head.number;
-    }
-    return DONE;
-}
-
-/* Python builds the first datetime of each zone.  The others take their zone from that one. */
-static PyObject *decoded_atom(Cursor *in, Head head, Builder *builder) {
-    Atom atom = in->at[-1];
-    Cursor rest = {in->at, in->at + head.number};
-    int parts[8];
-    if (atom != DATETIME || read_clock(&rest, parts) != DONE) return built_of_content(in, atom, builder);
-    if (builder->zones == NULL && (builder->zones = PyDict_New()) == NULL) return NULL;
-    PyObject *encoded = PyBytes_FromStringAndSize((const char *)rest.at, rest.end - rest.at);
-    if (encoded == NULL) return NULL;
-    PyObject *zone = PyDict_GetItem(builder->zones, encoded);
-    PyObject *value = zone != NULL ? new_datetime(parts, zone) : built_of_content(in, atom, builder);
-    PyObject *new_zone = zone == NULL && value != NULL ? zone_of(value) : NULL;
-    if (new_zone != NULL && PyDict_SetItem(builder->zones, encoded, new_zone) < 0) Py_CLEAR(value);
-    Py_DECREF(encoded);
-    in->at = rest.end;
-    return value;
-}
-
-static void close_builder(Builder *builder) {
-    Py_XDECREF(builder->built);
-    Py_XDECREF(builder->zones);
-}
-
-PyObject *core_unpack_marked(PyObject *Py_UNUSED(module), PyObject *args) {
-    Py_buffer data;
-    PyObject *built;
-    if (!PyArg_ParseTuple(args, "y*O", &data, &built)) return NULL;
-    Builder builder = {.built = Py_NewRef(built)};
-    Cursor in = {data.buf, (unsigned char *)data.buf + data.len}, checked = in;
-    /* Bytes that could change between the two passes are declined. */
-    bool is_plain = data.readonly && skip(&checked, 1, 0) == DONE && checked.at == checked.end;
-    PyObject *column = is_plain ? decoded(&in, false, &builder) : Py_NewRef(Py_None);
-    close_builder(&builder);
-    PyBuffer_Release(&data);
-    return column;
-}
 
 /* -- sorting ----------------------------------------------------------------------------------------- */
 
-typedef struct {
-    Cursor keys, counts, values;
-    int key_form, value_form;
-} Columns;
-
-static Outcome open_block(PyObject *given, Columns *columns) {
-    PyObject *payload;
-    Py_ssize_t keys, counts, values, end;
-    if (!PyArg_Parse(given, "(Snnnnii)", &payload, &keys, &counts, &values, &end, &columns->key_form,
-                     &columns->value_form))
-        return FAILED;
-    /* A tuple of bytes cannot change between the two passes over the blocks. */
-    if (!PyTuple_CheckExact(given) || keys < 0 || counts < keys || values < counts || end < values ||
-        end > PyBytes_GET_SIZE(payload) || columns->key_form & CONSTANT)
-        return DECLINED;
-    const unsigned char *data = span_of(payload).data;
-    columns->keys = (Cursor){data + keys, data + counts};
-    columns->counts = (Cursor){data + counts, data + values};
-    columns->values = (Cursor){data + values, data + end};
-    return PyBytes_CheckExact(payload) ? DONE : DECLINED;
-}
-
-/* Read the number of values.  Of a constant column, decode the value as well. */
-static Outcome open_values(Cursor *in, int form, Block *block, Builder *builder, uint64_t *count) {
-    block->values_have_tuples = (form & (TUPLES | MARKED)) == TUPLES;
-    if (!(form & CONSTANT)) return read_array_size(in, count);
-    uint64_t size;
-    TRY(read_count(in, count));
-    TRY(read_array_size(in, &size));
-    Cursor value = *in;
-    TRY(size == 1 ? skip(in, 1, 0) : DECLINED);
-    return (block->constant = decoded(&value, block->values_have_tuples, builder)) != NULL ? DONE : FAILED;
-}
-
-/* Check some values, and copy them behind the last record. */
-static inline Outcome copy_values(SortedBlocks *sorted, Cursor *in, uint64_t count) {
-    const unsigned char *start = in->at;
-    TRY(skip(in, count, 0));
-    memcpy(sorted->end, start, in->at - start);
-    sorted->end += in->at - start;
-    return DONE;
+static inline void copy_in(SortedBlocks *sorted, Span span) {
+    memcpy(sorted->end, span.data, span.size);
+    sorted->end += span.size;
 }
 
 static Outcome add_records(SortedBlocks *sorted, PyObject *given, uint32_t number) {
-    Columns in;
+    BlockReader reader;
     Block *block = &sorted->blocks[number];
-    uint64_t keys, counts, values_left, count = 1;
-    TRY(open_block(given, &in));
-    block->keys_have_tuples = !(in.key_form & MARKED);
-    bool has_counts = in.counts.at < in.counts.end;
-    TRY(read_array_size(&in.keys, &keys));
-    if (has_counts && (read_array_size(&in.counts, &counts) != DONE || counts != keys)) return DECLINED;
-    TRY(open_values(&in.values, in.value_form, block, &sorted->builder, &values_left));
-    for (; keys > 0; keys--, values_left -= count) {
-        if (has_counts) TRY(read_count(&in.counts, &count));
-        if (count > values_left) return DECLINED;
+    TRY(open_block(given, &reader));
+    block->keys_have_tuples = !(reader.key_form & MARKED);
+    block->values_have_tuples = (reader.value_form & (TUPLES | MARKED)) == TUPLES;
+    if (reader.constant.size) {
+        Cursor in = cursor_of(reader.constant);
+        if ((block->constant = decoded(&in, block->values_have_tuples, &sorted->builder)) == NULL) return FAILED;
+        block->encoded_constant = sorted->end;
+        copy_in(sorted, reader.constant);
+    }
+    for (uint64_t left = reader.key_count; left > 0; left--) {
+        Entry entry;
+        TRY(read_entry(&reader, &entry, true));
         Record *record = (Record *)sorted->end;
-        *record = (Record){count, number};
+        *record = (Record){entry.count, number};
         sorted->records[sorted->record_count++] = record;
         sorted->end += sizeof *record;
-        TRY(copy_values(sorted, &in.keys, 1));
-        if (block->constant == NULL) TRY(copy_values(sorted, &in.values, count));
+        copy_in(sorted, entry.key);
+        copy_in(sorted, entry.values);
     }
-    return values_left == 0 ? DONE : DECLINED;
+    return reader.values_left == 0 ? DONE : DECLINED;
 }
 
 static inline Cursor at_key(const SortedBlocks *sorted, const Record *record) {
@@ -348,11 +121,6 @@ static void find_groups(SortedBlocks *sorted, const Span *images, const uint32_t
     sorted->starts[sorted->group_count] = sorted->record_count;
 }
 
-static Outcome out_of_memory(void) {
-    PyErr_NoMemory();
-    return FAILED;
-}
-
 static Outcome sort_records(SortedBlocks *sorted) {
     size_t count = sorted->record_count;
     Span *images = PyMem_New(Span, count);
@@ -385,12 +153,12 @@ static unsigned char *allocate_records(size_t size) {
 
 static Outcome sort_blocks(SortedBlocks *sorted, PyObject *given) {
     size_t block_count = PyTuple_GET_SIZE(given);
-    uint64_t count = 0, size = 0, keys;
-    for (size_t i = 0; i < block_count; i++, count += keys) {
-        Columns columns;
-        TRY(open_block(PyTuple_GET_ITEM(given, i), &columns));
-        TRY(read_array_size(&columns.keys, &keys));
-        size += keys * sizeof(Record) + (columns.values.end - columns.keys.at);
+    uint64_t count = 0, size = 0;
+    for (size_t i = 0; i < block_count; i++) {
+        BlockReader reader;
+        TRY(open_block(PyTuple_GET_ITEM(given, i), &reader));
+        count += reader.key_count;
+        size += reader.key_count * sizeof(Record) + (reader.values.end - reader.keys.at);
     }
     if (count >= UINT32_MAX || block_count >= UINT32_MAX || size > PY_SSIZE_T_MAX) return DECLINED;
     if ((sorted->blocks = PyMem_Calloc(block_count, sizeof(Block))) == NULL) return out_of_memory();
@@ -436,6 +204,7 @@ static inline const Record *streamed_record(const SortedBlocks *sorted, size_t p
         uintptr_t later = (uintptr_t)sorted->records[position + AHEAD];
         __builtin_prefetch((void *)later);
         __builtin_prefetch((void *)(later + 64));
+        __builtin_prefetch((void *)(later + 128));
     }
     return sorted->records[position];
 }
@@ -481,11 +250,69 @@ static PyObject *blocks_take(PyObject *self, PyObject *args) {
     return Py_BuildValue("NN", keys, columns);
 }
 
+static inline Cursor at_next_value(const SortedBlocks *sorted, const Record *record) {
+    const unsigned char *constant = sorted->blocks[record->block].encoded_constant;
+    if (constant != NULL || sorted->passed > 0) return (Cursor){constant ? constant : sorted->passed_end, sorted->end};
+    Cursor in = at_key(sorted, record);
+    skip(&in, 1, 0);
+    return in;
+}
+
+static inline void pass_value(SortedBlocks *sorted, const Record *record, Cursor behind) {
+    sorted->passed_end = behind.at;
+    if (++sorted->passed < record->count) return;
+    sorted->passed = 0;
+    sorted->position++;
+}
+
+static PyObject *blocks_next_pairs(PyObject *self, PyObject *args) {
+    SortedBlocks *sorted = (SortedBlocks *)self;
+    Py_ssize_t left;
+    int has_keys;
+    if (!PyArg_ParseTuple(args, "np", &left, &has_keys)) return NULL;
+    PyObject *pairs = PyList_New(0), *key = NULL;
+    for (; pairs != NULL && left > 0 && sorted->position < sorted->record_count; left--) {
+        const Record *record = streamed_record(sorted, sorted->position);
+        const Block *block = &sorted->blocks[record->block];
+        Cursor in = at_next_value(sorted, record);
+        if (key == NULL || sorted->passed == 0) Py_XSETREF(key, has_keys ? key_of(sorted, record) : Py_NewRef(Py_None));
+        PyObject *value = key == NULL     ? NULL
+                        : block->constant ? Py_NewRef(block->constant)
+                                          : decoded(&in, block->values_have_tuples, &sorted->builder);
+        if (value == NULL || append_new(pairs, PyTuple_Pack(2, key, value)) != DONE) Py_CLEAR(pairs);
+        else pass_value(sorted, record, in);
+        Py_XDECREF(value);
+    }
+    Py_XDECREF(key);
+    return pairs;
+}
+
+static PyObject *blocks_next_lines(PyObject *self, PyObject *args) {
+    SortedBlocks *sorted = (SortedBlocks *)self;
+    int layout;
+    unsigned int size_bytes;
+    if (!PyArg_ParseTuple(args, "iI", &layout, &size_bytes)) return NULL;
+    Buffer buffer = {0};
+    Outcome outcome = reserve(&buffer, size_bytes);
+    while (outcome == DONE && buffer.size < size_bytes && sorted->position < sorted->record_count) {
+        const Record *record = streamed_record(sorted, sorted->position);
+        Cursor in = at_next_value(sorted, record);
+        size_t before = buffer.size;
+        bool has_tuples = sorted->blocks[record->block].values_have_tuples;
+        outcome = put_encoded_line(&buffer, layout, at_key(sorted, record), &in, has_tuples);
+        if (outcome == DONE) pass_value(sorted, record, in);
+        else buffer.size = before;
+    }
+    return finish_buffer(&buffer, outcome == FAILED ? FAILED : DONE);
+}
+
 static Py_ssize_t blocks_length(PyObject *self) { return ((SortedBlocks *)self)->group_count; }
 
 static PyMethodDef blocks_methods[] = {
     {"sort", blocks_sort, METH_VARARGS | METH_CLASS, NULL},
     {"take", blocks_take, METH_VARARGS, NULL},
+    {"next_pairs", blocks_next_pairs, METH_VARARGS, NULL},
+    {"next_lines", blocks_next_lines, METH_VARARGS, NULL},
     {0},
 };
 

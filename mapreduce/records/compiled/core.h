@@ -143,6 +143,8 @@ static inline Outcome put(Buffer *buffer, const void *data, size_t size) {
     return DONE;
 }
 
+static inline Outcome put_span(Buffer *buffer, Span span) { return put(buffer, span.data, span.size); }
+
 static inline Outcome put_byte(Buffer *buffer, unsigned char byte) { return put(buffer, &byte, 1); }
 
 /* Write a tag and the lowest `size` bytes of a number, big-endian. */
@@ -195,6 +197,7 @@ static inline Outcome pack_int(Buffer *buffer, int64_t number) {
 }
 
 Outcome wrap_in_extension(Buffer *buffer, size_t start, int code); /* packing.c */
+Outcome pack_marked(Buffer *buffer, PyObject *value);              /* as an item of a marked column */
 
 /* atoms.c.  Each atom's number is the code of its extension, as in values/kinds.py. */
 typedef enum { NO_ATOM = 0, DATETIME = 20, DATE, TIME, TIMEDELTA, DECIMAL, UUID } Atom;
@@ -213,6 +216,7 @@ bool is_atom_key(PyObject *key);
 Outcome place_of_atom(PyObject *key, Place *place);
 Outcome pack_atom(Buffer *buffer, PyObject *value);
 Outcome pack_place(Buffer *buffer, PyObject *key); /* as `mark_key` of values/keys.py */
+Outcome put_moment_bytes(Buffer *buffer, PyObject *moment); /* as `_moment` of values/key_bytes.py */
 PyObject *atom_text(PyObject *value, Atom atom);   /* of a date, a time or a UUID in an output */
 /* Return the atom of some content.  NULL without an exception leaves that to Python's `built`. */
 PyObject *new_atom(Atom atom, PyObject *content);
@@ -233,6 +237,16 @@ PyObject *finish_reading(PairReader *reader);
 /* sorting.c: an image is bytes that compare as a plain key does. */
 Outcome put_image(Buffer *buffer, PyObject *key);
 Outcome sort_spans(const Span *images, size_t count, uint32_t *order);
+Outcome put_terminated(Buffer *buffer, Span span);
+
+static inline int compare_images(Span one, Span other) {
+    int order = memcmp(one.data, other.data, Py_MIN(one.size, other.size));
+    return order ? order : (one.size > other.size) - (one.size < other.size);
+}
+
+/* key_bytes.c.  For the values that it takes, `order_bytes` and `equality_bytes` are the same. */
+Outcome put_key_bytes(Buffer *buffer, PyObject *value, int depth);
+PyObject *core_key_bytes(PyObject *module, PyObject *const *args, Py_ssize_t count);
 
 /* A column of strings; see strings.c. */
 typedef struct {
@@ -281,8 +295,7 @@ static inline PyObject *finish_codes(PyObject *codes, size_t count, Outcome outc
 }
 
 typedef PyObject *Function(PyObject *module, PyObject *args);
-Function core_moment_bytes;                                                    /* atoms.c */
-Function core_unpack_marked;                                                   /* blocks.c */
+Function core_unpack_marked;                                                   /* unpacking.c */
 Function core_kept;                                                            /* pairs.c */
 Function core_pile, core_kept_pairs, core_kept_lists, core_are_plain_pairs;    /* pairs.c */
 Function core_pack_column, core_encode_msgpack, core_partitions, core_divided; /* packing.c */
@@ -293,11 +306,12 @@ Function core_parse_numbers;                                                   /
 Function core_take_numbers, core_take_strings;                                 /* taking.c */
 Function core_sort, core_rank_strings;                                         /* sorting.c */
 Function core_join_strings, core_split_fields;                                 /* strings.c */
-Function core_encode_text, core_encode_jsonl, core_lines;                      /* text.c */
+Function core_encode_text, core_encode_jsonl, core_encode_lines, core_lines;   /* text.c */
 Function core_large_bytes;                                                     /* sizes.c */
 extern PyType_Spec blocks_spec;                                                /* blocks.c */
 extern PyType_Spec chunk_spec;                                                 /* sizes.c */
 extern PyType_Spec index_spec;                                                 /* grouping.c */
+extern PyType_Spec scatter_spec;                                               /* scattering.c */
 extern PyType_Spec table_spec;                                                 /* table.c */
 
 #pragma GCC visibility pop

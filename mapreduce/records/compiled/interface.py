@@ -58,6 +58,37 @@ class SortedBlocks(Protocol):
     def take(self, start: int, stop: int, /) -> tuple[Column, list[Column]]:
         """Decode the keys at these positions, and a list of values for each."""
 
+    def next_pairs(self, count: int, has_keys: bool, /) -> Column:
+        """Decode at most so many further pairs. Without `has_keys`, every key is None."""
+
+    def next_lines(self, layout: int, size_bytes: int, /) -> bytes:
+        """Return further pairs in a `LineLayout`, until that size is reached or a pair needs Python."""
+
+
+class Scatter(Protocol):
+    """Encodes blocks for ranges of keys. After an error of its own it must not be used again."""
+
+    @classmethod
+    def between(cls, borders: tuple[Any, ...], isolates: bool, built: Built, /) -> Scatter | None:
+        """Number the ranges between plain keys as `split_by_borders` does."""
+
+    def add_pairs(
+        self, pairs: Iterator[Any], count: int, size_bytes: int, keys: Column, /
+    ) -> tuple[Any, ...]:
+        """Encode pairs up to a count or a size, and append their keys to a list.
+
+        Returns `(item,)` at the first that is not a small, plain pair, else `()`.
+        """
+
+    def add_block(self, block: tuple[Any, ...], /) -> bool:
+        """Cut a block as `SortedBlocks` takes it, with values of any type; return False to decline."""
+
+    def take(self, everything: bool, /) -> list[tuple[int, bytes, int, int]]:
+        """Return (range, payload, number of keys, number of values) of the full blocks, or of all."""
+
+    def held_bytes(self) -> int:
+        """Return the size of the blocks that are not full."""
+
 
 class Index(Protocol):
     """Numbers distinct keys by first appearance. After an error it must not be used again.
@@ -77,6 +108,7 @@ class Core(Protocol):
     """The module `mapreduce.records.compiled._core`."""
 
     Table: Callable[[], Table]
+    Scatter: type[Scatter]
     SortedBlocks: type[SortedBlocks]
     Index: Callable[[int], Index]
     """Takes the number of words in a key, 1 to 8, or 0 for strings."""
@@ -133,8 +165,11 @@ class Core(Protocol):
     def unpack_marked(self, data: bytes | memoryview, built: Built, /) -> Column | None:
         """See `mapreduce.records.values.columns.unpack_column`; for the form `MARKED`."""
 
-    def moment_bytes(self, moment: Any, /) -> bytes | None:
-        """Return `key_bytes.order_bytes` of a plain datetime, unless its zone repeats or skips it."""
+    def key_bytes(self, value: Any, reverse: bool, /) -> bytes | None:
+        """Return `key_bytes.order_bytes` of plain scalars and datetimes, and of tuples and lists of these."""
+
+    def encode_lines(self, pairs: Column, /) -> bytes | None:
+        """See `mapreduce.records.outputs.cells`."""
 
     def encode_text(self, pairs: Column, /) -> bytes | None:
         """See `mapreduce.records.outputs.formats`."""

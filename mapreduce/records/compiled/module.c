@@ -13,10 +13,26 @@
 
 /* Every C file of this folder, in alphabetical order. */
 __asm__(".pushsection " READ_ONLY_SECTION "\n" LABEL("ringreduce_sources")
-        EMBED("atoms.c") EMBED("blocks.c")
-        EMBED("buffer.c") EMBED("core.h") EMBED("grouping.c") EMBED("module.c") EMBED("numbers.c")
-        EMBED("packing.c") EMBED("pairs.c") EMBED("parsing.c") EMBED("sizes.c") EMBED("sorting.c")
-        EMBED("strings.c") EMBED("table.c") EMBED("taking.c") EMBED("text.c")
+        EMBED("atoms.c")
+        EMBED("blocks.c")
+        EMBED("buffer.c")
+        EMBED("core.h")
+        EMBED("grouping.c")
+        EMBED("key_bytes.c")
+        EMBED("module.c")
+        EMBED("numbers.c")
+        EMBED("packing.c")
+        EMBED("pairs.c")
+        EMBED("parsing.c")
+        EMBED("scattering.c")
+        EMBED("sizes.c")
+        EMBED("sorting.c")
+        EMBED("strings.c")
+        EMBED("table.c")
+        EMBED("taking.c")
+        EMBED("text.c")
+        EMBED("unpacking.c")
+        EMBED("unpacking.h")
         ".byte 0\n.popsection\n");
 extern const char sources[] __asm__("ringreduce_sources") __attribute__((visibility("hidden")));
 
@@ -33,6 +49,7 @@ static PyMethodDef functions[] = {
     FUNCTION(best_rows),
     FUNCTION(divided),
     FUNCTION(encode_jsonl),
+    FUNCTION(encode_lines),
     FUNCTION(encode_msgpack),
     FUNCTION(encode_text),
     FUNCTION(join_strings),
@@ -41,9 +58,9 @@ static PyMethodDef functions[] = {
     FUNCTION(kept),
     FUNCTION(kept_lists),
     FUNCTION(kept_pairs),
+    {"key_bytes", (PyCFunction)(void (*)(void))core_key_bytes, METH_FASTCALL, NULL},
     FUNCTION(large_bytes),
     FUNCTION(lines),
-    {"moment_bytes", core_moment_bytes, METH_O, NULL},
     FUNCTION(pack_column),
     FUNCTION(parse_numbers),
     FUNCTION(partitions),
@@ -70,6 +87,7 @@ static int add_type(PyObject *module, const char *name, PyType_Spec *spec) {
 static int add_types(PyObject *module) {
     if (add_type(module, "Table", &table_spec) < 0 || add_type(module, "Index", &index_spec) < 0) return -1;
     if (add_type(module, "SortedBlocks", &blocks_spec) < 0) return -1;
+    if (add_type(module, "Scatter", &scatter_spec) < 0) return -1;
     return add_type(module, "Chunk", &chunk_spec);
 }
 

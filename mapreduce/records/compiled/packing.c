@@ -61,6 +61,8 @@ static Outcome pack(Buffer *buffer, PyObject *value, Style style, int depth) {
     return DONE;
 }
 
+Outcome pack_marked(Buffer *buffer, PyObject *value) { return pack(buffer, value, WITH_MARKS, 1); }
+
 /* Pack a column of scalars, or with `row_type` a column of flat tuples or of flat lists. */
 static Outcome pack_flat(Buffer *buffer, PyObject *values, PyTypeObject *row_type) {
     TRY(put_array_size(buffer, PyList_GET_SIZE(values)));

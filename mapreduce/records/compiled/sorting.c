@@ -38,11 +38,13 @@ static inline Span image_at(Images images, Py_ssize_t index) {
 enum { END, RANK_NONE, RANK_BOOL, RANK_INT, RANK_FLOAT, RANK_STR, RANK_BYTES, RANK_TUPLE };
 
 /* A zero byte ends a string.  One inside it is followed by 0xFF, which is above END and every rank. */
-static Outcome put_terminated(Buffer *buffer, Span span) {
-    for (size_t i = 0; i < span.size; i++) {
-        TRY(put_byte(buffer, span.data[i]));
-        if (span.data[i] == 0) TRY(put_byte(buffer, 0xFF));
+Outcome put_terminated(Buffer *buffer, Span span) {
+    const unsigned char *at = span.data, *end = at + span.size, *zero;
+    for (; (zero = memchr(at, 0, end - at)) != NULL; at = zero + 1) {
+        TRY(put(buffer, at, zero + 1 - at));
+        TRY(put_byte(buffer, 0xFF));
     }
+    TRY(put(buffer, at, end - at));
     return put_byte(buffer, END);
 }
 
@@ -102,11 +104,6 @@ static inline Outcome make_image(PyObject *key, PyTypeObject *only, Buffer *scra
 }
 
 /* -- sorting ----------------------------------------------------------------------------------------- */
-
-static int compare_images(Span one, Span other) {
-    int order = memcmp(one.data, other.data, Py_MIN(one.size, other.size));
-    return order ? order : (one.size > other.size) - (one.size < other.size);
-}
 
 static int compare_items(const void *left, const void *right) {
     const Item *one = left, *other = right;

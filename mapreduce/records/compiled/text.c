@@ -1,9 +1,7 @@
-/* Lines of text: writing the formats text and jsonl (outputs/formats.py), and reading lines (readers/lines.py). */
-#include "core.h"
+/* Lines of text: writing the formats text, lines and jsonl (outputs/formats.py), and reading lines (readers/lines.py). */
+#include "unpacking.h"
 
 static inline Outcome put_word(Buffer *buffer, const char *word) { return put(buffer, word, strlen(word)); }
-
-static inline Outcome put_span(Buffer *buffer, Span span) { return put(buffer, span.data, span.size); }
 
 static Outcome put_escape(Buffer *buffer, unsigned char byte) {
     static const char special[] = "\"\\\b\f\n\r\t", letters[] = "\"\\bfnrt", hex[] = "0123456789abcdef";
@@ -41,15 +39,19 @@ static inline Outcome put_quoted(Buffer *buffer, Span text) {
     return DONE;
 }
 
-static Outcome put_int(Buffer *buffer, PyObject *value) {
-    int64_t number;
-    TRY(as_int64(value, &number));
+static Outcome put_digits(Buffer *buffer, int64_t number) {
     char digits[20], *end = digits + sizeof digits, *start = end;
     uint64_t rest = number < 0 ? -(uint64_t)number : (uint64_t)number;
     do *--start = '0' + rest % 10;
     while (rest /= 10);
     if (number < 0) *--start = '-';
     return put(buffer, start, end - start);
+}
+
+static Outcome put_int(Buffer *buffer, PyObject *value) {
+    int64_t number;
+    TRY(as_int64(value, &number));
+    return put_digits(buffer, number);
 }
 
 static Outcome put_float(Buffer *buffer, double number) {
@@ -114,6 +116,12 @@ static Outcome put_text_line(Buffer *buffer, PyObject *key, PyObject *value) {
     return put_byte(buffer, '\n');
 }
 
+static Outcome put_line(Buffer *buffer, PyObject *key, PyObject *value) {
+    if (key != Py_None && value != Py_None) return put_text_line(buffer, key, value);
+    if (key != value) TRY(put_field(buffer, key == Py_None ? value : key));
+    return put_byte(buffer, '\n');
+}
+
 static Outcome put_json_line(Buffer *buffer, PyObject *key, PyObject *value) {
     TRY(put_byte(buffer, '['));
     TRY(put_json(buffer, key, 0));
@@ -128,6 +136,97 @@ PyObject *core_encode_text(PyObject *Py_UNUSED(module), PyObject *args) {
 
 PyObject *core_encode_jsonl(PyObject *Py_UNUSED(module), PyObject *args) {
     return encode_pairs(args, put_json_line);
+}
+
+PyObject *core_encode_lines(PyObject *Py_UNUSED(module), PyObject *args) { return encode_pairs(args, put_line); }
+
+/* -- the same lines, straight from msgpack ----------------------------------------------------------- */
+
+/* Take the content of a string or of bytes.  Declines lone surrogates, which begin with ED A0 to ED BF. */
+static inline Outcome read_text(Cursor *in, Head head, Span *text) {
+    *text = (Span){in->at, head.number};
+    in->at += head.number;
+    for (const unsigned char *at = text->data; head.kind == STR && (at = memchr(at, 0xED, in->at - at)) != NULL;)
+        if (++at < in->at && *at >= 0xA0) return DECLINED;
+    return DONE;
+}
+
+static Outcome put_encoded_json(Buffer *buffer, Cursor *in, bool is_name) {
+    Head head;
+    Span text;
+    double number;
+    TRY(read_head(in, &head));
+    if (is_name && head.kind != STR) return DECLINED;
+    switch (head.kind) {
+    case NIL: return put_word(buffer, "null");
+    case BOOLEAN: return put_word(buffer, head.number ? "true" : "false");
+    case SIGNED: return put_digits(buffer, (int64_t)head.number);
+    case UNSIGNED: return head.number <= INT64_MAX ? put_digits(buffer, head.number) : DECLINED;
+    case FLOAT: memcpy(&number, &head.number, sizeof number); return put_float(buffer, number);
+    case STR: TRY(read_text(in, head, &text)); return put_quoted(buffer, text);
+    case TUPLE: return put_encoded_json(buffer, in, false);
+    case ARRAY: case MAP: break;
+    default: return DECLINED;
+    }
+    TRY(put_byte(buffer, head.kind == MAP ? '{' : '['));
+    for (uint64_t i = 0; i < head.number; i++) {
+        if (i > 0) TRY(put_word(buffer, ", "));
+        if (head.kind == MAP) {
+            TRY(put_encoded_json(buffer, in, true));
+            TRY(put_word(buffer, ": "));
+        }
+        TRY(put_encoded_json(buffer, in, false));
+    }
+    return put_byte(buffer, head.kind == MAP ? '}' : ']');
+}
+
+static inline Outcome put_encoded_field(Buffer *buffer, Cursor *in, bool omits_none) {
+    Cursor content = *in;
+    Head head;
+    Span text;
+    TRY(read_head(&content, &head));
+    if (head.kind != STR && head.kind != BIN && !(head.kind == NIL && omits_none))
+        return put_encoded_json(buffer, in, false);
+    *in = content;
+    TRY(read_text(in, head, &text));
+    return put_span(buffer, text);
+}
+
+/* `key` and `value` may be one cursor, if the value follows the key. */
+static inline Outcome put_encoded_fields(Buffer *buffer, Cursor *key, Cursor *value, bool omits_none) {
+    bool has_key = *key->at != 0xC0;
+    TRY(put_encoded_field(buffer, key, omits_none));
+    if (!omits_none || (has_key && *value->at != 0xC0)) TRY(put_byte(buffer, '\t'));
+    return put_encoded_field(buffer, value, omits_none);
+}
+
+/* A tuple of two is written as key and value, like `_fields` of datasets/chains.py. */
+static inline Outcome put_encoded_row(Buffer *buffer, Cursor *in, bool has_tuples) {
+    Cursor items = *in;
+    Head head;
+    TRY(read_head(&items, &head));
+    if (head.kind == TUPLE) TRY(read_array_size(&items, &head.number));
+    bool is_tuple = head.kind == TUPLE || (head.kind == ARRAY && has_tuples);
+    if (!is_tuple || head.number != 2) return put_encoded_field(buffer, in, true);
+    *in = items;
+    return put_encoded_fields(buffer, in, in, true);
+}
+
+Outcome put_encoded_line(Buffer *buffer, LineLayout layout, Cursor key, Cursor *value, bool has_tuples) {
+    switch (layout) {
+    case PAIR_AS_TEXT: case PAIR_AS_LINE: TRY(put_encoded_fields(buffer, &key, value, layout == PAIR_AS_LINE)); break;
+    case ROW_AS_LINE: TRY(put_encoded_row(buffer, value, has_tuples)); break;
+    case ROW_AS_JSON: TRY(put_encoded_json(buffer, value, false)); break;
+    case PAIR_AS_JSON:
+        TRY(put_byte(buffer, '['));
+        TRY(put_encoded_json(buffer, &key, false));
+        TRY(put_word(buffer, ", "));
+        TRY(put_encoded_json(buffer, value, false));
+        TRY(put_byte(buffer, ']'));
+        break;
+    default: return DECLINED;
+    }
+    return put_byte(buffer, '\n');
 }
 
 /* -- reading ----------------------------------------------------------------------------------------- */

@@ -84,6 +84,8 @@ def encoder(out_format: str) -> Callable[[list[Pair]], bytes]:
     from mapreduce.records.outputs import cells
 
     def encode_lines(pairs: list[Pair]) -> bytes:
+        if compiled.core and (data := compiled.core.encode_lines(pairs)):
+            return data
         if data := cells.lines_of_bytes(pairs):
             return data
         return _encode_cells(cells.lines_of, pairs) if cells.has_none(pairs) else encode_text(pairs)

@@ -51,11 +51,13 @@ _ENCODERS_OF_TYPES: dict[type, Callable[[Any, bool], bytes]] = {}
 
 def equality_bytes(value: Any) -> bytes:
     """Return bytes that are equal for equal values, or raise `BadKey`."""
-    return _encoded(value, False)
+    return (compiled.core and compiled.core.key_bytes(value, False)) or _encoded(value, False)
 
 
 def order_bytes(value: Any, *, reverse: bool = False) -> bytes:
     """Return bytes that sort as the value does, or raise `BadKey`."""
+    if compiled.core and (data := compiled.core.key_bytes(value, reverse)):
+        return data
     data = _encoded(value, True)
     return data.translate(_INVERTED) if reverse else data
 
@@ -75,11 +77,11 @@ def encoder_of(*, is_ordered: bool, reverse: bool = False) -> Callable[[Any], by
 
 
 def _encoded(value: Any, is_ordered: bool) -> bytes:
+    if compiled.core and (data := compiled.core.key_bytes(value, False)):
+        return data
     kind = type(value)
     if kind is str:
         return b"s" + _text(value.encode("utf-8", "surrogatepass"))
-    if kind is datetime and compiled.core and (data := compiled.core.moment_bytes(value)):
-        return data
     if kind is int or kind is float or kind is bool:
         return _number(value, is_ordered)
     if kind is tuple or kind is list:

@@ -13,6 +13,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from copy import deepcopy
+from functools import partial
 from itertools import repeat
 from random import Random
 from typing import Any
@@ -120,7 +121,7 @@ def packing(pairs: list[Any]) -> Any:
 
 def comparing(pairs: list[Any]) -> Any:
     """Encode the keys as the verbs of a dataset do."""
-    encoders = (key_bytes.equality_bytes, key_bytes.order_bytes)
+    encoders = (key_bytes.equality_bytes, key_bytes.order_bytes, partial(key_bytes.order_bytes, reverse=True))
     with patch.object(key_bytes, "warn"):
         return [outcome(encode, key) for key in _piled(pairs)[0] for encode in encoders]
 
@@ -211,7 +212,11 @@ def _direct_calls(pairs: list[Any]) -> list[Callable[[], Any]]:
         lambda: (core.are_plain_pairs(pairs), core.sort(keys[:], pairs[:])),
         lambda: (core.partitions(keys, 1000, hash), core.divided([1] * len(keys), keys, 2)),
         lambda: (core.pack_column(keys), core.pack_column(pairs)),
-        lambda: (list(map(core.moment_bytes, keys)), core.kept(pairs, ATOMS)),
+        lambda: (
+            list(map(core.key_bytes, keys, repeat(True))),
+            core.encode_lines(pairs),
+            core.kept(pairs, ATOMS),
+        ),
         lambda: (core.encode_text(pairs), core.encode_jsonl(pairs), core.encode_msgpack(pairs)),
         lambda: (core.lines(text, len(text)), core.lines(text, len(text) + 1)),
     ]
