@@ -17,7 +17,8 @@ a peer enters the ring                  its report is awaited for `REJOIN_S`, un
 a peer is gone, and so is another       the waits for all gone peers end. Silence alone is often refuted
 an unknown peer joins                   the waits for gone and silent peers end: it may be a replacement
 an operator forgets the absent          the same
-another peer has its address            its wait ends, even if that peer joined before the absence showed
+a new peer has its address              its wait ends, even if that peer joined before the absence showed
+a known peer moves to its address       nothing: after a power cut, DHCP may assign the addresses anew
 a gone peer is back in the ring         ended waits resume for `REJOIN_S`: after a cut, they return in turn
 this peer starts                        all that it remembers are awaited: after a power cut, likewise
 ======================================  ======================================================================
@@ -69,6 +70,7 @@ class Absences:
         self._own_wait_s = _wait_s(me)
         self._waits_s: dict[NodeId, float] = {}  # a long wait outlasts the peer's record in the view
         self._known = {me.id, *remembered, *former}
+        self._first_addresses = dict.fromkeys(self._known, "")  # empty if it joined before our start
         self._absent = {node: _Absence(now, is_gone=True) for node in remembered if node != me.id}
         self._present: set[NodeId] = set()
         self._staying: set[NodeId] = set()
@@ -79,7 +81,9 @@ class Absences:
 
     def update(self, view: View, present: Collection[NodeId], now: float) -> None:
         """Take a change of the members, or of those that answer, stay and have reported."""
-        self._waits_s.update((member.id, _wait_s(member)) for member in view)
+        for member in view:
+            self._waits_s[member.id] = _wait_s(member)
+            self._first_addresses.setdefault(member.id, member.address)
         staying = {member.id for member in view if can_work(member)}
         self._absent = {
             node: absence
@@ -127,7 +131,8 @@ class Absences:
             return self._waits_s.get(node, self._own_wait_s)
         if can_work(member) and node not in view.silent:  # only its report is missing
             return max(_wait_s(member), REJOIN_S)
-        is_replaced = any(other.address == member.address and other.id != node for other in view.alive)
+        others = (other.id for other in view.alive if other.id != node and other.address == member.address)
+        is_replaced = any(self._first_addresses[other] == member.address for other in others)
         return 0.0 if is_replaced else _wait_s(member)
 
     def give_up(self, view: View) -> None:

@@ -13,7 +13,7 @@ this peer starts                        likewise for all peers that it remembers
 a peer reports again                    the time starts anew for those that went at about the same time: after
                                         a power cut of any length, machines return in turn
 its time is over; an unknown peer joins it is no longer awaited, but may still return
-another peer has its address; it was    it is forgotten
+a new peer has its address; it was      it is forgotten
 drained; an operator forgets the absent
 ======================================  ======================================================================
 

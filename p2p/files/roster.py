@@ -1,7 +1,7 @@
 """The peers that can return with their data, kept on disk so that messages can name the absent ones.
 
 Membership starts empty after a restart, and the list of voters drops a peer as soon as a majority misses it.
-The roster keeps a peer that asks to be awaited until it is drained, another peer has its address, or an
+The roster keeps a peer that asks to be awaited until it is drained, a new peer has its address, or an
 operator forgets it. Only messages rely on the roster, so a file that cannot be read is ignored.
 
 This module reads, writes and syncs a file.
@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from msgspec import MsgspecError, Struct, json
+from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas.environment_rules import host_of
 from mapreduce.system.durable import write_durably
@@ -58,12 +59,19 @@ class Roster:
         here = answering(view)
         taken = {member.address for member in here.values()}
         peers = {node: row for node, row in self.peers.items() if node in here or row.address not in taken}
+        moved_to = {one.address for one in here.values() if self._has_moved(one)}
+        for node, row in self.peers.items():
+            if row.address in moved_to:  # it has lost its address, but may return with another
+                peers[node] = replace(row, address="")
         for member in view:
             if dict(member.meta).get(REPAIR_AFTER_META, "0") == "0":
                 peers.pop(member.id, None)
             elif member.id in here:
                 peers[member.id] = row_of(member)
         self.peers = dict(list(peers.items())[-MAX_PEERS:])
+
+    def _has_moved(self, member: Member) -> bool:
+        return member.id in self.peers and self.peers[member.id].address != member.address
 
     def keep_only(self, nodes: Collection[NodeId]) -> set[NodeId]:
         """Drop all other peers, and return those."""

@@ -190,3 +190,12 @@ def test_after_a_restart_older_jobs_still_wait_for_a_peer_that_the_voters_have_d
     returning.update([], lambda _node: WAIT_S, 0.0)
     assert returning.gone_after(0.0, 6_000.0) == {"d": WAIT_S}
     assert not returning.gone_after(0.0, 8_000.0)
+
+
+@pytest.mark.parametrize("mover", ["c", "n"], ids=["remembered", "joined later"])
+def test_a_known_peer_that_reboots_with_an_absent_ones_address_does_not_replace_it(mover: str) -> None:
+    observer = Observer("abdn")
+    observer.awaits(10, "ab")
+    back = [member("a", is_up=True), member("b", is_up=True), Member(NodeId(mover), "d:1")]
+    observer.absences.update(View.of([*back, member("d", is_up=False)]), [one.id for one in back], 20.0)
+    assert "d" in observer.absences.awaited_by_jobs

@@ -157,6 +157,14 @@ def test_a_peer_at_the_same_address_replaces_an_absent_one() -> None:
     assert list(roster.peers) == ["new"]
 
 
+def test_an_absent_peer_stays_listed_when_a_known_one_moves_to_its_address() -> None:
+    roster = Roster(None)
+    roster.follow(View.of([B, Member(NodeId("c"), "c:1", meta=LASTING)]))
+    for _ in range(2):
+        roster.follow(View.of([Member(NodeId("c"), B.address, meta=LASTING)]))
+    assert roster.peers[B.id].address == ""
+
+
 @pytest.mark.parametrize("stored", [b"", b"\xff", b"[]", b'{"format": 2, "peers": [["b"]]}'])
 def test_a_roster_that_is_not_understood_is_ignored(tmp_path: Path, stored: bytes) -> None:
     (tmp_path / "roster.json").write_bytes(stored)
