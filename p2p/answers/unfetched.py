@@ -31,7 +31,6 @@ from math import inf
 from typing import Final
 
 from mapreduce.engines.protocol.record import JobStatus
-from mapreduce.packing.specs.spec import JobPlan
 from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.core.table import JobTable
@@ -101,17 +100,13 @@ class UnfetchedResults(JobPart):
             plan = self._table.plan(job)
             if plan is None or not plan.awaits_reader or self._outputs.is_pending(job, now):
                 continue
-            if self._has_proof_of_delivery(job, plan):
+            if self._outputs.was_published(job) or self._lifetimes.leases.is_waived(job):
                 self._delivered_at.setdefault(job, now)
             if now >= self._delivered_at.get(job, inf) + plan.ttl_s:
                 self._to_announce[job] = Released(job=job, gives_up_output=True)
             elif self._context.clock.at(now) >= row.ended_at_s + plan.ttl_s:
                 overdue.append((row.ended_at_s, job))
         self._store.spares.last_resorts = {job: partial(self._evict, job) for _, job in sorted(overdue)}
-
-    def _has_proof_of_delivery(self, job: str, plan: JobPlan) -> bool:
-        is_written = plan.output is not None and not self._outputs.is_unwritten(job)
-        return is_written or self._lifetimes.leases.is_waived(job)
 
     def _evict(self, job: str) -> None:
         has_parts = any(stage != SPEC_STAGE for stage, _ in self._store.held(job))

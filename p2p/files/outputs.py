@@ -69,6 +69,7 @@ __all__ = [
     "output_entry",
     "part_of",
     "promise_of",
+    "was_published",
 ]
 
 MARK: Final = b"ringreduce.parts"
@@ -179,10 +180,15 @@ def is_written(wanted: RingOutput | None, job: str, ended_at_s: float, known: En
     return is_since and known.output is not None and known.output.job == job
 
 
+def was_published(wanted: RingOutput, job: str, ended_at_s: float, known: Entry) -> bool:
+    """Return whether an entry is a job's own output, or has followed it."""
+    return is_written(wanted, job, ended_at_s, known) or has_replaced(known, promise_of(wanted, job))
+
+
 def is_due(wanted: RingOutput, job: str, ended_at_s: float, known: Entry | None) -> bool:
     """Return whether a job's own output is yet to be written, if `known` is the name's entry or removal."""
     if known is None:
         return True
-    if is_written(wanted, job, ended_at_s, known) or has_replaced(known, promise_of(wanted, job)):
+    if was_published(wanted, job, ended_at_s, known):
         return False
     return known.version <= wanted.follows or known.as_of_s < ended_at_s

@@ -25,7 +25,7 @@ from p2p.core.deadlines import Deadlines
 from p2p.core.part import JobPart
 from p2p.core.service import Say
 from p2p.core.table import JobTable
-from p2p.files.outputs import DUE_FOR_S, is_due
+from p2p.files.outputs import DUE_FOR_S, is_due, was_published
 from p2p.files.service import RingFiles
 from p2p.jobs.results.result_records import ResultRecords
 from p2p.messages.deliveries import Deliver, DeliveryIs, Publishing
@@ -80,6 +80,15 @@ class ResultOutputs(JobPart):
             return False
         ended_at_s = inf if row is None else row.ended_at_s
         return is_due(plan.output, job, ended_at_s, self._files.catalogue.known(plan.output.name))
+
+    def was_published(self, job: str) -> bool:
+        """Whether a job's ring output has been written. One that lost its name to another has not."""
+        row = self._records.row(job)
+        plan = self._table.plan(job)
+        if row is None or plan is None or plan.output is None:
+            return False
+        known = self._files.catalogue.known(plan.output.name)
+        return known is not None and was_published(plan.output, job, row.ended_at_s, known)
 
     def is_pending(self, job: str, now: float) -> bool:
         """Whether a job's ring output is unwritten, and peers may still write it."""

@@ -12,7 +12,11 @@ from msgspec.structs import replace
 from mapreduce.engines.protocol.record import JobStatus
 from mapreduce.packing.specs.spec import RingOutput
 from p2p.answers.unfetched import UnfetchedResults
+from p2p.files.history import marks_of
+from p2p.files.outputs import promise_of
 from p2p.jobs.results.leases import Leases
+from p2p.jobs.results.result_outputs import ResultOutputs
+from p2p.messages.entries import Entry, OutputParts
 from p2p.messages.results import Released
 from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
@@ -28,7 +32,7 @@ class Peer:
 
     def __init__(self, directory: Path) -> None:
         self.plan = replace(plan(), awaits_reader=True)
-        self.is_unwritten = False
+        self.entry: Entry | None = None  # of the output's name
         self.sent: list[Released] = []
         self.store = Store(str(directory), low_free_bytes=0, syncs=None)
         for job in ENDED_AT_S:
@@ -42,10 +46,10 @@ class Peer:
             row=lambda job: Fake(state=JobStatus.COMMITTED, ended_at_s=ENDED_AT_S[job]),
             leases=Leases(self.store),
             plan=lambda _job: self.plan,
-            is_pending=lambda _job, _now: self.is_unwritten,
-            is_unwritten=lambda _job: self.is_unwritten,
+            catalogue=Fake(known=lambda _name: self.entry),
         )
-        self.results = UnfetchedResults(around, self.store, around, around, around, around, lambda _job: None)
+        outputs = ResultOutputs(around, around, around, around)
+        self.results = UnfetchedResults(around, self.store, around, around, around, outputs, lambda _: None)
 
     def released_at(self, now: float, *, drops: int = 0) -> list[str]:
         self.results.tick(now)
@@ -53,6 +57,11 @@ class Peer:
             self.store.spares.drop_oldest()
         self.results.tick(now)
         return sorted(message.job for message in self.sent)
+
+
+def output_of(job: str) -> Entry:
+    parts = OutputParts(parts=(), job=job)
+    return Entry(name="out", version=1, file="a" * 40, as_of_s=ENDED_AT_S[job], output=parts)
 
 
 @pytest.fixture
@@ -78,11 +87,17 @@ def test_a_result_goes_an_hour_after_it_was_fetched(peer: Peer) -> None:
 
 def test_a_result_never_yields_before_its_output_and_goes_an_hour_after_it(peer: Peer) -> None:
     peer.plan = replace(peer.plan, output=RingOutput(name="out", follows=0))
-    peer.is_unwritten = True
     assert peer.released_at(7 * HOUR_S, drops=9) == []
-    peer.is_unwritten = False
+    peer.entry = replace(output_of(NEW), earlier=marks_of([promise_of(peer.plan.output, OLD)]))
     assert peer.released_at(8 * HOUR_S) == []
     assert peer.released_at(9 * HOUR_S) == [NEW, OLD]
+
+
+def test_a_result_whose_output_lost_its_name_to_another_still_waits_for_its_reader(peer: Peer) -> None:
+    peer.plan = replace(peer.plan, output=RingOutput(name="out", follows=0))
+    peer.entry = output_of(NEW)
+    assert peer.released_at(HOUR_S) == []
+    assert peer.released_at(9 * HOUR_S) == [NEW]
 
 
 def test_a_full_peer_evicts_no_result_of_which_it_has_no_part(peer: Peer) -> None:
