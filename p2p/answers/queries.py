@@ -1,4 +1,4 @@
-"""Answers clients' one-time queries: which jobs there are, and where a result's parts are and what they hold.
+"""Answers clients' one-time queries: which jobs there are, and where a result's parts are.
 
 A job list waits briefly for all peers and names those that did not reply. For the holders of parts, the first
 peer that knows ends the query.
@@ -28,7 +28,6 @@ from p2p.jobs.views import age_s, parts_of, sums_of
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.storage.store import Store
-from p2p.transfers.packing import pack
 from p2p.transfers.short_circuit import is_tellable
 from p2p.transport.interface import Connection
 
@@ -206,34 +205,6 @@ class ResultQueries:
         total, rows = parts_of(record, plan, read.first, addresses, holders, read.had)
         sums = sums_of(record, plan) if read.had else None
         return iq.PartsRead(number=read.number, job=read.job, total=total, rows=rows, sums=sums)
-
-    def read(self, read: q.ReadPart) -> q.PartChunk:
-        """Return a chunk of a part. The reader verifies the bytes; only truncation is detected here."""
-        failpoint("result.read")
-        data = self._bytes(read, read.attempt, min(q.CHUNK_BYTES, read.most_bytes))
-        if data is None:
-            return q.PartChunk(number=read.number, offset=read.offset, data=b"", is_here=False)
-        packed = pack(data) if read.may_pack else b""
-        more = tuple([self._bytes(read, attempt, q.SMALL_PART_BYTES) or b"" for attempt in read.more])
-        return q.PartChunk(
-            number=read.number, offset=read.offset, data=b"" if packed else data, packed=packed, more=more
-        )
-
-    def _bytes(self, read: q.ReadPart, attempt: int, most_bytes: int) -> bytes | None:
-        find = self.store.find_own if read.offset == 0 else self.store.find
-        try:
-            located = find(read.job, read.stage, attempt)
-            if located is None or read.offset > located.length:
-                return None
-            size = min(most_bytes, located.length - read.offset)
-            with open(located.path, "rb", buffering=0) as file:
-                data = os.pread(file.fileno(), size, located.offset + read.offset)
-        except OSError:
-            return None
-        if len(data) < size:
-            self.store.remove_segment(located.path)
-            return None
-        return data
 
     def locate(self, ask: q.FindPart) -> q.PartFound:
         """Return where a client on this machine can read a part itself."""

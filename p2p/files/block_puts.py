@@ -7,7 +7,7 @@ it is forwarded to the other holders, and the client is sent the number of copie
 when all blocks have their copies. Repeated requests are answered again, but a block is not written twice.
 
 A header that comes alone, from a client or a peer, may describe bytes that are here in another blob or in
-a part (`p2p.files.blobs.relatives`, `p2p.files.part_blocks`). They are copied, a little in each turn of the
+a part (`p2p.files.blobs.relatives`, `p2p.files.part_blocks`). They are copied in steps, beside the
 loop. Meanwhile the client is told that all bytes have arrived. If the copy fails, the upload is forgotten,
 and the client's next question shows that the bytes are needed after all.
 
@@ -32,7 +32,7 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import islice
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -51,7 +51,7 @@ from p2p.storage.file_ranges import FileRange, read_ranges
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import COPY_BYTES, FILE_STAGE, DamagedSegment, Header, parse_header
 from p2p.storage.store import Store, StoreFull
-from p2p.transfers.packing import unpack
+from p2p.transfers.packing import plain_size, unpack
 from p2p.transport.interface import Connection
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ __all__ = ["BlockPuts"]
 
 MAX_FAILED_PUTS = 256
 MAX_UPLOADS = 128
-STEP_BYTES = 4 << 20  # copied in one turn of the loop
+STEP_BYTES = 4 << 20  # copied at a time
 UPLOAD_IDLE_S = 60.0
 
 _Client = tuple[Connection, int] | None
@@ -93,6 +93,11 @@ class _Upload:
     offer: f.CopyEqual | None = None
     related: list[NodeId] = field(default_factory=list)
     chunks: Iterator[bytes] | None = None
+
+    @property
+    def can_copy(self) -> bool:
+        """Whether the next of its `chunks` can be copied now."""
+        return self.chunks is not None and self.incoming is not None and not self.incoming.is_writing
 
 
 class BlockPuts:
@@ -145,9 +150,9 @@ class BlockPuts:
         client = upload.client
         try:
             if put.offset == incoming.received:
-                data = _data_of(put)
-                incoming.write(data)
-                upload.has_moved |= bool(data)
+                size = plain_size(put.packed, CHUNK_BYTES) if put.packed else len(put.data)
+                incoming.write_beside(partial(_data_of, put), size)
+                upload.has_moved |= bool(size)
             received = incoming.received
             if received == incoming.size:
                 upload.is_syncing = not incoming.finish()
@@ -225,14 +230,14 @@ class BlockPuts:
     def has_work(self) -> bool:
         """Whether `advance` has something to do."""
         return any(
-            one.incoming is not None and (one.incoming.has_synced or one.chunks is not None)
+            one.incoming is not None and (one.incoming.has_news or one.can_copy)
             for one in self._uploads.values()
         )
 
     def advance(self, now: float) -> None:
         """Copy a little from an equal block, and start replicating the blocks whose sync has finished."""
         for name, upload in self._uploads.items():
-            if upload.chunks is not None:
+            if upload.can_copy:
                 self._copy_some(name, upload)
                 break
         for name, upload in [(name, one) for name, one in self._uploads.items() if one.is_syncing]:
@@ -240,7 +245,7 @@ class BlockPuts:
             try:
                 if not upload.incoming.is_stored():
                     continue
-            except OSError as error:
+            except (DamagedSegment, OSError) as error:
                 self._fail(name, upload, error, now)
                 continue
             upload.is_syncing = False
@@ -253,8 +258,7 @@ class BlockPuts:
         assert upload.chunks is not None
         upload.has_moved = True
         try:
-            for chunk in islice(upload.chunks, STEP_BYTES // COPY_BYTES + 1):  # a block ends a little later
-                incoming.write(chunk)
+            incoming.copy_beside(upload.chunks, STEP_BYTES + COPY_BYTES)  # a block ends a little later
             if incoming.received == incoming.size:
                 upload.chunks = None
                 incoming.finish()

@@ -35,6 +35,7 @@ from membership.consensus import effects as reg
 from membership.consensus.messages import AskHearing, Prepare, RegisterMessage
 from membership.swim.effects import Event, MemberDied, MemberLeft
 from membership.view import NodeId
+from p2p.answers.part_reads import PartReads
 from p2p.core.data_ports import LinkSaturated, ProbeUnanswered
 from p2p.core.service import Effect, LeftHere, Origin
 from p2p.core.table import Heard
@@ -152,6 +153,7 @@ class PeerEngine:
         self.parts = parts
         parts.context.router = self
         self._handover = Handover(parts)
+        self._part_reads = PartReads(parts.store, parts.context.answer)
         self._sweep_at = inf
         self._messages_shed = 0
         self._view_version = -1
@@ -235,7 +237,7 @@ class PeerEngine:
             case q.AskParts():
                 parts.queries.ask_holders(request, connection, now)
             case q.ReadPart():
-                answer(connection, replace(parts.queries.read(request), sent_at_s=now))
+                self._part_reads.read(request, connection, now)
             case q.FindPart():
                 answer(connection, parts.queries.locate(request))
             case q.AskJobs():
@@ -510,6 +512,8 @@ class PeerEngine:
                 parts.arrivals.something_arrived(now)
             elif isinstance(answer, Stored):
                 parts.arrivals.something_refused(now)
+        if parts.bulk.may_go_on or self._part_reads.has_chunks:
+            parts.queue.guard(None, self._send_chunks, now)
         for node in parts.bulk.traffic.take_partners():
             parts.context.exchanged_data(node, now)
         for event in self._children_said(now):
@@ -519,6 +523,13 @@ class PeerEngine:
         if self._refusing != parts.swim.refusing:  # more evidence about a suspect is no event
             self._look_around(now)
         return self._performed(now)
+
+    def _send_chunks(self, now: float) -> None:
+        """Send what threads have read."""
+        self._part_reads.advance()
+        ended = self.parts.bulk.pump(now)
+        self.parts.deadlines.note_input(now, is_routine=not ended)
+        self.parts.transfers.ended(ended, now)
 
     def _children_said(self, now: float) -> Sequence[t.RunnerEvent]:
         try:

@@ -65,6 +65,7 @@ from p2p.process.system import (
 )
 from p2p.shares.host_links import remove_leftovers
 from p2p.storage.directory import DataDirectory, Identity
+from p2p.storage.io_threads import IoThreads
 from p2p.storage.job_files import JobFiles
 from p2p.storage.removals import Removals
 from p2p.storage.reserve import RESERVE_BYTES
@@ -144,6 +145,7 @@ def run_peer(
                 segments,
                 log=logger.warning,
                 syncs=syncs,
+                threads=IoThreads(wakeup.wake),
                 removals=Removals(str(directory.path / "jobs")),
                 max_bytes=config.max_disk_bytes,
                 cache_bytes=config.max_cache_bytes,

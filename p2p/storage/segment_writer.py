@@ -4,18 +4,32 @@ A segment is written under a name that ends in ``.tmp`` and renamed when its dig
 then is it admitted to the store, and only then may it be acknowledged.  Whole outputs (blocks, specs, parts
 of results) are synced before that (`p2p.storage.syncing`).
 
+Transfers write and check their bytes in steps beside the loop (`p2p.storage.io_threads`). The steps of one
+segment run in order, and the loop takes every step's result before it looks at the digest:
+
+    state       event                      next
+    ----------------------------------------------------------------------------------------------------
+    writing     `finish`                   finishing
+    finishing   all steps are over         syncing or stored, if the digest matches; otherwise aborted
+    syncing     the sync is over           stored
+    not stored  a failure, or `abort`      aborted: the name is removed at once, waiting steps do nothing,
+                                           and the file is closed after the last of them
+
 This module writes files.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import BinaryIO
 
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.whole_files import discard, private_opener
 from p2p.storage import disk
 from p2p.storage.body_checks import BodyCheck
+from p2p.storage.io_threads import IoThreads, Step
 from p2p.storage.segments import Covers, DamagedSegment, Header, with_head
 from p2p.storage.syncing import Syncing, Syncs, give_name
 
@@ -33,6 +47,10 @@ class SegmentWriter:
         admit: called when the segment is complete.
         syncs: makes it durable first; None where it need not be.
 
+    Attributes:
+        received: So many bytes of the body have been accepted.
+        written: So many are known to be in the file.
+
     Raises:
         OSError: the disk is full or broken.
     """
@@ -45,6 +63,7 @@ class SegmentWriter:
         onto: disk.Disk,
         admit: Callable[[Header, str], None],
         syncs: Syncs | None,
+        threads: IoThreads,
     ) -> None:
         self._header = parsed
         self.path = path
@@ -54,7 +73,10 @@ class SegmentWriter:
         self._syncs = syncs
         self._syncing: Syncing | None = None
         self._check = BodyCheck(parsed)
-        self.received = 0
+        self._threads = threads
+        self._steps: deque[Step[int]] = deque()  # each returns how many bytes it has written
+        self._is_finishing = False
+        self.received = self.written = 0
         self.rows = len(parsed.entries)
         try:
             disk.write_all(self._file, with_head(header))
@@ -77,33 +99,96 @@ class SegmentWriter:
         """The job, the stage and what is covered."""
         return self._header.job, self._header.stage, self._header.covers
 
+    @property
+    def is_writing(self) -> bool:
+        """Whether a step is under way."""
+        return bool(self._steps) and not self._steps[-1].is_over
+
     def write(self, data: bytes | memoryview) -> None:
-        """Append bytes of the body.
+        """Append bytes of the body, within the call.
 
         Raises:
             OSError: the disk is full or broken.
             DamagedSegment: there are more bytes than announced.
         """
-        assert self._file is not None
-        if self.received + len(data) > self._header.size:
+        self._accept(len(data))
+        self._begin(partial(self._append, data), 0)
+
+    def write_beside(self, make: Callable[[], bytes | memoryview], size_bytes: int) -> None:
+        """Append the bytes that `make` returns, in a thread. This call or a later one raises as `write`."""
+        self._accept(size_bytes)
+        is_last = self.received == self.size
+        self._begin(lambda: self._append(make()), size_bytes, is_held=True, wakes=is_last)
+
+    def copy_beside(self, chunks: Iterator[bytes], step_bytes: int) -> None:
+        """Append about `step_bytes` of the chunks, in a thread. Repeat this until all are `received`.
+
+        Raises:
+            OSError: the disk is full or broken.
+            DamagedSegment: the chunks cannot be read, or are too few or too many.
+        """
+        self._take_steps()
+        left_bytes = self.size - self.received
+        if left_bytes and not self._steps:
+            step_bytes = min(step_bytes, left_bytes)
+            self._begin(partial(self._copy, chunks, step_bytes, left_bytes), step_bytes)
+
+    def _accept(self, size_bytes: int) -> None:
+        if self.received + size_bytes > self.size:
             raise DamagedSegment("more bytes than announced")
-        self._check.update(data)
+        self.received += size_bytes
+
+    def _begin(
+        self, work: Callable[[], int], size_bytes: int, *, is_held: bool = False, wakes: bool = True
+    ) -> None:
+        assert self._file is not None
+        last = self._steps[-1] if self._steps else None
+        self._steps.append(self._threads.run(work, size_bytes, after=last, is_held=is_held, wakes=wakes))
+        self._take_steps()
+
+    def _take_steps(self) -> None:
         try:
-            disk.write_body(self._file, data)
-        except OSError as error:
-            self._disk.note_refused(self.size, error)
+            while self._steps and self._steps[0].is_over:
+                self.written += self._steps.popleft().result()
+        except Exception as error:
+            if isinstance(error, OSError):
+                self._disk.note_refused(self.size, error)
+            self.abort()
             raise
-        self.received += len(data)
+        self.received = max(self.received, self.written)
+
+    def _append(self, data: bytes | memoryview) -> int:
+        file = self._file  # once, since the loop may abort meanwhile
+        if file is not None:
+            self._check.update(data)
+            disk.write_body(file, data)
+        return len(data)
+
+    def _copy(self, chunks: Iterator[bytes], step_bytes: int, left_bytes: int) -> int:
+        copied_bytes = 0
+        while copied_bytes < step_bytes and self._file is not None:
+            try:
+                chunk = next(chunks, b"")
+            except OSError as error:  # which says nothing about our own disk
+                raise DamagedSegment(f"its source cannot be read: {error}") from error
+            if not 0 < len(chunk) <= left_bytes - copied_bytes:
+                raise DamagedSegment("its source does not have the announced size")
+            copied_bytes += self._append(chunk)
+        return copied_bytes
 
     def finish(self) -> bool:
-        """Check the body, make the segment visible; False if it has to be synced first: see `is_stored`.
+        """Check the body, make the segment visible; False if it waits for the disk first: see `is_stored`.
 
         Raises:
             DamagedSegment: the bytes are not those that were announced; nothing is left of them.
             OSError: the disk is full or broken; nothing is left either.
         """
+        self._take_steps()
+        self._is_finishing = bool(self._steps)
+        if self._is_finishing:
+            return False
         assert self._file is not None
-        if not self._check.is_intact:
+        if self.written != self.size or not self._check.is_intact:
             self.abort()
             raise DamagedSegment("the body's digest is not the announced one")
         file, self._file = self._file, None
@@ -122,16 +207,16 @@ class SegmentWriter:
         return True
 
     @property
-    def has_synced(self) -> bool:
-        """Whether the sync has ended, so that `is_stored` has a result."""
+    def has_news(self) -> bool:
+        """Whether the writing or the sync has ended, so that `is_stored` can go on."""
+        if self._is_finishing:
+            return not self.is_writing
         return self._syncing is not None and self._syncing.is_over
 
     def is_stored(self) -> bool:
-        """Return whether the segment is visible. Poll this after `finish`.
-
-        Raises:
-            OSError: it cannot be synced; nothing is left of it.
-        """
+        """Return whether the segment is visible. Poll this after `finish`; it raises likewise."""
+        if self._is_finishing:
+            return self.finish()
         if self._syncing is None:
             return True
         if not self._syncing.is_over:
@@ -156,6 +241,7 @@ class SegmentWriter:
                 self._syncing.end()
             self._syncing = None
         if self._file is not None:
-            self._file.close()
-            self._file = None
+            file, self._file = self._file, None
+            self._threads.run(file.close, 0, after=self._steps[-1] if self._steps else None, wakes=False)
+            self._steps.clear()
             discard(f"{self.path}.tmp")

@@ -41,6 +41,7 @@ from p2p.storage.adoption import adopt, is_adoptable
 from p2p.storage.body_checks import checking_body, checking_sources
 from p2p.storage.disk import LOW_FREE_BYTES, Disk, is_want_of_ours
 from p2p.storage.file_ranges import read_ranges
+from p2p.storage.io_threads import NO_THREADS, IoThreads
 from p2p.storage.removals import IN_PLACE, Removals
 from p2p.storage.segment_index import Gone, SegmentIndex
 from p2p.storage.segment_writer import SegmentWriter
@@ -73,6 +74,7 @@ SYNCING: Final = -1
 AT_ONCE: Final = SyncAtOnce()
 # Removing a file may wait milliseconds for the disk, and a stage may have thousands.
 REMOVALS_PER_STEP: Final = 16
+COPY_STEP_BYTES: Final = 4 << 20
 SMALL_JOB_BYTES: Final = 1 << 20
 RESERVES_OF_SMALL: Final = 1 / 4
 # A store counts as full a little before its reserve, since refused segments never take it there.
@@ -101,6 +103,7 @@ class Store(SegmentIndex):
         log: reports segments of a later release, which are kept but not indexed.
         syncs: makes blocks, specs and parts of results durable. With None, a power cut may lose them.
         removals: shared by all that remove files from this disk, so that `make_room` can wait for them.
+        threads: They read and write for transfers, and end with the store.
     """
 
     def __init__(
@@ -113,10 +116,12 @@ class Store(SegmentIndex):
         log: Callable[[str], None] = lambda _: None,
         syncs: Syncs | None = AT_ONCE,
         removals: Removals = IN_PLACE,
+        threads: IoThreads = NO_THREADS,
     ) -> None:
         self._directory = directory
         self._syncs = syncs
         self.removals = removals
+        self.threads = threads
         self.cache_bytes = cache_bytes if max_bytes is None else min(cache_bytes, max_bytes)
         self._disk = Disk(directory, low_free_bytes, max_bytes)
         self._small_job_bytes = min(SMALL_JOB_BYTES, max_bytes // 32) if max_bytes else SMALL_JOB_BYTES
@@ -210,7 +215,9 @@ class Store(SegmentIndex):
             syncs = self._syncs_of(parsed) if is_synced else None
             if syncs is not None and is_small:
                 syncs = AT_ONCE
-            writer = SegmentWriter(header, parsed, self._fresh_path(parsed), self._disk, self._admit, syncs)
+            writer = SegmentWriter(
+                header, parsed, self._fresh_path(parsed), self._disk, self._admit, syncs, self.threads
+            )
         except OSError as error:
             self._disk.note_refused(parsed.size, error)
             raise
@@ -284,9 +291,10 @@ class Store(SegmentIndex):
         header, _ = yield from self.offering(job, stage, sources, covers)
         incoming = self.receive(header, own=True)
         try:
-            for chunk in read_ranges(ranges_of(sources), COPY_BYTES):
-                incoming.write(chunk)
-                yield len(chunk)
+            chunks = read_ranges(ranges_of(sources), COPY_BYTES)
+            while (before := incoming.received) < incoming.size:
+                incoming.copy_beside(chunks, COPY_STEP_BYTES)
+                yield incoming.received - before or SYNCING
             incoming.finish()
             while not incoming.is_stored():
                 yield SYNCING
@@ -493,7 +501,8 @@ class Store(SegmentIndex):
                 self.remove_segment(one.path, is_damaged=False)
 
     def close(self) -> None:
-        """Finish the pending removals and syncs."""
+        """Finish the pending writes, removals and syncs."""
+        self.threads.close()
         while self._dropped:
             self.sweep()
         self.removals.wait()
@@ -548,7 +557,7 @@ class Store(SegmentIndex):
         return self.bytes_held + sum(writer.size for writer in self._writers)
 
     def _unpromised_disk_bytes(self, reserves: float) -> int:
-        unwritten_bytes = sum(one.size - one.received for one in self._writers if one.is_under_way)
+        unwritten_bytes = sum(one.size - one.written for one in self._writers if one.is_under_way)
         return self._disk.disk_room_bytes(reserves) - unwritten_bytes
 
     def _room_bytes(self, reserves: float) -> int:

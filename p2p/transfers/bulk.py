@@ -40,14 +40,15 @@ caller. A late chunk of a finished transfer is answered with `Stored` again.
 *A cancelled transfer* ends with an empty chunk whose head has a seventh item, true. The receiver then removes
 its partial file. If that notice is lost, or the receiver is of release 0.8, a timeout does so.
 
-*Memory is bounded.*  The sender reads a chunk when it may send it; what is on its way to one peer is at most
-`WINDOW_BYTES`, and to all peers together at most `ALL_WINDOWS_BYTES`.  The receiver holds one chunk.
+*Memory is bounded.*  The sender reads a chunk when it may send it. What is being read or on its way is at
+most `WINDOW_BYTES` for one peer, and `ALL_WINDOWS_BYTES` for all together.
 
 *Damage* is found by the receiver, since the header has the producers' digests. Only then does the sender
 check its own copy (`p2p.storage.body_checks`).
 
-*The loop is not blocked.* Data that stays on this peer or comes from the same machine is copied. Copies and
-checks happen in bounded steps, one per turn of the loop.
+*The loop only steers.* Threads read and compress the chunks (`p2p.storage.io_threads`). Those to one peer
+leave in the order in which they were begun. A transfer that ends or resumes drops its unsent chunks. Threads
+also copy what stays on this peer. The search for damage takes one bounded step per turn of the loop.
 
 *Fairness.* Transfers to one peer take turns, one chunk each, so a large one does not delay a small one.
 But the outputs that one stage's tasks push go oldest first, or all of them would end together at the last.
@@ -61,8 +62,9 @@ from __future__ import annotations
 
 import os
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from dataclasses import InitVar, dataclass, field
+from functools import partial
 from math import inf
 from typing import Final
 
@@ -72,7 +74,8 @@ from mapreduce.engines.protocol.failures import NO_ROOM
 from mapreduce.system.failpoints import failpoint
 from membership.view import NodeId
 from p2p.storage.body_checks import DamagedOutput
-from p2p.storage.file_ranges import FileRange, read_ranges
+from p2p.storage.file_ranges import FileRange
+from p2p.storage.io_threads import Step
 from p2p.storage.segments import (
     ROW_COST_BYTES,
     Covers,
@@ -82,6 +85,7 @@ from p2p.storage.segments import (
     ranges_of,
 )
 from p2p.storage.store import SYNCING, Store, is_lack_of_room
+from p2p.transfers.chunks import Body, Chunk
 from p2p.transfers.compression import Delivered
 from p2p.transfers.inbound import Answer, Inbound, NotReadable, Received, Stored
 from p2p.transfers.link_speed import LinkSpeed
@@ -102,7 +106,7 @@ MAX_NOTICES: Final = 64  # of cancelled transfers, waiting for full links; older
 # Read and digested, or copied, in one turn of the loop: a few milliseconds.
 STEP_BYTES: Final = 4 << 20
 STEP_PAUSE_S: Final = 0.001
-# The sync thread wakes the loop. This polling is only a fallback, and each poll ticks all parts.
+# Threads wake the loop. This polling is only a fallback, and each poll ticks all parts.
 SYNC_PAUSE_S: Final = 0.5
 # The space reserved in a message for the transfer's head.
 HEAD_ROOM_BYTES: Final = 1 << 10
@@ -142,16 +146,14 @@ class _Transfer:
     header: bytes
     size: int
     sources: Sequence[EntrySource]
-    ranges: Sequence[FileRange]
+    body: Body
     is_compressed: bool  # by its producers
     is_repair: bool
     line: _Line | None
     # The receiver is to read the ranges itself.
     is_offered: bool
-    chunks: Iterator[bytes]
-    chunk_bytes: int = 0  # in which `chunks` reads; 0 if it has to be opened at `sent`
-    # A chunk that the link did not take: its plain size, and its bytes, which are fewer if compressed.
-    held: tuple[int, bytes] | None = None
+    read: int = 0  # the end of the last chunk that was begun
+    all_read: bool = False
     # The unacknowledged chunks, each with the offset of its end.
     flights: deque[tuple[int, Flight]] = field(default_factory=deque)
     asked: set[int] = field(default_factory=set)  # offsets of the unanswered empty chunks
@@ -185,6 +187,15 @@ class _Preparing:
         )
 
 
+@dataclass(frozen=True, slots=True)
+class _Unsent:
+    """A chunk that is being read, or that the link has not taken yet."""
+
+    transfer: _Transfer
+    plain_bytes: int
+    step: Step[Chunk]
+
+
 @dataclass(slots=True)
 class _Lane:
     """The transfers to one peer, in turn."""
@@ -192,8 +203,15 @@ class _Lane:
     pace: Pace
     turns: deque[int] = field(default_factory=deque)
     moved_at: float = -inf
-    # By line, the transfers that have not sent their last chunk. Only the first may send.
+    # By line, the transfers that have not begun their last chunk. Only the first may send.
     lines: dict[_Line, list[int]] = field(default_factory=dict)
+    unsent: deque[_Unsent] = field(default_factory=deque)
+    unsent_bytes: int = 0
+
+    @property
+    def has_chunk(self) -> bool:
+        """Whether the next chunk has been read."""
+        return bool(self.unsent) and self.unsent[0].step.is_over
 
     def is_behind(self, transfer: _Transfer) -> bool:
         """Whether a transfer waits for an older one."""
@@ -234,7 +252,7 @@ class Bulk:
 
     def __post_init__(self, refuse: Callable[[str, int, NodeId], str]) -> None:
         self._paces: dict[NodeId, Pace] = {}  # they outlast their lanes
-        self._delivered = Delivered()
+        self.delivered = Delivered()  # to other machines
         # Peers that share our host but cannot read our files, as in containers. They get no more offers.
         self._apart: set[NodeId] = set()
         self.traffic = Traffic()
@@ -338,7 +356,6 @@ class Bulk:
         Returns:
             The replies to the senders.
         """
-        self._awaits_disk = False  # a finished sync may be what has woken the loop
         # A separate budget, so that inbound and outbound transfers cannot starve each other.
         return [*self.inbound.copy(STEP_BYTES, now), *self.inbound.synced()]
 
@@ -354,12 +371,11 @@ class Bulk:
             header=header,
             size=size,
             sources=one.sources,
-            ranges=ranges,
+            body=Body(ranges, self.clock),
             is_compressed=are_compressed(one.sources),
             is_repair=one.is_repair,
             line=one.line,
             is_offered=not one.is_repair and self._may_offer(one.to, size, ranges),
-            chunks=iter(()),
             heard_at=now,
             moved_at=now,
         )
@@ -367,7 +383,7 @@ class Bulk:
             self.speed.began(self._number, size, now)
         if one.to not in self._paces:
             least = {} if self.is_far(one.to) else {"first_bytes": WINDOW_BYTES, "least_bytes": WINDOW_BYTES}
-            self._paces[one.to] = Pace(is_near=bool(least), by_all=self._delivered, clock=self.clock, **least)
+            self._paces[one.to] = Pace(is_near=bool(least), by_all=self.delivered, **least)
         lane = self._lanes.setdefault(one.to, _Lane(self._paces[one.to]))
         lane.turns.append(self._number)
         if one.line is not None:
@@ -458,49 +474,74 @@ class Bulk:
         if self.is_far(node):
             self.traffic.add(wire_bytes, now, node)
 
+    @property
+    def may_go_on(self) -> bool:
+        """Whether `pump` may find that a thread has done something."""
+        return bool(self._preparing) or any(lane.has_chunk for lane in self._lanes.values())
+
     def pump(self, now: float) -> list[BulkEvent]:
-        """Send what windows and links allow."""
+        """Read and send what windows and links allow."""
         events = self._prepare(now)
-        for node in list(self._lanes):
-            lane = self._lanes.get(node)
-            idle = 0
-            while lane is not None and lane.turns and idle < len(lane.turns):
-                transfer = self._transfers[lane.turns[0]]
-                lane.turns.rotate(-1)
-                try:
-                    moved = self._send_next(transfer, lane, now)
-                except OSError as error:
-                    self._find_damage(transfer, f"it cannot be read here: {error}")
-                    lane = self._lanes.get(node)
-                    idle = 0
-                    continue
-                if moved is None:
-                    break  # the link takes no more
-                if transfer.all_sent:
-                    lane.leave_line(transfer)
-                idle = 0 if moved else idle + 1
+        for lane in list(self._lanes.values()):
+            has_moved = True
+            while has_moved:
+                has_moved = self._send_next(lane, now) if lane.has_chunk else self._read_next(lane, now)
         return events
 
-    def _send_next(self, transfer: _Transfer, lane: _Lane, now: float) -> bool | None:
-        """Send one chunk: True if it went, False if this transfer has to wait, None if the link is full."""
-        if transfer.all_sent or lane.is_behind(transfer):
+    def _read_next(self, lane: _Lane, now: float) -> bool:
+        """Begin one chunk; return False if all transfers have to wait."""
+        pace = lane.pace
+        if pace.out_bytes + lane.unsent_bytes >= pace.window_bytes or self._out_bytes >= ALL_WINDOWS_BYTES:
             return False
-        if transfer.held is None:
-            if not lane.pace.has_room or self._out_bytes >= ALL_WINDOWS_BYTES:
-                return False
-            if transfer.is_repair and not self.repairs.has_room(now):
-                return False
-            lane.pace.shares_link = len(self._lanes) > 1
-            transfer.held = (0, b"") if transfer.is_offered else self._read(transfer, lane.pace)
-        size, data = transfer.held
+        transfer = self._next_in_turn(lane, now)
+        if transfer is None:
+            return False
+        pace.shares_link = len(self._lanes) > 1
+        size = 0 if transfer.is_offered else min(CHUNK_BYTES, pace.chunk_bytes, transfer.size - transfer.read)
+        may_pack = not transfer.is_compressed and pace.tries_packing(size)
+        read = partial(transfer.body.read, transfer.read, size, may_pack=may_pack)
+        lane.unsent.append(_Unsent(transfer, size, self.store.threads.run(read, size)))
+        lane.unsent_bytes += size
+        self._out_bytes += size
+        if transfer.is_repair:
+            self.repairs.spend(size)
+        transfer.read += size
+        if transfer.is_offered or transfer.read >= transfer.size:
+            transfer.all_read = True
+            lane.leave_line(transfer)
+        return True
+
+    def _next_in_turn(self, lane: _Lane, now: float) -> _Transfer | None:
+        for _ in range(len(lane.turns)):
+            transfer = self._transfers[lane.turns[0]]
+            lane.turns.rotate(-1)
+            if transfer.all_read or lane.is_behind(transfer):
+                continue
+            if not transfer.is_repair or self.repairs.has_room(now):
+                return transfer
+        return None
+
+    def _send_next(self, lane: _Lane, now: float) -> bool:
+        """Send the chunk that has been read; return False if the link is full."""
+        unsent = lane.unsent[0]
+        transfer, size = unsent.transfer, unsent.plain_bytes
+        try:
+            data, packing_s = unsent.step.result()
+        except (OSError, MemoryError) as error:
+            self._find_damage(transfer, f"it cannot be read here: {error}")
+            return True
         first = transfer.header if transfer.sent == 0 else b""
-        places = transfer.ranges if transfer.is_offered else ()
+        places = transfer.body.ranges if transfer.is_offered else ()
         failpoint("push.chunk")
         items = [self.me, self.session, transfer.number, transfer.sent, places]
         head: bytes = msgpack.packb([*items, True] if len(data) < size else items)
         if not self.send_chunk(transfer.to, (head, first, data)):
-            return None
-        transfer.held = None
+            return False
+        lane.unsent.popleft()
+        lane.unsent_bytes -= size
+        self._out_bytes -= size
+        if packing_s is not None:
+            lane.pace.tried_packing(size, len(data), packing_s)
         if not transfer.flights:
             transfer.heard_at = now  # no answer was due before
         if transfer.is_offered:
@@ -511,19 +552,8 @@ class Bulk:
         transfer.flights.append((transfer.sent, flight))
         self._out_bytes += flight.wire_bytes
         self.bytes_sent += size
-        if transfer.is_repair:
-            self.repairs.spend(size)
         transfer.all_sent = transfer.sent >= transfer.size
         return True
-
-    def _read(self, transfer: _Transfer, pace: Pace) -> tuple[int, bytes]:
-        """Return the plain size of a transfer's next chunk, and the bytes to send."""
-        if transfer.chunk_bytes != (size := min(CHUNK_BYTES, pace.chunk_bytes)):
-            transfer.chunk_bytes = size
-            transfer.chunks = read_ranges(_without(transfer.ranges, transfer.sent), size)
-        data = next(transfer.chunks, b"")
-        packed = pace.packed(data) if pace.is_slow and not transfer.is_compressed else b""
-        return len(data), packed or data
 
     def receive(self, message: Answer, sender: NodeId, now: float) -> list[BulkEvent]:
         """Handle a reply from the receiver of a transfer."""
@@ -594,8 +624,8 @@ class Bulk:
             awaits_sync = self._preparing or self.store.is_syncing
             return now + SYNC_PAUSE_S if awaits_sync else self.inbound.next_deadline(now)
         # A full window opens with an answer. Nothing tells of room in a socket or in the repairs' budget.
-        polls = any(
-            one.held is not None or (one.is_repair and not one.all_sent) for one in self._transfers.values()
+        polls = any(lane.has_chunk for lane in self._lanes.values()) or any(
+            one.is_repair and not one.all_read for one in self._transfers.values()
         )
         return now + (0.02 if polls else 0.5)
 
@@ -611,12 +641,10 @@ class Bulk:
 
     def _rewind(self, transfer: _Transfer, offset: int) -> None:
         """Begin again at a byte of the body."""
-        self._drop_flights(transfer)
+        self._drop_chunks(transfer)
         transfer.asked.clear()
-        transfer.chunk_bytes = 0
-        transfer.sent = transfer.acked = offset
-        transfer.held = None
-        transfer.all_sent = False
+        transfer.read = transfer.sent = transfer.acked = offset
+        transfer.all_read = transfer.all_sent = False
 
     def _acknowledge(
         self, transfer: _Transfer, offset: int, now: float, other_way_s: float | None = None
@@ -631,17 +659,21 @@ class Bulk:
             self._count(transfer.to, flight.wire_bytes, now)
             self._out_bytes -= flight.wire_bytes
 
-    def _drop_flights(self, transfer: _Transfer) -> None:
+    def _drop_chunks(self, transfer: _Transfer) -> None:
+        lane = self._lanes[transfer.to]
+        lane.unsent = deque(one for one in lane.unsent if one.transfer is not transfer)
+        lane.unsent_bytes -= transfer.read - transfer.sent
+        self._out_bytes -= transfer.read - transfer.sent
         while transfer.flights:
             _, flight = transfer.flights.popleft()
-            self._lanes[transfer.to].pace.dropped(flight)
+            lane.pace.dropped(flight)
             self._out_bytes -= flight.wire_bytes
 
     def _end(self, transfer: _Transfer) -> None:
         del self._transfers[transfer.number]
         self.speed.ended(transfer.number)
         lane = self._lanes[transfer.to]
-        self._drop_flights(transfer)
+        self._drop_chunks(transfer)
         lane.leave_line(transfer)
         lane.turns.remove(transfer.number)
         if not lane.turns:
@@ -651,12 +683,3 @@ class Bulk:
         """Remove partially received segments."""
         self._unprepare(lambda _: True)
         self.inbound.close()
-
-
-def _without(ranges: Iterable[FileRange], count: int) -> Iterator[FileRange]:
-    """Yield the ranges without their first `count` bytes, which have already arrived."""
-    for one in ranges:
-        skipped = min(count, one.length)
-        count -= skipped
-        if skipped < one.length:
-            yield FileRange(one.path, one.offset + skipped, one.length - skipped)

@@ -3,8 +3,8 @@
 Theory
 ------
 A transfer's first message carries the header and either bytes or, from a peer on this machine, file ranges
-(`p2p.transfers.short_circuit`). Chunks are accepted in order and written as they arrive. Ranges are read a
-little in each turn of the loop. In both cases the segment becomes visible only when it is complete and its
+(`p2p.transfers.short_circuit`). Chunks are accepted in order, and acknowledged at once. Threads expand, check
+and write them, and copy ranges. In both cases the segment becomes visible only when it is complete and its
 digest matches (`p2p.storage.segment_writer`).
 
     message                              reply
@@ -26,7 +26,9 @@ from __future__ import annotations
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from math import inf
+from functools import partial
+from itertools import islice
+from math import ceil, inf
 from typing import Final
 
 import msgpack
@@ -50,7 +52,7 @@ from p2p.storage.segments import (
     parse_header,
 )
 from p2p.storage.store import Store, StoreFull, is_lack_of_room
-from p2p.transfers.packing import unpack
+from p2p.transfers.packing import plain_size, unpack
 from p2p.transfers.short_circuit import parse_ranges
 from p2p.transport.interface import MAX_BULK_BYTES
 
@@ -59,6 +61,7 @@ __all__ = ["Answer", "Inbound", "NotReadable", "Received", "Stored"]
 # Longer than a sender goes on trying, so nothing that may still come is thrown away.
 ABANDON_AFTER_S: Final = 60.0
 MAX_INCOMING: Final = 4096
+COPIES_AT_ONCE: Final = 2
 MAX_REMEMBERED: Final = 8192
 
 
@@ -94,6 +97,8 @@ class Stored(Struct, frozen=True, kw_only=True, array_like=True):
 Answer = Received | NotReadable | Stored
 # (sender, session, number) of a transfer.
 _Key = tuple[NodeId, int, int]
+# What returns a chunk's plain bytes, and their number.
+_Plain = tuple[Callable[[], bytes | memoryview], int]
 
 
 @dataclass(eq=False, repr=False)
@@ -126,10 +131,16 @@ class Inbound:
     @property
     def is_copying(self) -> bool:
         """Whether `copy` has something to do."""
-        return bool(self._copying)
+        return self._next_copy() is not None
+
+    def _next_copy(self) -> _Key | None:
+        for key in islice(self._copying, COPIES_AT_ONCE):
+            if not self._incoming[key].is_writing:
+                return key
+        return None
 
     def synced(self) -> list[tuple[NodeId, Answer]]:
-        """Return the replies for the segments whose sync has finished."""
+        """Return the replies for the segments that have reached the disk."""
         self._store.take_synced()
         answers: list[tuple[NodeId, Answer]] = []
         for key in sorted(self._syncing):
@@ -140,7 +151,7 @@ class Inbound:
                         continue
                     self._abandon(key)  # nothing of it is on its way any more
                     answer = self._finish(key, "")
-                except OSError as error:
+                except (OSError, DamagedSegment) as error:
                     answer = self._failed(key, error)
             answers.append((key[0], answer))
         return answers
@@ -162,9 +173,10 @@ class Inbound:
         except (ValueError, TypeError, msgpack.UnpackException):
             return []
         self.count(NodeId(sender), len(data), now)
+        plain: _Plain = lambda: data, len(data)
         if more[:1] == [True]:
-            data = memoryview(unpack(data, MAX_BULK_BYTES))
-            if not data:
+            plain = partial(unpack, data, MAX_BULK_BYTES), plain_size(data, MAX_BULK_BYTES)
+            if not plain[1]:
                 return []
         key = (NodeId(sender), session, number)
         if more[1:2] == [True]:
@@ -173,7 +185,7 @@ class Inbound:
         if key in self._finished:
             return [(key[0], self._finished[key])]
         try:
-            answer = self._taken(key, bytes(header), data, offset, places, now)
+            answer = self._taken(key, bytes(header), plain, offset, places, now)
         except (OSError, DamagedSegment, StoreFull) as error:
             answer = self._failed(key, error)
         return [(key[0], answer)] if answer is not None else []
@@ -182,7 +194,7 @@ class Inbound:
         self,
         key: _Key,
         header: bytes,
-        data: memoryview,
+        plain: _Plain,
         offset: int,
         places: Sequence[FileRange],
         now: float,
@@ -215,7 +227,9 @@ class Inbound:
                 self._copying[key] = read_here(places, COPY_BYTES)
                 return None
         elif offset == incoming.received and key not in self._copying and key not in self._syncing:
-            return self._written(key, data)
+            failpoint("push.take")
+            incoming.write_beside(*plain)
+            return self._progress(key)
         return _received(key, incoming.received)
 
     def _is_stored(self, header: Header) -> bool:
@@ -240,26 +254,20 @@ class Inbound:
         """
         read_bytes = 0
         answers: list[tuple[NodeId, Answer]] = []
-        while self._copying and read_bytes < most_bytes:
-            key, chunks = next(iter(self._copying.items()))
+        while read_bytes < most_bytes and (key := self._next_copy()) is not None:
             if (unwanted := self._given_up(key)) is not None:
                 answers.append((key[0], unwanted))
                 continue
             self._heard_at[key] = now
             answer: Answer
-            try:
-                # If the ranges end before the segment is complete, they were wrong.
-                data = next(chunks, b"")
-            except OSError:
-                data = b""
-            if not data:
-                self._abandon(key)
-                answers.append((key[0], _not_readable(key)))
-                continue
             incoming = self._incoming[key]
-            read_bytes += len(data) + ROW_COST_BYTES * incoming.rows * len(data) // max(1, incoming.size)
+            weight = 1 + ROW_COST_BYTES * incoming.rows / max(1, incoming.size)  # tiny runs take time too
+            step_bytes = min(ceil(most_bytes / weight), incoming.size - incoming.received)
             try:
-                answer = self._written(key, data)
+                failpoint("push.take")
+                incoming.copy_beside(self._copying[key], step_bytes)
+                read_bytes += ceil(step_bytes * weight)
+                answer = self._progress(key)
             except DamagedSegment:
                 # The path may name a different file here. Sending the bytes shows whether they are damaged.
                 self._abandon(key)
@@ -278,11 +286,9 @@ class Inbound:
             return self._finish(key, reason)
         return None
 
-    def _written(self, key: _Key, data: bytes | memoryview) -> Received | Stored:
-        """Write what comes next; the last bytes make it a segment."""
+    def _progress(self, key: _Key) -> Received | Stored:
+        """Return how far a transfer has come. The last bytes make it a segment."""
         incoming = self._incoming[key]
-        failpoint("push.take")
-        incoming.write(data)
         if incoming.received < incoming.size:
             return _received(key, incoming.received)
         self._copying.pop(key, None)

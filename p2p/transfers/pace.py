@@ -143,17 +143,27 @@ class Pace:
 
     def packed(self, data: bytes) -> bytes:
         """Return a chunk compressed, or b"" if it is better sent as it is."""
-        if not self.is_slow or len(data) < LEAST_CHUNK_BYTES // 4:
-            return b""
-        if self._skipped:
-            self._skipped -= 1
+        if not self.tries_packing(len(data)):
             return b""
         began_at = self._clock()
         packed = pack(data)
-        self._skipped = 0 if packed else SKIPPED_CHUNKS
-        self._compression_ratio = len(data) // len(packed or data)
-        self.shrank(len(data), len(packed or data), self._clock() - began_at)
+        self.tried_packing(len(data), len(packed or data), self._clock() - began_at)
         return packed
+
+    def tries_packing(self, plain_bytes: int) -> bool:
+        """Decide whether the next chunk goes to the codec. If so, `tried_packing` wants the outcome."""
+        if not self.is_slow or plain_bytes < LEAST_CHUNK_BYTES // 4:
+            return False
+        if self._skipped:
+            self._skipped -= 1
+            return False
+        return True
+
+    def tried_packing(self, plain_bytes: int, wire_bytes: int, took_s: float) -> None:
+        """Note what the codec has made of a chunk."""
+        self._skipped = 0 if wire_bytes < plain_bytes else SKIPPED_CHUNKS
+        self._compression_ratio = plain_bytes // wire_bytes
+        self.shrank(plain_bytes, wire_bytes, took_s)
 
     def shrank(self, plain_bytes: int, packed_bytes: int, took_s: float) -> None:
         """See `Compression.shrank`."""

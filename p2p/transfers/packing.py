@@ -6,7 +6,7 @@ cover the plain bytes. zstandard is imported on first use, since clients on loop
 
 from __future__ import annotations
 
-__all__ = ["pack", "unpack"]
+__all__ = ["pack", "plain_size", "unpack"]
 
 
 def pack(data: bytes) -> bytes:
@@ -17,14 +17,25 @@ def pack(data: bytes) -> bytes:
     return packed if 10 * len(packed) < 9 * len(data) else b""
 
 
+def plain_size(packed: bytes | memoryview, most_bytes: int) -> int:
+    """Return the size that a chunk states; 0 if it states none, or more than `most_bytes`."""
+    import zstandard
+
+    try:
+        size = zstandard.frame_content_size(packed)
+    except zstandard.ZstdError:
+        return 0
+    return size if 0 < size <= most_bytes else 0
+
+
 def unpack(packed: bytes | memoryview, most_bytes: int) -> bytes:
     """Return the plain bytes of a chunk; b"" if it is malformed or states more than `most_bytes`."""
     import zstandard
 
+    # `max_output_size` would not do: the library ignores it for a frame that states its size.
+    if not plain_size(packed, most_bytes):
+        return b""
     try:
-        # `max_output_size` would not do: the library ignores it for a frame that states its size.
-        if not 0 < zstandard.frame_content_size(packed) <= most_bytes:
-            return b""
         return zstandard.ZstdDecompressor().decompress(packed)
     except zstandard.ZstdError:
         return b""

@@ -416,8 +416,8 @@ def test_a_peer_sleeps_while_a_copy_waits_for_the_disk_and_looks_again_when_it_i
     assert end.next_deadline(pair.now) == pair.now + SYNC_PAUSE_S
     SyncAtOnce().begin(*waiting)
     end.copy(pair.now)  # as in each turn
-    assert end.next_deadline(pair.now) == pair.now + STEP_PAUSE_S
-    assert end.tick(pair.now) == [Sent(tag=A, size_bytes=0)]
+    assert end.may_go_on
+    assert end.pump(pair.now) == [Sent(tag=A, size_bytes=0)]
 
 
 def test_a_copy_that_waits_for_the_disk_holds_up_no_other(

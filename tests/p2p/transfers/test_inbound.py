@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from math import inf
 from types import SimpleNamespace
 from typing import Any
@@ -11,6 +11,7 @@ import msgpack
 import pytest
 
 from membership.view import NodeId
+from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import DamagedSegment
 from p2p.transfers import inbound
 from p2p.transfers.inbound import ABANDON_AFTER_S, Answer, Inbound, NotReadable, Received, Stored
@@ -23,6 +24,8 @@ class File:
     """A segment of ten bytes on its way."""
 
     rows = 0
+    is_writing = False
+    _file = object()
 
     def __init__(self) -> None:
         self.size, self.received = SIZE, 0
@@ -31,10 +34,18 @@ class File:
         self.fails: Exception | None = None
         self.aborted = 0
 
-    def write(self, data: bytes) -> None:
+    def _append(self, data: bytes) -> int:
         if self.fails is not None:
             raise self.fails
         self.received += len(data)
+        return len(data)
+
+    def write_beside(self, make: Callable[[], bytes], _size_bytes: int) -> None:
+        self._append(make())
+
+    def copy_beside(self: Any, chunks: Iterator[bytes], step_bytes: int) -> None:
+        left_bytes = self.size - self.received
+        SegmentWriter._copy(self, chunks, min(step_bytes, left_bytes), left_bytes)
 
     def finish(self) -> bool:
         return self.is_synced is True

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from p2p.client.sending import upload
-from p2p.storage import removals, syncing
+from p2p.storage import io_threads, removals, syncing
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.kernel import Kernel, Process
 
@@ -115,7 +115,9 @@ def install_threads(interception: Interception, kernel: Kernel) -> None:
                 raise queue.Empty
             return self._items.popleft()
 
-    for module in (syncing, removals):
+    # Simulated data is small, and shall take both ways.
+    interception.replace(io_threads, "LEAST_BYTES", 1 << 10)
+    for module in (io_threads, syncing, removals):
         interception.replace(module, "threading", SimpleNamespace(Thread=Thread))
         interception.replace(module, "queue", SimpleNamespace(SimpleQueue=Queue, Empty=queue.Empty))
     interception.replace(upload, "threading", SimpleNamespace(Thread=Thread, Event=partial(Event, kernel)))

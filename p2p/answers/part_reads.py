@@ -1,0 +1,97 @@
+"""Answers clients' requests for chunks of parts. Threads read and compress them (`p2p.storage.io_threads`).
+
+Answers leave in the order of their requests. The client verifies the bytes; only truncation is detected here.
+
+This module reads files.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from mapreduce.system.failpoints import failpoint
+from p2p.messages import jobs as q
+from p2p.storage.file_ranges import FileRange
+from p2p.storage.io_threads import Step
+from p2p.storage.store import Store
+from p2p.transfers.packing import pack
+from p2p.transport.interface import Connection
+
+__all__ = ["PartReads"]
+
+_Read = tuple[q.PartChunk, list[str]]  # an answer, and the segments that were too short for it
+
+
+class PartReads:
+    """The chunks that one peer is reading for clients."""
+
+    def __init__(self, store: Store, answer: Callable[[Connection, q.PartChunk], None]) -> None:
+        self._store = store
+        self._answer = answer
+        self._waiting: deque[tuple[Connection, Step[_Read]]] = deque()
+
+    def read(self, read: q.ReadPart, connection: Connection, now: float) -> None:
+        """Begin to read a chunk. A small one is answered at once."""
+        failpoint("result.read")
+        ranges = [self._range(read, read.attempt, min(q.CHUNK_BYTES, read.most_bytes))]
+        ranges += [self._range(read, attempt, q.SMALL_PART_BYTES) for attempt in read.more]
+        step = self._store.threads.run(
+            partial(_chunk, read, ranges, now),
+            sum(one.length for one in ranges if one is not None),
+            # One after another, or chunks could pile up behind one that waits for the disk.
+            after=self._waiting[-1][1] if self._waiting else None,
+            is_held=True,
+        )
+        self._waiting.append((connection, step))
+        self.advance()
+
+    @property
+    def has_chunks(self) -> bool:
+        """Whether `advance` has something to do."""
+        return bool(self._waiting) and self._waiting[0][1].is_over
+
+    def advance(self) -> None:
+        """Send the chunks that have been read."""
+        while self.has_chunks:
+            connection, step = self._waiting.popleft()
+            chunk, truncated = step.result()
+            for path in filter(self._store.holds_path, truncated):
+                self._store.remove_segment(path)
+            self._answer(connection, chunk)
+
+    def _range(self, read: q.ReadPart, attempt: int, most_bytes: int) -> FileRange | None:
+        find = self._store.find_own if read.offset == 0 else self._store.find
+        try:
+            located = find(read.job, read.stage, attempt)
+        except OSError:
+            return None
+        if located is None or read.offset > located.length:
+            return None
+        size = min(most_bytes, located.length - read.offset)
+        return FileRange(located.path, located.offset + read.offset, size)
+
+
+def _chunk(read: q.ReadPart, ranges: Sequence[FileRange | None], asked_at: float) -> _Read:
+    truncated: list[str] = []
+    data, *more = (None if one is None else _bytes(one, truncated) for one in ranges)
+    chunk = partial(q.PartChunk, number=read.number, offset=read.offset, sent_at_s=asked_at)
+    if data is None:
+        return chunk(data=b"", is_here=False), truncated
+    packed = pack(data) if read.may_pack else b""
+    others = tuple(one or b"" for one in more)
+    return chunk(data=b"" if packed else data, packed=packed, more=others), truncated
+
+
+def _bytes(wanted: FileRange, truncated: list[str]) -> bytes | None:
+    try:
+        with open(wanted.path, "rb", buffering=0) as file:
+            data = os.pread(file.fileno(), wanted.length, wanted.offset)
+    except OSError:
+        return None
+    if len(data) < wanted.length:
+        truncated.append(wanted.path)
+        return None
+    return data
