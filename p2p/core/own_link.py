@@ -7,6 +7,7 @@ A job's own traffic shows a slow link only after its partitions are placed. So a
 
 * when it first meets another machine, and again while the result is vague and no work has come,
 * before a job, if the last check is older than `TRUSTED_S`, or `DOUBTED_S` for a weak or unknown link,
+* before a job, if transfers have *outrun* the known speed. No load makes a link look faster than it is,
 * when another member begins a survey (`mapreduce.engines.ring.replicas.link_shares`),
 * when a much faster member appears, since the earlier partners may have been the limit,
 * after so much data that it can afford the longest trains, until those have given a result.
@@ -22,6 +23,7 @@ the first start                     `FIRST_CREDIT_BYTES`
 a restart                           none, so a reboot costs no traffic (G18)
 data moves                          one byte in `DATA_PER_PROBE`, up to `MOST_CREDIT_BYTES`
 a job, at most once in `TRUSTED_S`  at least `GRANT_BYTES`
+a job, after the speed was outrun   at least `GRANT_BYTES`
 the first survey of a fast ring     at least `GRANT_BYTES`
 ==================================  ==========================================================
 
@@ -58,6 +60,7 @@ from p2p.core.context import Context
 from p2p.core.link_file import read_link, write_link
 from p2p.core.part import JobPart
 from p2p.transfers.bulk import Bulk
+from p2p.transfers.compression import BURST_BYTES
 from p2p.transfers.inbound import Received
 from p2p.transfers.link_meter import LinkMeter
 
@@ -81,6 +84,7 @@ GRANT_BYTES: Final = 1 << 20
 LEAST_VAGUE_BYTES: Final = 512 << 10  # silent partners take few bytes, but must use up the credit too
 DATA_PER_PROBE: Final = 100
 QUIET_BYTES: Final = 64 << 10  # of data during a measurement
+OUTRUN_S: Final = 1.0  # several windows long, since acknowledgements come in bunches
 SLOW_FOR_S: Final = 120.0
 COLLAPSE_FACTOR: Final = 8  # transfers that are so much slower overrule the measurement
 
@@ -105,6 +109,9 @@ class OwnLink(JobPart):
         self._measured_at = -inf
         self._collapsed_until = -inf
         self._collapsed_bytes_per_s = 0
+        self._is_outrun = False
+        self._counted_at = -inf
+        self._counted_bytes = 0  # what transfers had delivered then
         # What the view says.
         self._view_version = -1
         self._survey = self._link.survey
@@ -128,7 +135,7 @@ class OwnLink(JobPart):
         """Return how fast outputs leave, for workers and leaders; 0 if that is not known."""
         if now < self._collapsed_until:
             return self._collapsed_bytes_per_s
-        if self._is_weak and self._link.bytes_per_s:
+        if self._is_weak and self._link.bytes_per_s and not self._is_outrun:
             return self._link.bytes_per_s
         measured = self._link.known_bytes_per_s if self._link.survey else 0
         if 0 < COLLAPSE_FACTOR * self._bulk.speed.bytes_per_s < measured:
@@ -149,8 +156,10 @@ class OwnLink(JobPart):
 
     def before_job(self, go_on: Callable[[float], None], now: float) -> None:
         """Call `go_on` with the time: at once, or when the link has been measured."""
+        self._watch_transfers(now)
         if self._is_due(now) and not self._bulk.paces():
-            if now - self._granted_at >= TRUSTED_S:
+            if self._is_outrun or now - self._granted_at >= TRUSTED_S:
+                self._is_outrun = False
                 self._granted_at = now
                 self._credit_bytes = max(self._credit_bytes, GRANT_BYTES)
             self._checked_at = self._due_at = now
@@ -192,6 +201,7 @@ class OwnLink(JobPart):
         """See `JobPart`."""
         if self._view_version != self._context.swim.version:
             self._follow_view(now)
+        self._watch_transfers(now)
         can_refine = not self._is_precise and self._credit_now_bytes() == MOST_CREDIT_BYTES
         if can_refine and self._due_at == inf and not self._bulk.traffic.present(now) and self._partners():
             self._due_at = self._turn_after(now)
@@ -203,8 +213,21 @@ class OwnLink(JobPart):
         if now >= self._held_until:
             self._release(now)
 
+    def _watch_transfers(self, now: float) -> None:
+        """Notice that they have delivered more than the known speed allows."""
+        took_s = now - self._counted_at
+        delivered_bytes = self._bulk.delivered.wire_bytes
+        if self._link.is_limited:
+            possible_bytes = TOLERANCE * self._link.bytes_per_s * max(took_s, OUTRUN_S) + BURST_BYTES
+            self._is_outrun |= delivered_bytes - self._counted_bytes > possible_bytes
+        if took_s >= OUTRUN_S:
+            self._counted_at = now
+            self._counted_bytes = delivered_bytes
+
     def _is_due(self, now: float) -> bool:
         """Whether a job is a reason to measure."""
+        if self._is_outrun:
+            return True
         is_unknown = not self._link.known_bytes_per_s or self._link.survey < self._survey
         is_doubted = is_unknown or self._is_weak or now < self._collapsed_until
         return self._has_met and now - self._checked_at >= (DOUBTED_S if is_doubted else TRUSTED_S)

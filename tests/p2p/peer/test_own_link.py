@@ -47,6 +47,11 @@ class Links:
         self._submitted = set(self._parts)
         self._ring.wait(DOUBTED_S + 1)
 
+    def deliver(self, *megabytes: float) -> None:
+        """Let each peer's transfers deliver so much within a second."""
+        for part, size in zip(self._parts, megabytes, strict=True):
+            part._bulk.delivered.wire_bytes += int(size * 1e6)
+
     @property
     def view(self) -> View:
         return next(iter(self._parts))._context.view
@@ -163,5 +168,21 @@ def test_a_slow_link_is_marked_when_it_joins_fast_peers_that_have_no_credit() ->
         ring.add()
         ring.wait(6.0)
         assert links.slow == ["10.0.0.4"]
+
+    assert not run_calmly(1, plot).violation
+
+
+@pytest.mark.parametrize(("megabytes", "slow"), [(30, ["10.0.0.4"]), (4, [])])
+def test_links_that_outran_their_speed_in_a_job_are_measured_before_the_next(
+    megabytes: float, slow: list[str]
+) -> None:
+    def plot(ring: Ring, _users: Users) -> None:
+        links = Links(ring, *[3.75] * 4)
+        ring.found(4)
+        links.submit()
+        links.shape(125, 125, 125, 5)
+        links.deliver(*[megabytes] * 3, 5)
+        links.submit()
+        assert links.slow == slow
 
     assert not run_calmly(1, plot).violation
