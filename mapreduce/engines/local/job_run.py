@@ -20,6 +20,7 @@ from dataclasses import dataclass, field, replace
 from math import inf
 from typing import TYPE_CHECKING, Any, Protocol
 
+from mapreduce.engines.local.local_limits import is_disk_tight
 from mapreduce.engines.local.recorder import Recorder
 from mapreduce.engines.local.stage import LocalStage, death, final_error, out_of_time
 from mapreduce.engines.local.warm import warm_executor
@@ -290,6 +291,7 @@ class JobRun:
             task_timeout_s=step.task_timeout_s,
             map_tasks=len(splits),
             may_lack_partitions=not has_chosen_partitions and partitions < self._slots,
+            compresses_runs=is_disk_tight(self._work, sum(split.size_bytes for split in splits)),
         )
 
     def run_step(self, name: str, step: Step) -> list[str]:

@@ -1,63 +1,91 @@
 """Compresses the blocks of a map task's runs, as long as that pays.
 
-A block pays if it shrinks to half. Each of its copies then saves that much writing, encrypting and reading.
-Data that shrinks less stays plain, and a slow link compresses it on the way (`p2p.transfers.compression`).
+Neighbouring blocks of a run are compressed together, as a *bundle*: on logs, frames of 1 MiB are a quarter
+smaller than frames of 128 KiB. A bundle pays if it shrinks to half. Each of its copies then saves that much
+writing, encrypting and reading. Data that shrinks less stays plain, and a slow link compresses it on the way
+(`p2p.transfers.compression`).
 
-Each compressed block is the sample for the next. After one that did not pay, some bytes stay plain without a
-try, and more after each further miss. So random data costs little, and one odd block loses little.
+Each bundle is the sample for the next. After one that did not pay, some bytes stay plain without a try, and
+more after each further miss. So random data costs little, and one odd bundle loses little.
 """
 
 from __future__ import annotations
 
+import struct
+from collections.abc import Iterator, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from zstandard import ZstdCompressor
 
-__all__ = ["BlockCompressor"]
+__all__ = ["BUNDLE_BYTES", "BlockCompressor", "Payload", "unbundled"]
 
-LEVEL: Final = 1  # that of slow links, which therefore gain nothing by compressing again
+BUNDLE_BYTES: Final = 768 << 10  # a bundle ends with the block that reaches this; a full block is one alone
 LEAST_RATIO: Final = 2
-# A smaller block says little about the data, and a task that has no others need not import the codec.
-LEAST_SAMPLE_BYTES: Final = 8 << 10
-# A larger block is one huge value, which must not be in memory once more.
+# A task with only shorter runs leaves them plain: a link compresses many of them together, and does better.
+LEAST_SAMPLE_BYTES: Final = 32 << 10
+# A larger bundle holds one huge value, which must not be in memory once more.
 MOST_BYTES: Final = 8 << 20
-MOST_SKIPPED_BLOCKS: Final = 64
+MOST_SKIPPED_BUNDLES: Final = 64
+
+_HEAD = struct.Struct("<IB")  # the length and the codec of a block in a bundle
+
+Payload = tuple[int, bytes | memoryview]
+"""A block's codec and bytes."""
 
 
 class BlockCompressor:
     """The decision and the codec for all runs of one attempt."""
 
     def __init__(self) -> None:
-        self._codec: ZstdCompressor | None = None
         self._pays = False
-        self._skipped_blocks = 1  # after the next miss
+        self._skipped_bundles = 1  # after the next miss
         self._until_sample_bytes = 0
 
-    def compressed(self, payload: bytes | memoryview) -> bytes:
-        """Return a block as one zstd frame that states its size; b"" if it is to stay plain."""
-        size_bytes = len(payload)
+    def compressed(self, blocks: Sequence[Payload]) -> bytes:
+        """Return blocks as one zstd frame that states its size; b"" if they are to stay plain."""
+        size_bytes = sum(len(payload) for _, payload in blocks)
         if self._until_sample_bytes > 0:
             self._until_sample_bytes -= size_bytes
             return b""
         is_sample = size_bytes >= LEAST_SAMPLE_BYTES
         if size_bytes > MOST_BYTES or not (is_sample or self._pays):
             return b""
-        if self._codec is None:
-            import zstandard
-
-            self._codec = zstandard.ZstdCompressor(level=LEVEL)
-        frame = self._codec.compress(payload)
+        frame = self._frame(blocks)
         pays = LEAST_RATIO * len(frame) <= size_bytes
         if is_sample:
             self._note_sample(size_bytes, pays=pays)
-        # The library's result keeps the memory of an incompressible block, and runs may wait in memory.
-        return bytes(memoryview(frame)) if pays else b""
+        return frame if pays else b""
+
+    def _frame(self, blocks: Sequence[Payload]) -> bytes:
+        pieces = (piece for codec, payload in blocks for piece in (_HEAD.pack(len(payload), codec), payload))
+        return self._codec.compress(b"".join(pieces))
+
+    @cached_property
+    def _codec(self) -> ZstdCompressor:
+        import zstandard
+
+        # Slow links use level 1 too. A larger table and window cost no time, and make up for shorter frames.
+        wanted = zstandard.ZstdCompressionParameters.from_level(1, window_log=20, hash_log=15)
+        return zstandard.ZstdCompressor(compression_params=wanted)
 
     def _note_sample(self, size_bytes: int, *, pays: bool) -> None:
         self._pays = pays
         if pays:
-            self._skipped_blocks = 1
+            self._skipped_bundles = 1
         else:
-            self._until_sample_bytes = self._skipped_blocks * size_bytes
-            self._skipped_blocks = min(4 * self._skipped_blocks, MOST_SKIPPED_BLOCKS)
+            self._until_sample_bytes = self._skipped_bundles * size_bytes
+            self._skipped_bundles = min(8 * self._skipped_bundles, MOST_SKIPPED_BUNDLES)
+
+
+def unbundled(frame: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the codec and the bytes of each block of a bundle whose checksum has been verified."""
+    import zstandard
+
+    plain = zstandard.decompress(frame)
+    end = 0
+    while end < len(plain):
+        size, codec = _HEAD.unpack_from(plain, end)
+        end += _HEAD.size + size
+        yield codec, plain[end - size : end]

@@ -11,6 +11,7 @@ A run is a header, blocks, and a footer:
 Blocks hold about 1 MiB.  A key's values may go on in the next block.  Checksums stand before the bytes,
 are taken over the bytes as they are stored, and are verified before anything is decompressed or
 decoded, so damaged bytes reach neither zstd nor msgpack.  A run is written once and never changed.
+In a shuffle, one stored block may hold several (`mapreduce.records.shuffle.block_compression`).
 
 Whether a run's keys are sorted is its writer's business: map outputs and spills are, a step's output
 (pairs in the order the reducer gave them) need not be.
@@ -29,11 +30,11 @@ from xxhash import xxh3_128, xxh3_128_digest
 
 from mapreduce.context import task
 from mapreduce.errors import BadValue
+from mapreduce.records.shuffle.block_compression import BUNDLE_BYTES, BlockCompressor, Payload, unbundled
 from mapreduce.records.values.columns import TUPLES, is_constant, pack_column, unpack_column
 from mapreduce.records.values.memory_sizes import chunks, large_bytes
 
 if TYPE_CHECKING:
-    from mapreduce.records.shuffle.block_compression import BlockCompressor
     from mapreduce.records.values.keys import Pair
 
 MAGIC: Final = b"RRUN"
@@ -50,9 +51,9 @@ PLAIN_CODEC: Final = 0
 # `mapreduce.records.columns.plain_rows`.
 ARROW_CODEC: Final = 2
 ROWS_CODEC: Final = 3
-# The codec under which each of these is stored as a zstd frame. Readers never see those.
-_COMPRESSED: Final = {PLAIN_CODEC: 1, ARROW_CODEC: 4, ROWS_CODEC: 5}
-_DECOMPRESSED: Final = {stored: codec for codec, stored in _COMPRESSED.items()}
+# Readers never see these: one compressed block of pairs, which is no longer written, and a bundle.
+_ZSTD_CODEC: Final = 1
+_BUNDLE_CODEC: Final = 4
 _FRAME_HEADER_BYTES: Final = 18  # at most (RFC 8878, 3.1.1)
 # A peer holds the digest of each of millions of runs in memory, so it is cut short.
 RUN_DIGEST_BYTES: Final = 8
@@ -78,7 +79,7 @@ class RunWriter:
     Args:
         file: where to write; not closed here.
         label: what the run is, for people and for checks: "job/task/attempt/partition".
-        compressor: is offered every block.
+        compressor: is offered every block. `bytes_written` then lags until `finish`.
         is_digested: `stored_digest` is wanted.
         are_small: the caller has weighed all keys and values, and none is large.
     """
@@ -102,6 +103,8 @@ class RunWriter:
         self._digested = [header]
         self.bytes_written = 0
         self.saved_bytes = 0  # by compression
+        self._waiting: list[Payload] = []  # for the rest of their bundle
+        self._waiting_bytes = 0
         self._write(header)
         self.keys_written = 0
         self.values_written = 0
@@ -149,16 +152,33 @@ class RunWriter:
             self.write_pairs(keys, values)
 
     def write_payload(self, codec: int, payload: bytes | memoryview, values: int) -> None:
-        """Write one encoded block that holds so many values."""
-        if self._compressor is not None and (frame := self._compressor.compressed(payload)):
-            self.saved_bytes += len(payload) - len(frame)
-            codec, payload = _COMPRESSED[codec], frame
+        """Write one encoded block that holds so many values. It must not change afterwards."""
+        self.values_written += values
+        if self._compressor is None:
+            self._store(codec, payload)
+            return
+        self._waiting.append((codec, payload))
+        self._waiting_bytes += _BLOCK.size + len(payload)
+        if self._waiting_bytes >= BUNDLE_BYTES:
+            self._store_waiting()
+
+    def _store_waiting(self) -> None:
+        assert self._compressor is not None
+        if frame := self._compressor.compressed(self._waiting):
+            self.saved_bytes += self._waiting_bytes - _BLOCK.size - len(frame)
+            self._store(_BUNDLE_CODEC, frame)
+        else:
+            for codec, payload in self._waiting:
+                self._store(codec, payload)
+        self._waiting.clear()
+        self._waiting_bytes = 0
+
+    def _store(self, codec: int, payload: bytes | memoryview) -> None:
         checksum = xxh3_128_digest(payload, codec)
         self._digested.append(checksum)
         self.block_offsets.append(self.bytes_written)
         self._write(_BLOCK.pack(len(payload), codec, checksum))
         self._write(payload)
-        self.values_written += values
 
     def finish(self) -> int:
         """Write the footer.
@@ -166,6 +186,8 @@ class RunWriter:
         Returns:
             The run's length in bytes.
         """
+        if self._waiting:
+            self._store_waiting()
         self._write(_BLOCK.pack(0, 0, self.digest))
         return self.bytes_written
 
@@ -182,7 +204,7 @@ class RunWriter:
     @property
     def plain_bytes(self) -> int:
         """What `bytes_written` would be without compression."""
-        return self.bytes_written + self.saved_bytes
+        return self.bytes_written + self.saved_bytes + self._waiting_bytes
 
     def _write(self, data: bytes | memoryview) -> None:
         if self._stored is not None:
@@ -316,15 +338,20 @@ def _payloads(file: BinaryIO, offset: int, length: int, whole: bool) -> Iterator
             raise DamagedRun(f"checksum mismatch in the block at byte {offset}")
         digested.append(checksum)
         offset += _BLOCK.size + size
-        if codec in _DECOMPRESSED:
-            import zstandard
-
-            codec, payload = _DECOMPRESSED[codec], zstandard.decompress(payload)
-        elif codec not in _COMPRESSED:
-            raise UnknownRun(f"a run is compressed by codec {codec}, which this release does not know")
-        yield codec, payload
+        for block in unbundled(payload) if codec == _BUNDLE_CODEC else [(codec, payload)]:
+            yield _plain(*block)
     if whole:
         raise DamagedRun("the run has no footer")
+
+
+def _plain(codec: int, payload: bytes) -> tuple[int, bytes]:
+    if codec == _ZSTD_CODEC:
+        import zstandard
+
+        return PLAIN_CODEC, zstandard.decompress(payload)
+    if codec not in (PLAIN_CODEC, ARROW_CODEC, ROWS_CODEC):
+        raise UnknownRun(f"a run is compressed by codec {codec}, which this release does not know")
+    return codec, payload
 
 
 def largest_block(file: BinaryIO, offset: int, length: int) -> int:
@@ -342,7 +369,7 @@ def largest_block(file: BinaryIO, offset: int, length: int) -> int:
         size, codec, _ = _BLOCK.unpack_from(head)
         if not size:
             break
-        largest = max(largest, _stated_size(head[_BLOCK.size :]) if codec in _DECOMPRESSED else size)
+        largest = max(largest, _stated_size(head[_BLOCK.size :]) if codec == _BUNDLE_CODEC else size)
         offset += _BLOCK.size + size
     return largest
 

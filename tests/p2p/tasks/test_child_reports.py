@@ -85,7 +85,7 @@ def test_a_field_of_another_type_is_a_fault_of_the_task() -> None:
 
 
 @pytest.mark.parametrize("odd", [None, 5, "text", [], [-1], [1.5], [None], ["1"], [b""], [1, 2]])
-@pytest.mark.parametrize("column", range(6))
+@pytest.mark.parametrize("column", range(7))
 def test_a_column_of_runs_that_is_none_makes_no_report(column: int, odd: Any) -> None:
     columns: list[Any] = list(RunTable.of([(0, RUN)]).columns)
     columns[column] = odd

@@ -7,7 +7,6 @@ from itertools import chain
 from typing import Any
 
 import pytest
-import zstandard
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -24,8 +23,7 @@ groups = st.lists(st.tuples(keys, st.lists(values, max_size=6)), max_size=12)
 
 
 class Always(BlockCompressor):
-    def compressed(self, payload: bytes | memoryview) -> bytes:
-        return zstandard.compress(payload)
+    compressed = BlockCompressor._frame
 
 
 def written(some: Groups, *, block_values: int | None = None, compress: bool = False) -> bytes:
@@ -246,8 +244,8 @@ def test_a_reader_that_enters_midway_sees_every_changed_byte_of_its_blocks(compr
     file = io.BytesIO()
     writer = RunWriter(file, compressor=Always() if compress else None)
     writer.write_pairs(["a", "b"], ["value", 1])
-    start, end = writer.block_offsets[0], writer.bytes_written
-    writer.finish()
+    end = writer.finish() - run_format._BLOCK.size
+    start = writer.block_offsets[0]
     for position in range(start, end):
         for change in range(1, 256):
             damaged = bytearray(file.getvalue())

@@ -27,7 +27,7 @@ def test_a_map_task_may_store_its_spills() -> None:
 
 
 def test_the_runs_of_any_transfer_fit_its_header() -> None:
-    row = (2**32 - 1, 2**32 - 1, 2**16 - 1, 2**40, 2**32 - 1, 2**32 - 1, 2**32 - 1, 1)
+    row = (2**32 - 1, 2**32 - 1, 2**16 - 1, 2**40, 2**32 - 1, 2**32 - 1, 2**32 - 1, 1, 2**32 - 1, bytes(8))
     batch = max(JobsConfig().push_batch, JobsConfig().copy_batch)
     rows = max(most_attempts(batch, count) * count * (1 + most_spills(count)) for count in range(1, 16_385))
     assert rows * len(msgpack.packb(row)) < MAX_SENT_HEADER_BYTES
