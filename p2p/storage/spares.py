@@ -15,7 +15,8 @@ The oldest spare goes when the store is short of room. The oldest cached one als
 together exceed their budget. Data in use is not listed, so neither rule touches it.
 
 When no spare is left and room is still short, the *last resorts* go: results that nobody has fetched
-(`p2p.answers.unfetched`). They do not count as spare, so no repair plans on their room.
+(`p2p.answers.unfetched`). They do not count as spare, so no repair plans on their room. They stay if
+all of them together would not make enough room, as on a disk that another program has filled.
 
 The list is not stored: after a restart each owner adds its spares again.
 
@@ -93,12 +94,12 @@ class Spares:
         while self._cached_bytes > self.budget_bytes:
             self._drop(next(key for key, spare in self._spares.items() if spare.cached_bytes))
 
-    def drop_oldest(self, *, only_segments: bool = False) -> bool:
-        """Delete the oldest spare, or else last resort; return False if there is none."""
+    def drop_oldest(self, *, only_segments: bool = False, or_last_resort: bool = False) -> bool:
+        """Delete the oldest spare; return False if there is none."""
         key = next((key for key in self._spares if isinstance(key, str) or not only_segments), None)
         if key is not None:
             self._drop(key)
-        elif self.last_resorts:
+        elif or_last_resort and self.last_resorts:
             drop = self.last_resorts.pop(next(iter(self.last_resorts)))
             drop()
         else:

@@ -79,6 +79,8 @@ SMALL_JOB_BYTES: Final = 1 << 20
 RESERVES_OF_SMALL: Final = 1 / 4
 # A store counts as full a little before its reserve, since refused segments never take it there.
 RESERVES_OF_FULL: Final = 1 + 1 / 32
+# Unfetched results go only if that leaves room to work in. Every disk that fills up is first short by little.
+RESERVES_OF_USABLE: Final = 1 + 1 / 4
 
 
 class StoreFull(Exception):
@@ -519,16 +521,31 @@ class Store(SegmentIndex):
         self._make_room(more_bytes, written_bytes=more_bytes)
 
     def _make_room(self, more_bytes: int, *, written_bytes: int) -> None:
+        if self._drop_spares(more_bytes, written_bytes, or_last_resort=False):
+            return
+        lacking_bytes = max(
+            more_bytes - self._disk.quota_room_bytes(self._promised_bytes(), RESERVES_OF_FULL),
+            written_bytes - self._unpromised_disk_bytes(RESERVES_OF_USABLE),
+        )
+        if sum(map(self.job_bytes, self.spares.last_resorts)) >= lacking_bytes:
+            self._drop_spares(more_bytes, written_bytes, or_last_resort=True)
+
+    def _drop_spares(self, more_bytes: int, written_bytes: int, *, or_last_resort: bool) -> bool:
+        """Return whether there is room now."""
+        fits_quota = True
         while self._disk.quota_room_bytes(self._promised_bytes(), RESERVES_OF_FULL) < more_bytes:
-            if not self.spares.drop_oldest(only_segments=True):  # the quota counts nothing else
+            # The quota counts only segments.
+            if not self.spares.drop_oldest(only_segments=True, or_last_resort=or_last_resort):
+                fits_quota = False
                 break
         while self._unpromised_disk_bytes(RESERVES_OF_FULL) < written_bytes:
             is_freeing = self.needs_sweeping or self.removals.pending
-            if not is_freeing and not self.spares.drop_oldest():
-                break
+            if not is_freeing and not self.spares.drop_oldest(or_last_resort=or_last_resort):
+                return False
             while self.needs_sweeping:  # only removed files count as free space
                 self.sweep()
             self.removals.wait()
+        return fits_quota
 
     def is_full(self, more_bytes: int = 0) -> bool:
         """Make room for `more_bytes`; return whether they leave too little for other peers' outputs."""

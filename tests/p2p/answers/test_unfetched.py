@@ -54,7 +54,7 @@ class Peer:
     def released_at(self, now: float, *, drops: int = 0) -> list[str]:
         self.results.tick(now)
         for _ in range(drops):
-            self.store.spares.drop_oldest()
+            self.store.spares.drop_oldest(or_last_resort=True)
         self.results.tick(now)
         return sorted(message.job for message in self.sent)
 
