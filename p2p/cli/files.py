@@ -337,7 +337,8 @@ def forget_absent(**given: Any) -> None:
     two lists of files are merged, and a file that loses a conflict is kept below .conflicts/. Needs a key of
     role peer.
 
-    It also ends the wait for a restart, so the copies on absent peers are replaced at once.
+    It also ends the wait for a restart, so the copies on absent peers are replaced at once. Jobs compute
+    the outputs again that only those peers had, and fail if they need input that only those had.
 
     If two peers remain, jobs survive the loss of either from then on, as in any ring of two.
     """

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
-from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.system.failpoints import before_sending
 from membership.consensus.effects import RegisterEvent
 from membership.swim.swim import Swim
@@ -15,7 +14,6 @@ from p2p.core.service import Effect, Reply, Say
 from p2p.transport.interface import Connection
 
 if TYPE_CHECKING:
-    from mapreduce.packing.specs.spec import JobPlan
     from p2p.messages.jobs import JobView
     from p2p.messages.shortfall import Shortfall
 
@@ -71,8 +69,6 @@ class Context:
         self.perform_early: Callable[[Sequence[Effect], float], None] | None = None  # set by the loop
         self.absent_voters: Callable[[], Sequence[NodeId]] = tuple  # remembered, and not in the ring
         self.shortfall_of: Callable[[JobView, float], Shortfall | None] = lambda _view, _now: None
-        # See `p2p.files.absent_blocks.absent_for`.
-        self.absent_for: Callable[[str, JobPlan, float, float], Absent] = lambda *_: NOBODY_ABSENT
         self._out: list[Effect] = []
         self._number = swim.me.session * NUMBERS_A_LIFE % NUMBERS
 

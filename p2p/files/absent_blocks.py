@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING
 
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.packing.specs.spec import InputSplit, JobPlan
@@ -19,10 +18,8 @@ from membership.view import NodeId
 from p2p.blobs import is_blob
 from p2p.blocks import RingPath
 from p2p.core.context import Context
+from p2p.files.block_keeper import BlockKeeper
 from p2p.files.split_holders import block_ranges
-
-if TYPE_CHECKING:
-    from p2p.files.block_keeper import BlockKeeper
 
 __all__ = ["absent_for"]
 

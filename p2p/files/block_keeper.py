@@ -24,7 +24,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import InitVar, dataclass
-from functools import partial
 from math import inf
 
 from mapreduce.engines.ring.replicas.link_shares import shares_of
@@ -35,7 +34,6 @@ from p2p.blobs import is_blob
 from p2p.blocks import attempt_of, block_of, is_file_id, places
 from p2p.core.context import Context
 from p2p.files.absences import Absences
-from p2p.files.absent_blocks import absent_for
 from p2p.files.blobs.cache import BlobCache
 from p2p.files.block_puts import BlockPuts
 from p2p.files.block_repair import LOOK_PAUSE_S, BlockRepair
@@ -125,7 +123,6 @@ class BlockKeeper:
         self._shares: dict[NodeId, float] = {}
         self._used_at: dict[str, float] = {}
         self._store.is_input = lambda file: file in self._used_at
-        self._context.absent_for = partial(absent_for, self._context, self)
         self._single: dict[str, bool] = {}
 
     # -- where blocks belong ---------------------------------------------------------------------------

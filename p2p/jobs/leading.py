@@ -16,6 +16,7 @@ from mapreduce.engines.protocol.changes import Proposal, apply
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import LeaderEffect
 from mapreduce.engines.protocol.record import JobRecord
+from mapreduce.engines.ring.leader.absent_peers import Absent
 from mapreduce.engines.ring.leader.leader import Leader
 from mapreduce.engines.ring.leader.locality import Locate
 from mapreduce.packing.specs.job_sizes import is_small
@@ -70,6 +71,7 @@ class JobLeading(JobPart):
         begun: hears that this peer leads a job now, whose record is this.
         proposing: hears that a leader here is about to change its job's record.
         locate: tells where the blocks of splits lie.
+        absent_for: tells which absent peers a job waits for (`p2p.files.absent_blocks`).
 
     Attributes:
         paces: of the workers, as the last job's end has told them; see `mapreduce.engines.ring.leader.paces`.
@@ -85,6 +87,7 @@ class JobLeading(JobPart):
     _begun: Callable[[str, JobRecord, float], None]
     _proposing: Callable[[str, float], None]
     _locate: Locate
+    _absent_for: Callable[[str, JobPlan, float, float], Absent]
 
     def __post_init__(self) -> None:
         self._leading: dict[str, _Leading] = {}
@@ -196,7 +199,7 @@ class JobLeading(JobPart):
             is_clock_sure=self._context.clock.is_sure,
             paces=self.paces,
             locate=self._locate,
-            find_absent=partial(self._context.absent_for, job, plan, leading.record.born_at_s),
+            find_absent=partial(self._absent_for, job, plan, leading.record.born_at_s),
         )
         self._context.log(f"leads job {job[:12]} ({plan.name})")
         failpoint("lead.begin")

@@ -44,6 +44,7 @@ from p2p.core.queue import EffectQueue
 from p2p.core.registers import JobRegisters
 from p2p.core.ring_clock import RingClock
 from p2p.core.table import JobTable
+from p2p.files.absent_blocks import absent_for
 from p2p.files.blobs.extent_copies import ExtentCopies
 
 # ruff: noqa: PLW0108 - a lambda looks up a part that does not exist yet when it is made
@@ -222,6 +223,9 @@ class EngineParts:
             lambda job, record, now: self.locks.lead(job, record, now),
             lambda job, now: self.traces.share(job, now),
             self._locate,
+            lambda job, plan, born_at_s, now: absent_for(
+                context, self.ring_files.blocks, job, plan, born_at_s, now
+            ),
         )
         self.admission = JobAdmission(context, table, registers, self.leading, self.arrivals)
         records = ResultRecords(store, self._highest_ballot)

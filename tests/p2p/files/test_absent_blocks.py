@@ -1,0 +1,66 @@
+"""Which of a job's blocks only absent peers may hold."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
+from mapreduce.packing.specs.spec import InputSplit
+from membership.view import NodeId, View
+from p2p.blocks import RingPath
+from p2p.files.absent_blocks import absent_for
+from p2p.files.holdings import Holdings
+from p2p.files.returning import Returning
+from p2p.messages.files import FileInUse
+from tests.p2p.files.test_ring_inputs import FILE
+
+BLOCK_BYTES = 1 << 20
+PATH = str(RingPath(file=FILE, block_bytes=BLOCK_BYTES, size_bytes=3 * BLOCK_BYTES, name="in"))
+
+
+def found(reports: dict[str, int], *, is_side_file: bool = False, is_old_job: bool = True) -> Absent:
+    """Peer a has started long ago, and b and c have not. By its clock, the job was submitted after that."""
+    returning = Returning(map(NodeId, "bc"), {}, 0.0)
+    returning.update([], lambda _node: 300.0, 0.0)
+    holdings = Holdings()
+    for node, bits in reports.items():
+        holdings.set(NodeId(node), [(FILE, bits)], is_all=True)
+    keeper: Any = SimpleNamespace(
+        absences=SimpleNamespace(returning=returning, awaited_by_jobs={}),
+        inputs=SimpleNamespace(of=lambda _job: [FileInUse(file=FILE, blocks=3, replicas=2)]),
+        holdings=holdings,
+        stored_at_start={"job"} if is_old_job else (),
+    )
+    clock = SimpleNamespace(is_sure=True, offset_s=0.0)
+    context: Any = SimpleNamespace(clock=clock, member_ids=lambda: {"a"}, view=View.of([]))
+    plan: Any = SimpleNamespace(side_inputs=[SimpleNamespace(path=PATH)] * is_side_file)
+    return absent_for(context, keeper, "job", plan, 500.0, 1e6)
+
+
+def held_up(absent: Absent) -> list[bool]:
+    assert absent.blocks is not None
+    starts = range(0, 3 * BLOCK_BYTES, BLOCK_BYTES)
+    splits = [InputSplit(path=PATH, name="in", start=at, end=at + 9, size_bytes=9, key="") for at in starts]
+    return list(map(absent.blocks.hold_up, splits))
+
+
+def test_a_block_is_away_even_after_the_wait_for_its_holder() -> None:
+    absent = found({"a": 0b101, "b": 0b011, "c": 0b100})
+    assert (absent.awaited, absent.holders, held_up(absent)) == (set(), {"b"}, [False, True, False])
+
+
+def test_a_peer_without_a_report_may_hold_any_block() -> None:
+    assert found({"a": 0b101}).holders == {"b", "c"}
+
+
+def test_a_block_that_no_absent_peer_had_is_not_awaited() -> None:
+    assert found({"a": 0b101, "b": 0b001, "c": 0b100}) == NOBODY_ABSENT
+
+
+def test_every_task_waits_for_a_side_file() -> None:
+    assert all(held_up(found({"a": 0b101}, is_side_file=True)))
+
+
+def test_a_new_job_does_not_wait_for_peers_that_are_long_gone() -> None:
+    assert found({"a": 0b101}, is_old_job=False) == NOBODY_ABSENT
