@@ -12,6 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from math import inf
 
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.packing.specs.spec import InputSplit, JobPlan
 from membership.view import NodeId
@@ -37,14 +38,9 @@ class _AwayBlocks:
         return self.has_side_file or any(_has_any(self.by_file, path, blocks) for path, blocks in ranges)
 
 
-def absent_for(
-    context: Context, keeper: BlockKeeper, job: str, plan: JobPlan, born_at_s: float, now: float
-) -> Absent:
-    """Return the absences that concern a job, which was submitted at this ring time."""
-    # Clocks may be far off after a power cut.
-    may_be_older = job in keeper.stored_at_start or not context.clock.is_sure
-    began_at = -inf if may_be_older else born_at_s - context.clock.offset_s
-    took_part = keeper.absences.returning.gone_after(began_at, born_at_s)
+def absent_for(context: Context, keeper: BlockKeeper, record: JobRecord, plan: JobPlan, now: float) -> Absent:
+    """Return the absences that concern a job."""
+    took_part = _took_part(context, keeper, record)
     # A named file may be older than the job, and so may the absence of its holders.
     any_holders = {*took_part, *keeper.absences.awaited_by_jobs}
     if not any_holders:
@@ -52,7 +48,7 @@ def absent_for(
     answering = context.member_ids() - context.view.silent
     by_file: dict[str, int] = {}
     holders: set[NodeId] = set()
-    for row in keeper.inputs.of(job):
+    for row in keeper.inputs.of(record.job):
         if is_blob(row.file) and keeper.is_leased(row.file, now):
             continue
         lacking = ((1 << row.blocks) - 1) & ~keeper.holdings.with_copies(row.file, 1, answering)
@@ -67,6 +63,17 @@ def absent_for(
         holders=frozenset(holders),
         blocks=_AwayBlocks(by_file, has_side_file) if by_file else None,
     )
+
+
+def _took_part(context: Context, keeper: BlockKeeper, record: JobRecord) -> dict[NodeId, float]:
+    """Return the absent peers that may hold the job's own data, and when the wait for each ends."""
+    returning = keeper.absences.returning
+    restarts_s = [event.at_s for event in record.events if event.kind == "restart"]
+    if restarts_s:  # an operator has given up the peers that were absent then
+        return returning.gone_after(restarts_s[-1] - context.clock.offset_s, restarts_s[-1])
+    if record.job in keeper.stored_at_start or not context.clock.is_sure:  # a power cut can upset clocks
+        return returning.gone_after(-inf, record.born_at_s)
+    return returning.gone_after(record.born_at_s - context.clock.offset_s, record.born_at_s)
 
 
 def _has_any(by_file: dict[str, int], path: RingPath, blocks: range) -> bool:

@@ -87,7 +87,7 @@ class JobLeading(JobPart):
     _begun: Callable[[str, JobRecord, float], None]
     _proposing: Callable[[str, float], None]
     _locate: Locate
-    _absent_for: Callable[[str, JobPlan, float, float], Absent]
+    _absent_for: Callable[[JobRecord, JobPlan, float], Absent]
 
     def __post_init__(self) -> None:
         self._leading: dict[str, _Leading] = {}
@@ -199,7 +199,7 @@ class JobLeading(JobPart):
             is_clock_sure=self._context.clock.is_sure,
             paces=self.paces,
             locate=self._locate,
-            find_absent=partial(self._absent_for, job, plan, leading.record.born_at_s),
+            find_absent=partial(self._absent_for, leading.record, plan),
         )
         self._context.log(f"leads job {job[:12]} ({plan.name})")
         failpoint("lead.begin")

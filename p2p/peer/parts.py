@@ -223,9 +223,7 @@ class EngineParts:
             lambda job, record, now: self.locks.lead(job, record, now),
             lambda job, now: self.traces.share(job, now),
             self._locate,
-            lambda job, plan, born_at_s, now: absent_for(
-                context, self.ring_files.blocks, job, plan, born_at_s, now
-            ),
+            lambda record, plan, now: absent_for(context, self.ring_files.blocks, record, plan, now),
         )
         self.admission = JobAdmission(context, table, registers, self.leading, self.arrivals)
         records = ResultRecords(store, self._highest_ballot)

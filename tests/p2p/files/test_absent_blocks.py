@@ -5,6 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+from mapreduce.engines.protocol.record import EventRecord, JobRecord
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.packing.specs.spec import InputSplit
 from membership.view import NodeId, View
@@ -19,7 +20,13 @@ BLOCK_BYTES = 1 << 20
 PATH = str(RingPath(file=FILE, block_bytes=BLOCK_BYTES, size_bytes=3 * BLOCK_BYTES, name="in"))
 
 
-def found(reports: dict[str, int], *, is_side_file: bool = False, is_old_job: bool = True) -> Absent:
+def found(
+    reports: dict[str, int],
+    *,
+    is_side_file: bool = False,
+    is_old_job: bool = True,
+    events: tuple[EventRecord, ...] = (),
+) -> Absent:
     """Peer a has started long ago, and b and c have not. By its clock, the job was submitted after that."""
     returning = Returning(map(NodeId, "bc"), {}, 0.0)
     returning.update([], lambda _node: 300.0, 0.0)
@@ -35,7 +42,8 @@ def found(reports: dict[str, int], *, is_side_file: bool = False, is_old_job: bo
     clock = SimpleNamespace(is_sure=True, offset_s=0.0)
     context: Any = SimpleNamespace(clock=clock, member_ids=lambda: {"a"}, view=View.of([]))
     plan: Any = SimpleNamespace(side_inputs=[SimpleNamespace(path=PATH)] * is_side_file)
-    return absent_for(context, keeper, "job", plan, 500.0, 1e6)
+    record = JobRecord(job="job", spec_digest="", born_at_s=500.0, events=events)
+    return absent_for(context, keeper, record, plan, 1e6)
 
 
 def held_up(absent: Absent) -> list[bool]:
@@ -60,6 +68,11 @@ def test_a_block_that_no_absent_peer_had_is_not_awaited() -> None:
 
 def test_every_task_waits_for_a_side_file() -> None:
     assert all(held_up(found({"a": 0b101}, is_side_file=True)))
+
+
+def test_an_operators_restart_ends_the_wait_of_its_job() -> None:
+    restart = EventRecord(at_s=600.0, kind="restart", node=NodeId("a"), text="")
+    assert found({"a": 0b101}, events=(restart,)) == NOBODY_ABSENT
 
 
 def test_a_new_job_does_not_wait_for_peers_that_are_long_gone() -> None:
