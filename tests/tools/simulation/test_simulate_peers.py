@@ -66,6 +66,7 @@ NOTICED_BY = {
     "scripts-take-slots": 6,
     "copies-wait-for-news": 11,
     "reboots-repaired": 4,
+    "outputs-not-awaited": 6,
     "surplus-stays": 9,
     "all-drop": 9,
     "results-never-yield": 5,

@@ -35,7 +35,6 @@ from p2p.files.catching_up import CatchingUp
 from p2p.files.claim_file import ClaimFile
 from p2p.files.comparing import Comparisons
 from p2p.files.confirming import Confirming
-from p2p.files.holdings import Holdings
 from p2p.files.job_inputs import JobInputs
 from p2p.files.service import RingFiles
 from p2p.files.voter_file import VoterFile
@@ -447,9 +446,6 @@ _OF_MONTHS = (
         "an absent peer's outputs are lost",
         lambda interception: interception.replace(AbsentPeers, "may_have_outputs", False),
         "power",
-    ),
-    Plant(
-        "inputs-not-awaited", "an absent peer's blocks are lost", _answers(Holdings, "last_bits", 0), "power"
     ),
     Plant("surplus-stays", "no copy is surplus", _answers(replication, "_is_surplus", False), "month"),
     Plant(

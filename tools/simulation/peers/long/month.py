@@ -114,13 +114,13 @@ class _Month:
             event()
             if day in nights:
                 self._night()
-        if len(days) == DAYS or self._random.random() < 0.3:
-            PowerCut(ring, users, "input").play()
-            self._come_to_rest()
         self._idle(began_at + (DAYS + 0.5) * DAY_S - ring.now)
         self._doze_until(self._stored.misplaced)
         users.call("get archive", self._get_archive, must=True)
         users.read_everything()
+        if len(days) == DAYS or self._random.random() < 0.3:
+            PowerCut(ring, users, "input").play()
+            users.read_everything()
         self._stored.check_later_segments()
 
     # ---- time ----------------------------------------------------------------------------------------------

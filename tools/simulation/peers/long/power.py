@@ -44,8 +44,8 @@ GAPS_S = (0.0, 25.0, 60.0, 120.0, 200.0)
 LONG_GAPS_S = (3_600.0, DAY_S, 2 * DAY_S)
 MAX_LONG_GAPS = 3  # a job's data lasts for a week
 DOZE_S = 3.0
-DOZES = 5
-AWAKE_S = 0.4
+DOZES = 5  # twice as many while a task may look for its input
+AWAKE_S = 0.3
 
 
 def power(ring: Ring, users: Users) -> None:
@@ -229,7 +229,7 @@ class PowerCut:
         self._doze()
 
     def _doze(self) -> None:
-        for _ in range(DOZES):
+        for _ in range(2 * DOZES if self._stage == "map" else DOZES):
             self._ring.wait(AWAKE_S)
             self._world.kernel.skip(DOZE_S)
 
