@@ -64,6 +64,7 @@ class StepSetup:
         may_lack_partitions: the user has not chosen them, and there may be slots for more.
         compresses_runs: map tasks compress their runs where that pays.
         digests_runs: map tasks report a digest of each run.
+        sorts_large_runs: a reduce task may be of release 0.9, which sorts an unsorted run in memory.
     """
 
     step: str
@@ -86,6 +87,7 @@ class StepSetup:
     may_lack_partitions: bool = False
     compresses_runs: bool = False
     digests_runs: bool = False
+    sorts_large_runs: bool = False
 
 
 class InPlaceFiles(NamedTuple):

@@ -58,6 +58,13 @@ class TaskFiles:
         self._open[path] = file
         return file
 
+    def remove(self, path: str) -> None:
+        """Remove a temporary file before the attempt ends."""
+        stay_one()
+        if file := self._open.pop(path, None):
+            file.close()
+        discard(path)
+
     def close(self) -> None:
         """Close and remove everything."""
         for file in self._open.values():

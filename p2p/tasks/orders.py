@@ -52,6 +52,9 @@ from p2p.tasks.events import BlockWanted
 
 __all__ = ["CannotBegin", "TaskOrders"]
 
+# From this level on, reduce tasks cut what does not fit in memory into ranges of keys.
+KEY_RANGES_LEVEL = 29
+
 
 class CannotBegin(Exception):
     """What a task needs is not here.
@@ -166,6 +169,7 @@ class TaskOrders:
             map_tasks=len(opened.plan.steps[setup.step].splits),
             may_lack_partitions=not has_chosen_partitions and setup.partitions < ENOUGH_PARTITIONS,
             compresses_runs=opened.plan.level >= ENTRY_DIGESTS_LEVEL,
+            sorts_large_runs=opened.plan.level < KEY_RANGES_LEVEL,
             digests_runs=opened.plan.level >= ENTRY_DIGESTS_LEVEL,
         )
         plan = opened.plan

@@ -53,6 +53,9 @@ class Files:
         spool = self.made[path]
         return io.BytesIO(spool.kept if spool.closed else spool.getvalue())
 
+    def remove(self, path: str) -> None:
+        self.made[path].kept = b""
+
 
 @dataclass(frozen=True, kw_only=True)
 class Memory:

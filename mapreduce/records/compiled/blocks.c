@@ -130,7 +130,7 @@ static Outcome sort_records(SortedBlocks *sorted) {
     if (outcome == DECLINED) outcome = make_images(sorted, images, &buffer);
     if (outcome == DONE) outcome = sort_spans(images, count, order);
     if (outcome == DONE) {
-        find_groups(sorted, images, order);
+        if (sorted->starts != NULL) find_groups(sorted, images, order);
         for (size_t i = 0; i < count; i++) images[i].data = (const unsigned char *)sorted->records[order[i]];
         for (size_t i = 0; i < count; i++) sorted->records[i] = (const Record *)images[i].data;
     }
@@ -151,7 +151,7 @@ static unsigned char *allocate_records(size_t size) {
     return data;
 }
 
-static Outcome sort_blocks(SortedBlocks *sorted, PyObject *given) {
+static Outcome sort_blocks(SortedBlocks *sorted, PyObject *given, bool finds_groups) {
     size_t block_count = PyTuple_GET_SIZE(given);
     uint64_t count = 0, size = 0;
     for (size_t i = 0; i < block_count; i++) {
@@ -165,8 +165,8 @@ static Outcome sort_blocks(SortedBlocks *sorted, PyObject *given) {
     sorted->block_count = block_count;
     sorted->data = sorted->end = allocate_records(size);
     sorted->records = PyMem_New(const Record *, count);
-    sorted->starts = PyMem_New(uint32_t, count + 1);
-    if (sorted->data == NULL || sorted->records == NULL || sorted->starts == NULL) return out_of_memory();
+    if (sorted->data == NULL || sorted->records == NULL) return out_of_memory();
+    if (finds_groups && (sorted->starts = PyMem_New(uint32_t, count + 1)) == NULL) return out_of_memory();
     for (size_t i = 0; i < block_count; i++) TRY(add_records(sorted, PyTuple_GET_ITEM(given, i), i));
     return sort_records(sorted);
 }
@@ -188,12 +188,13 @@ static void blocks_dealloc(PyObject *self) {
 
 static PyObject *blocks_sort(PyObject *type, PyObject *args) {
     PyObject *given, *built;
-    if (!PyArg_ParseTuple(args, "OO", &given, &built)) return NULL;
+    int finds_groups = true;
+    if (!PyArg_ParseTuple(args, "OO|p", &given, &built, &finds_groups)) return NULL;
     if (!PyTuple_CheckExact(given)) return PyErr_Format(PyExc_TypeError, "blocks must come in a tuple");
     SortedBlocks *sorted = (SortedBlocks *)PyType_GenericAlloc((PyTypeObject *)type, 0);
     if (sorted == NULL) return NULL;
     sorted->builder.built = Py_NewRef(built);
-    Outcome outcome = sort_blocks(sorted, given);
+    Outcome outcome = sort_blocks(sorted, given, finds_groups);
     if (outcome == DONE) return (PyObject *)sorted;
     Py_DECREF(sorted);
     return none_unless_failed(outcome);

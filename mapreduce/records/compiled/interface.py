@@ -50,8 +50,13 @@ class SortedBlocks(Protocol):
     """The groups of some blocks of runs; see `mapreduce.records.shuffle.gathering.SortedGroups`."""
 
     @classmethod
-    def sort(cls, blocks: tuple[tuple[Any, ...], ...], built: Built, /) -> SortedBlocks | None:
-        """Sort blocks of plain keys and values. Each is its payload, followed by `run_format.layout_of`."""
+    def sort(
+        cls, blocks: tuple[tuple[Any, ...], ...], built: Built, finds_groups: bool = True, /
+    ) -> SortedBlocks | None:
+        """Sort blocks of plain keys and values. Each is its payload, followed by `run_format.layout_of`.
+
+        Without `finds_groups` there are only pairs, and the length is 0.
+        """
 
     def __len__(self) -> int: ...
 

@@ -171,7 +171,7 @@ static inline Outcome read_entry(BlockReader *reader, Entry *entry, bool needs_p
     return DONE;
 }
 
-/* text.c.  The layouts are those of `LineLayout` in outputs/formats.py. */
+/* text.c.  The layouts are those of `LineLayout` in shuffle/passing.py. */
 typedef enum { PAIR_AS_TEXT, PAIR_AS_LINE, PAIR_AS_JSON, ROW_AS_LINE, ROW_AS_JSON } LineLayout;
 
 /* Write the line of a pair that `skip` has accepted, and move `value` behind it. */

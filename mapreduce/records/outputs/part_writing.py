@@ -20,6 +20,8 @@ from mapreduce.records.inputs.names import shown
 __all__ = ["write_columns", "write_encoded", "write_part", "writing"]
 
 WRITE_BYTES = 1 << 20
+# Without compression, smaller writes are cheaper: their bytes are still in the cache.
+PLAIN_WRITE_BYTES = 256 << 10
 PARQUET_CHUNK_PAIRS = 4096
 # Where both libraries are at their best ratio for the time, as their own commands have it.
 GZIP_LEVEL = 6
@@ -90,7 +92,7 @@ def write_encoded(pieces: Iterable[bytes], compress: str, file: BinaryIO) -> int
     for data in pieces:
         held.append(data)
         held_bytes += len(data)
-        if held_bytes >= WRITE_BYTES:
+        if held_bytes >= (WRITE_BYTES if compress else PLAIN_WRITE_BYTES):
             packed = packer.compress(b"".join(held))
             with writing(name):
                 file.write(packed)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.records import compiled
 from mapreduce.records.shuffle.groups import Groups
@@ -26,7 +26,19 @@ from mapreduce.records.values.kinds import built
 from mapreduce.records.values.memory_sizes import LARGE_BYTES
 from mapreduce.records.values.value_order import ValueOrder, sort_values
 
-__all__ = ["GroupLists", "SortedGroups", "gather", "gather_decoded"]
+if TYPE_CHECKING:
+    from mapreduce.records.compiled.interface import SortedBlocks
+
+__all__ = [
+    "GroupLists",
+    "SortedGroups",
+    "drained",
+    "gather",
+    "gather_decoded",
+    "payloads_of",
+    "sorted_blocks",
+    "stay_encoded",
+]
 
 # Keys, and a list of values for each.
 Lists = tuple[list[Any], list[list[Any]]]
@@ -61,10 +73,12 @@ def gather(runs: Sequence[RunRange], files: OpenFiles, value_order: ValueOrder |
 
     A `value_order` is user code, so it runs now and not between the calls of the reducer.
     """
-    are_small = sum(run.plain_bytes for run in runs) < LARGE_BYTES * sum(run.values for run in runs)
-    if not (compiled.core and are_small):  # large values gain nothing from the cache
+    if not stay_encoded(runs):
         return GroupLists(*gather_decoded(runs, files, value_order))
-    groups = _sorted_encoded(deque(_payloads(runs, files)))
+    payloads = deque(payloads_of(runs, files))
+    blocks = sorted_blocks(payloads, finds_groups=True)
+    groups = GroupLists(*_sorted_decoded(drained(payloads))) if blocks is None else blocks
+    del payloads
     if value_order is None:
         return groups
     keys, columns = groups.take(0, len(groups))
@@ -74,25 +88,36 @@ def gather(runs: Sequence[RunRange], files: OpenFiles, value_order: ValueOrder |
 
 def gather_decoded(runs: Sequence[RunRange], files: OpenFiles, value_order: ValueOrder | None) -> Lists:
     """Return all groups of some runs in key order. Only one block at a time is held encoded."""
-    keys, columns = _sorted_decoded(_payloads(runs, files))
+    keys, columns = _sorted_decoded(payloads_of(runs, files))
     if value_order is not None:
         sort_values(keys, columns, value_order)
     return keys, columns
 
 
-def _payloads(runs: Sequence[RunRange], files: OpenFiles) -> Iterator[tuple[int, bytes]]:
+def payloads_of(runs: Sequence[RunRange], files: OpenFiles) -> Iterator[tuple[int, bytes]]:
+    """Yield the blocks of some runs, as `read_payloads` does."""
     for run in runs:
         yield from read_payloads(files.open(run.path), run.offset, run.length)
 
 
-def _sorted_encoded(payloads: deque[tuple[int, bytes]]) -> SortedGroups:
-    assert compiled.core
-    if all(codec == PLAIN_CODEC for codec, _ in payloads):
-        blocks = tuple((data, *layout_of(data)) for _, data in payloads)
-        groups = compiled.core.SortedBlocks.sort(blocks, built)
-        if groups is not None:
-            return groups
-    return GroupLists(*_sorted_decoded(payloads.popleft() for _ in range(len(payloads))))
+def stay_encoded(runs: Sequence[RunRange]) -> bool:
+    """Whether to offer these runs to `sorted_blocks`. Large values gain nothing from the cache."""
+    are_small = sum(run.plain_bytes for run in runs) < LARGE_BYTES * sum(run.values for run in runs)
+    return are_small and compiled.core is not None
+
+
+def sorted_blocks(payloads: Sequence[tuple[int, bytes]], *, finds_groups: bool) -> SortedBlocks | None:
+    """Sort blocks in the compiled core; None if it declines."""
+    if not compiled.core or any(codec != PLAIN_CODEC for codec, _ in payloads):
+        return None
+    blocks = tuple((data, *layout_of(data)) for _, data in payloads)
+    return compiled.core.SortedBlocks.sort(blocks, built, finds_groups)
+
+
+def drained(payloads: deque[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
+    """Yield and remove each block, so that it is freed once it is decoded."""
+    while payloads:
+        yield payloads.popleft()
 
 
 def _sorted_decoded(payloads: Iterable[tuple[int, bytes]]) -> Lists:

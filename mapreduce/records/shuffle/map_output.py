@@ -10,19 +10,20 @@ comparable byte for byte.  A round's results are kept apart from the next round'
 other once, at the end.
 
 *Encoding early.*  Piled pairs are partitioned and encoded as they come
-(`mapreduce.records.shuffle.open_runs`).
+(`mapreduce.records.shuffle.open_runs`).  Those of a total order are not even piled, up to the first that is
+large or not plain.
 
 *Spilling.*  What is grouped so far may at any moment (round boundary, with a combiner) go to disk as a sorted
-run for each partition (`mapreduce.records.shuffle.partitioner`).  Spills are merged in the order they were
-written (`mapreduce.records.shuffle.merging`, as reduce tasks do with the runs of many map tasks), so whether
-and when a task spilled cannot be seen in the reducer's input; only this makes it right to let memory decide.
-Where an engine takes several runs for a partition, and no combiner is left to run, spills are the output as
-they are.
+run for each partition (`mapreduce.records.shuffle.partitioner`).  Spills are merged or copied in the order
+they were written (`mapreduce.records.shuffle.merging`), so whether and when a task spilled cannot be seen in
+the reducer's input; only this makes it right to let memory decide.  Where an engine takes several runs for a
+partition, and no combiner is left to run, spills are the output as they are.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
+from itertools import chain
 from math import inf
 from typing import Any, BinaryIO
 
@@ -38,6 +39,7 @@ from mapreduce.records.shuffle.run_ranges import (
     OpenFiles,
     RunRange,
     Spills,
+    write_copies,
     write_merged,
     write_rows,
 )
@@ -85,6 +87,7 @@ class MapOutput:
         sample_pairs: see `GroupsOrPile`.
         observe: gets the `KeyCounts` of the mapper's pairs, each pair once, before any combiner.
         early_pairs: encode piled pairs once there are so many for each partition; None: only at the end.
+        sorts_large_runs: False allows unsorted runs of any size, whose blocks depend on the spills.
     """
 
     def __init__(
@@ -107,6 +110,7 @@ class MapOutput:
         sample_pairs: int = SAMPLE_PAIRS,
         observe: Callable[[Collection[Any], Collection[int] | None], None] | None = None,
         early_pairs: int | None = EARLY_PAIRS,
+        sorts_large_runs: bool = True,
     ) -> None:
         self._partitions = partitions
         self._splitter = splitter
@@ -127,6 +131,8 @@ class MapOutput:
             self._fresh = GroupsOrPile(sample_pairs)
         self._early_pairs = None if splitter.sorts else early_pairs
         self._encoded = OpenRuns(partitions, splitter, label)
+        self._copies_spills = not sorts_large_runs and combine is None
+        self._encodes_at_once = not (sorts_large_runs or grouped) and self._encoded.takes_pairs
         self._decoded_bytes = 0  # what the encoded pairs would take as objects
         self._combined = Groups()
         self._rounds = self._pairs = self._last_size = 0
@@ -136,6 +142,8 @@ class MapOutput:
 
     def add(self, pairs: Iterator[Pair], check_first: Callable[[Any], None]) -> None:
         """Collect all pairs of an iterator; `check_first` looks at one pair of each chunk."""
+        if self._encodes_at_once:
+            pairs = self._encode_at_once(pairs)
         groups = self._fresh
         for first in pairs:
             check_first(first)
@@ -151,11 +159,33 @@ class MapOutput:
 
     def add_items(self, keys: list[Any], values: list[Any]) -> None:
         """Collect the items of one dict, whose keys need not be compared with each other."""
-        if keys:
+        if self._encodes_at_once:
+            self.add(zip(keys, values, strict=True), lambda _: None)
+        elif keys:
             self._fresh.add_items(keys, values)
             self._large_bytes += large_bytes(keys) + large_bytes(values)
             key, value = (None, None) if large_bytes([keys[0], values[0]]) else (keys[0], values[0])
             self._after_chunk(key, value, len(keys))
+
+    def _encode_at_once(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
+        """Encode pairs while the compiled core takes them; return the others."""
+        while True:
+            keys, declined = self._encoded.add_pairs(pairs, self._max_chunk_pairs, CHUNK_BYTES)
+            self._pairs += len(keys)
+            if self._observe is not None:
+                self._observe(keys, None)
+            if self._must_spill(2 * self._encoded.size_bytes):  # open blocks are copied when they are closed
+                self.spills.add(self._encoded.finish)
+            if declined:
+                self._encodes_at_once = False
+                return chain(declined, pairs)
+            if not keys:
+                return iter(())
+
+    def _must_spill(self, held_bytes: int) -> bool:
+        return held_bytes > self._spill_bytes or (
+            self._memory_is_short() and held_bytes > self._spill_bytes // 8
+        )
 
     def _after_chunk(self, key: Any, value: Any, count: int) -> None:
         self._pairs += count
@@ -163,9 +193,7 @@ class MapOutput:
         if self._combine is not None:
             if self._fresh_bytes > self._round_bytes or self._large_bytes > ROUND_LARGE_BYTES:
                 self._end_round()
-        elif self._fresh_bytes > self._spill_bytes or (
-            self._memory_is_short() and self._fresh_bytes > self._spill_bytes // 8
-        ):
+        elif self._must_spill(self._fresh_bytes):
             self._show_fresh()
             self._spill(self._fresh)
             self._fresh_bytes = self._value_bytes = self._large_bytes = 0
@@ -242,7 +270,7 @@ class MapOutput:
         self._fresh_bytes = self._value_bytes = self._large_bytes = 0
         held = len(self._combined) * (self._key_bytes + self._rounds * VALUE_OVERHEAD_BYTES)
         held += 2 * self._combined_large_bytes  # leaves room for the next round
-        if held > self._spill_bytes or (self._memory_is_short() and held > self._spill_bytes // 8):
+        if self._must_spill(held):
             self._spill(self._combined)
             self._combined_large_bytes = 0
 
@@ -283,10 +311,13 @@ class MapOutput:
     def _merge_spills(self, file: BinaryIO, path: str) -> list[RunRange | None]:
         ranges: list[RunRange | None] = []
         for partition in range(self._partitions):
-            groups = merge_runs(
-                self.spills.to_copy(partition), self.spills.files, self._spill_order, self._fan_in
-            )
+            runs = self.spills.to_copy(partition)
+            label = f"{self._label}/{partition}"
+            if runs and self._copies_spills:
+                ranges.append(write_copies(runs, self.spills.files, file, path, label))
+                continue
+            groups = merge_runs(runs, self.spills.files, self._spill_order, self._fan_in)
             if self._combine is not None:
                 groups = recombined(groups, self._combine, self._value_order)
-            ranges.append(write_merged(groups, file, path, f"{self._label}/{partition}"))
+            ranges.append(write_merged(groups, file, path, label))
         return ranges

@@ -1,18 +1,18 @@
-"""From many runs back to one stream of groups: the reduce side of the shuffle.
+"""Merges sorted runs block by block: the spills of a map task, and the sorted values of one huge key.
 
-Runs are merged in (key, run, position) order, and runs are given in map task order, so values arrive in
-(map task, sequence) order whatever arrived first.  What fits in memory, which is nearly everything, is
-*gathered* and sorted once (`mapreduce.records.shuffle.gathering`).  So a map task does not sort what it
-could hold in memory: its runs are in the order in which keys came, and say so.  A reduce task whose input
-does not fit sorts such runs first, one at a time, and *merges* them block by block; more runs than can be
-open at once are first merged into fewer.
+Runs are merged in (key, run, position) order.  A run that is not sorted must fit in memory, and is sorted
+first.  More runs than can be open at once are first merged into fewer.
+
+Each pair passes through Python here.  So a reduce task merges no keys: it gathers them
+(`mapreduce.records.shuffle.gathering`), if need be a range at a time
+(`mapreduce.records.shuffle.large_partitions`).
 """
 
 from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, groupby, repeat
+from itertools import chain, groupby
 from operator import itemgetter
 from typing import Any
 
@@ -20,10 +20,10 @@ from mapreduce.records.shuffle.gathering import gather_decoded
 from mapreduce.records.shuffle.groups import Rows
 from mapreduce.records.shuffle.run_format import BLOCK_BYTES, columns_of, largest_block, read_blocks
 from mapreduce.records.shuffle.run_ranges import OpenFiles, RunRange, write_merged, write_rows
-from mapreduce.records.values.keys import in_key_order, order_key
+from mapreduce.records.values.keys import order_key
 from mapreduce.records.values.value_order import FailedAtKey, ValueOrder
 
-__all__ = ["MAX_FAN_IN", "MIN_FAN_IN", "fan_in_for", "gather_sorted", "merge_runs"]
+__all__ = ["MAX_FAN_IN", "MIN_FAN_IN", "fan_in_for", "merge_runs"]
 
 # A decoded block takes about so many times its encoded size.
 DECODED_FACTOR = 8
@@ -36,19 +36,6 @@ MAX_FAN_IN = 128
 def fan_in_for(memory_bytes: int) -> int:
     """Return how many runs may be merged at once within so much memory: each holds one decoded block."""
     return max(MIN_FAN_IN, min(MAX_FAN_IN, memory_bytes // (DECODED_FACTOR * BLOCK_BYTES)))
-
-
-def gather_sorted(runs: Sequence[RunRange], files: OpenFiles) -> tuple[list[Any], list[Any]]:
-    """Read runs of pairs into memory, sorted by (key, run, position), without grouping them."""
-    all_keys: list[Any] = []
-    all_values: list[Any] = []
-    for run in runs:
-        for keys, counts, values in read_blocks(files.open(run.path), run.offset, run.length):
-            if counts is not None:
-                keys = list(chain.from_iterable(map(repeat, keys, counts)))
-            all_keys += keys
-            all_values += values
-    return in_key_order(all_keys, all_values, distinct=False)
 
 
 def merge_runs(
@@ -87,7 +74,7 @@ def _fitting_fan_in(runs: Sequence[RunRange], files: OpenFiles, fan_in: int) -> 
 
 
 def _sorted_run(run: RunRange, files: OpenFiles, value_order: ValueOrder | None) -> RunRange:
-    """Write a run anew in key order; a map task could hold it in memory, and so can this one."""
+    """Write a run anew in key order."""
     rows = Rows(*gather_decoded([run], files, value_order), is_single=False)
     path, file = files.create()
     with file:

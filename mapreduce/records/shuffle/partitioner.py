@@ -8,6 +8,7 @@ the grouping.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import groupby, pairwise
@@ -15,7 +16,7 @@ from typing import Any, NamedTuple
 
 from mapreduce.errors import JobDefinitionError
 from mapreduce.records import compiled
-from mapreduce.records.values.keys import Partitions, cuts_at, in_key_order, sort_keys
+from mapreduce.records.values.keys import Partitions, cuts_at, in_key_order, order_key, sort_keys
 
 __all__ = ["Part", "Splitter", "borders_of", "split_by_borders", "split_by_function", "split_by_hash"]
 
@@ -29,10 +30,13 @@ class Splitter(NamedTuple):
     Attributes:
         cut: takes keys, rows and whether the keys are distinct; gives each partition's rows.
         sorts: each partition comes out in key order; else in the order given.
+        borders, isolates: the arguments of `split_by_borders`, if that has made it.
     """
 
     cut: Callable[[list[Any], list[Any], bool], list[Part]]
     sorts: bool
+    borders: tuple[Any, ...] | None = None
+    isolates: bool = False
 
 
 def split_by_hash(count: int) -> Splitter:
@@ -56,17 +60,23 @@ def split_by_function(function: Callable[[Any, int], int], count: int) -> Splitt
     return _split_by_index(partition, count)
 
 
-def split_by_borders(borders: Sequence[Any], count: int) -> Splitter:
-    """Return what cuts rows at border keys: partition i holds the keys in (border i-1, border i]."""
+def split_by_borders(borders: Sequence[Any], count: int, *, isolates: bool = False) -> Splitter:
+    """Return what cuts rows at border keys: partition i holds the keys in (border i-1, border i].
+
+    With `isolates`, partition 2i holds those below border i, and partition 2i+1 the border itself.
+    """
 
     def cut(keys: list[Any], rows: list[Any], distinct: bool) -> list[Part]:
         # Sorted first, they are cut without a look at each key.
         keys, rows = in_key_order(keys, rows, distinct=distinct)
-        ends = [*cuts_at(borders, keys), len(keys)]
-        parts = [(keys[start:end], rows[start:end]) for start, end in pairwise((0, *ends))]
+        ends = cuts_at(borders, keys)
+        if isolates:
+            starts = [bisect_left(keys, order_key(border), key=order_key) for border in borders]
+            ends = sorted(starts + ends)
+        parts = [(keys[start:end], rows[start:end]) for start, end in pairwise((0, *ends, len(keys)))]
         return parts + [([], []) for _ in range(count - len(parts))]
 
-    return Splitter(cut=cut, sorts=True)
+    return Splitter(cut=cut, sorts=True, borders=tuple(borders), isolates=isolates)
 
 
 def _split_by_index(partition: Callable[[Sequence[Any]], list[int]], count: int) -> Splitter:

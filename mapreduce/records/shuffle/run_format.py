@@ -405,12 +405,20 @@ def decode_block(codec: int, payload: bytes) -> Block:
 
         rows = rows_of_block(codec, payload)
         return rows.keys(), None, rows.values()
-    keys_at, counts_at, values_at, end, key_form, value_form = layout_of(payload)
+    _, _, values_at, end, _, value_form = layout_of(payload)
+    return *decode_keys(codec, payload), unpack_column(value_form, memoryview(payload)[values_at:end])
+
+
+def decode_keys(codec: int, payload: bytes) -> tuple[list[Any], list[int] | None]:
+    """Return the keys and counts of `decode_block`."""
+    if codec in (ARROW_CODEC, ROWS_CODEC):
+        return decode_block(codec, payload)[:2]
+    keys_at, counts_at, values_at, _, key_form, _ = layout_of(payload)
     view = memoryview(payload)
     # Keys are never lists, so arrays among them come back as tuples.
     keys = unpack_column(key_form | TUPLES, view[keys_at:counts_at])
     counts = msgpack.unpackb(view[counts_at:values_at]) if values_at > counts_at else None
-    return keys, counts, unpack_column(value_form, view[values_at:end])
+    return keys, counts
 
 
 def layout_of(payload: bytes) -> tuple[int, int, int, int, int, int]:

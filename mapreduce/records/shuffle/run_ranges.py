@@ -2,7 +2,7 @@
 
 A map task's file holds a run for each partition, one behind the other; spills and intermediate merges are
 files of runs as well.  A `RunRange` says where a run lies and how much it holds, so that whoever reads it can
-choose between gathering it in memory and merging before a byte is read.
+choose between gathering it in memory and cutting it before a byte is read.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, Protocol
 
 from mapreduce.records.shuffle.block_compression import BlockCompressor
-from mapreduce.records.shuffle.run_format import RunWriter
+from mapreduce.records.shuffle.run_format import RunWriter, read_payloads
 from mapreduce.records.values.memory_sizes import CHUNK_BYTES, LARGE_BYTES, large_bytes, next_chunk
 
 if TYPE_CHECKING:
@@ -26,9 +26,11 @@ __all__ = [
     "Spills",
     "encoding_runs",
     "finished",
+    "memory_for",
     "memory_needed",
     "range_of",
     "shuffle_writer",
+    "write_copies",
     "write_merged",
     "write_rows",
 ]
@@ -77,6 +79,9 @@ class OpenFiles(Protocol):
 
     def open(self, path: str) -> BinaryIO:
         """Open a file for reading; kept open and given again until closed by the owner."""
+
+    def remove(self, path: str) -> None:
+        """Remove a temporary file that nothing reads any more."""
 
 
 class Spills:
@@ -151,10 +156,25 @@ def range_of(writer: RunWriter, path: str, offset: int, *, is_sorted: bool = Fal
 
 def memory_needed(runs: Iterable[RunRange]) -> int:
     """Return about how many bytes it takes to hold all groups of some runs in memory."""
-    return sum(
-        run.keys * KEY_OVERHEAD_BYTES + run.values * VALUE_OVERHEAD_BYTES + 2 * run.plain_bytes
-        for run in runs
-    )
+    return sum(memory_for(run.keys, run.values, run.plain_bytes) for run in runs)
+
+
+def memory_for(keys: int, values: int, size_bytes: int) -> int:
+    """Return `memory_needed` for so many keys and values, which have this size when they are encoded."""
+    return keys * KEY_OVERHEAD_BYTES + values * VALUE_OVERHEAD_BYTES + 2 * size_bytes
+
+
+def write_copies(
+    runs: Iterable[RunRange], files: OpenFiles, file: BinaryIO, path: str, label: str
+) -> RunRange:
+    """Write the blocks of some runs as one unsorted run."""
+    writer = shuffle_writer(file, label)
+    for run in runs:
+        for codec, payload in read_payloads(files.open(run.path), run.offset, run.length):
+            writer.write_payload(codec, payload, 0)
+        writer.keys_written += run.keys
+        writer.values_written += run.values
+    return finished(writer, file, path)
 
 
 def write_rows(

@@ -49,11 +49,6 @@ class Meter:
         """Note that the input has been read up to its end."""
         self._read_at = time.monotonic()
 
-    @property
-    def has_read_input(self) -> bool:
-        """Whether `input_read` was called."""
-        return self._read_at > 0
-
     def shuffled(self, keys: Sequence[tuple[str, int, int]], sizes: Sequence[int]) -> None:
         """Note what a map task wrote.
 

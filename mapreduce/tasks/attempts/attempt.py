@@ -11,9 +11,10 @@ import os
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
-from itertools import chain, islice, repeat
+from functools import partial
+from itertools import chain, islice, repeat, starmap
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 from mapreduce.context import task as context
@@ -22,14 +23,16 @@ from mapreduce.job import ARROW, MAP_SIDE, STORED_BYTES_COUNTER, Job, Step, Tota
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.plan import task_name
 from mapreduce.records import compiled
-from mapreduce.records.outputs.part_writing import write_part
+from mapreduce.records.outputs.part_writing import write_encoded, write_part
 from mapreduce.records.shuffle.gathering import SortedGroups, gather
 from mapreduce.records.shuffle.heavy_keys import HeavyKeys
+from mapreduce.records.shuffle.large_partitions import KeyRange, key_ranges, streamed_group
 from mapreduce.records.shuffle.map_output import EARLY_PAIRS, MapOutput
-from mapreduce.records.shuffle.merging import fan_in_for, gather_sorted, merge_runs
+from mapreduce.records.shuffle.merging import fan_in_for, merge_runs
 from mapreduce.records.shuffle.partitioner import Splitter, split_by_borders, split_by_function, split_by_hash
+from mapreduce.records.shuffle.passing import LineLayout, sorted_lines, sorted_pairs
 from mapreduce.records.shuffle.run_format import RunWriter
-from mapreduce.records.shuffle.run_ranges import memory_needed
+from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.records.values import class_lookup
 from mapreduce.records.values.columns import pack_column, short_repr
 from mapreduce.records.values.keeping import kept_lists, kept_pairs
@@ -41,7 +44,6 @@ from mapreduce.slices import KeyRanges
 from mapreduce.system.failpoints import failpoint
 from mapreduce.tasks.attempts.attempt_input import AttemptInput
 from mapreduce.tasks.attempts.dataset_rows import (
-    WATCHED_GROUPS,
     as_pairs,
     cuts_for_pieces,
     watched,
@@ -65,11 +67,13 @@ from mapreduce.tasks.orders import (
     TaskProgress,
     task_kind,
 )
-from mapreduce.tasks.ranges.reducing import SLICE_VALUES, Cores, RangeReducer, Ranges
+from mapreduce.tasks.ranges.reducing import SLICE_VALUES, Cores, RangeReducer, slices_of
 from mapreduce.tasks.task_files import OutputFile, SharedRuns, TaskFiles, file_lock, resident_bytes, stay_one
 
 if TYPE_CHECKING:
     from mapreduce.records.columns.shuffle import TableOutput
+
+Group = tuple[Any, Iterable[Any]]
 
 CHUNK_PAIRS = 4096
 MAX_SAMPLE_BYTES = 512 << 10
@@ -79,6 +83,15 @@ KEPT_FREE_BYTES = 64 << 20
 
 # Formats in which a part without pairs has nothing to keep, unlike a gzip or Parquet file.
 _WITHOUT_FRAME = (None, "text", "jsonl", "msgpack")
+# By what a step that only sorts gives, and the format of its parts. Compressed bytes may depend on the pieces
+# that the library is fed, so those parts are written from pairs.
+_LINE_LAYOUTS: Mapping[tuple[str, str | None], LineLayout] = {
+    ("pairs", "text"): LineLayout.PAIR_AS_TEXT,
+    ("pairs", "lines"): LineLayout.PAIR_AS_LINE,
+    ("pairs", "jsonl"): LineLayout.PAIR_AS_JSON,
+    ("fields", "lines"): LineLayout.ROW_AS_LINE,
+    ("json", "lines"): LineLayout.ROW_AS_JSON,
+}
 _DictItems: Any = type({}.items())
 
 
@@ -211,6 +224,8 @@ class Attempt(AttemptInput):
             observe=heavy.observe,
             # A failure of the job's own partitioner must not be blamed on the record that was read last.
             early_pairs=EARLY_PAIRS if self._step.partitioner is None else None,
+            # A kept step is keyed by its runs.
+            sorts_large_runs=self._setup.sorts_large_runs or self._step.keep is not None,
         )
         for pairs in self._streams(order.split):
             if isinstance(pairs, _DictItems):
@@ -300,53 +315,108 @@ class Attempt(AttemptInput):
 
     def _reduce(self, order: ReduceOrder) -> None:
         failpoint("attempt.reduce")
-        fits = memory_needed(order.runs) < self._setup.memory_bytes // 3
-        value_order = value_order_of(self._step)
-        sorts_only = self._step.reducer is identity and value_order is None
-        if fits and sorts_only:
-            sorted_keys, values = gather_sorted(order.runs, self._files)
-            self._meter.input_read()
-            self._done.records_in = self._done.records_out = len(sorted_keys)
-            # They are ours, and need no look at what user code has made of them.
-            self._write_part(zip(sorted_keys, values, strict=True), order.out_path)
+        ranges = self._key_ranges(order)
+        if self._only_sorts and value_order_of(self._step) is None:
+            self._pass_on(ranges, order)
             return
-        ranges = self._range_reducer(order)
-        if fits:
-            gathered = gather(order.runs, self._files, value_order)
-            self._meter.input_read()
-            self._done.records_in = len(gathered)
-            reduced = self._in_slices(gathered, order) if self._only_sorts else ranges.in_memory(gathered)
-            del gathered  # if all groups are decoded at once, their blocks can go
-        else:
-            fan_in = fan_in_for(self._setup.memory_bytes // 3)
-            groups = merge_runs(order.runs, self._files, value_order, fan_in)
-            reduced = chain(
-                self._checked(self._reduced_stream(ranges.while_fast(groups))),
-                ranges.in_windows(self._told(groups), self._setup.memory_bytes),
-            )
-        try:
+        if batch_kind(self._step.reducer) == "partition":
+            groups = chain.from_iterable(self._begun(map(self._groups, ranges)))
+            reduced = self._checked(self._reduced_stream(groups))
             self._write_part(chain.from_iterable(reduced), order.out_path)
-        finally:
-            ranges.finish(self._done)
+            return
 
-    def _in_slices(self, groups: SortedGroups, order: ReduceOrder) -> Iterator[list[Pair]]:
-        """Pass the values on a few at a time, so that they are still in the cache when they are written."""
-        values = sum(run.values for run in order.runs)
-        ranges = Ranges(groups, values, lambda keys, columns: self._checked(self._reduced(keys, columns)))
-        return ranges.reduce(0, ranges.count) if ranges.count else iter(())
-
-    def _range_reducer(self, order: ReduceOrder) -> RangeReducer:
         def reduce(keys: list[Any], columns: list[Any]) -> Iterator[list[Pair]]:
             return self._checked(self._reduced(keys, columns))
 
-        def on_progress(share: float) -> None:
-            self._bytes_read = int(share * order.size_bytes)
-            self._tell_progress()
+        reducer = RangeReducer(self._step, reduce=reduce, cores=self._cores, prefix=self._files.prefix)
+        try:
+            reduced = chain.from_iterable(self._begun(map(partial(self._reduced_range, reducer), ranges)))
+            self._write_part(chain.from_iterable(reduced), order.out_path)
+        finally:
+            reducer.finish(self._done)
 
-        prefix = self._files.prefix
-        return RangeReducer(
-            self._step, order.runs, reduce=reduce, cores=self._cores, prefix=prefix, on_progress=on_progress
-        )
+    def _key_ranges(self, order: ReduceOrder) -> Iterator[KeyRange]:
+        done_bytes = 0
+        for one in key_ranges(order.runs, self._files, self._setup.memory_bytes // 3):
+            self._advance(done_bytes)
+            yield one
+            self._forget_position()
+            done_bytes += sum(run.plain_bytes for run in one.runs)
+
+    def _advance(self, done_bytes: float) -> None:
+        assert isinstance(self._order, ReduceOrder)
+        self._bytes_read = min(int(done_bytes), self._order.size_bytes)
+        self._tell_progress()
+
+    def _gathered(self, runs: Sequence[RunRange]) -> SortedGroups:
+        groups = gather(runs, self._files, value_order_of(self._step))
+        self._enter_range(runs, len(groups))
+        return groups
+
+    def _enter_range(self, runs: Sequence[RunRange], keys: int) -> None:
+        self._keys_entered = 0
+        self._key_range = self._done.records_in, self._bytes_read, sum(run.plain_bytes for run in runs)
+        self._done.records_in += keys
+
+    def _reduced_range(self, reducer: RangeReducer, one: KeyRange) -> Iterator[list[Pair]]:
+        if not one.fits:
+            return self._checked(self._reduced_stream(self._groups(one)))
+        before = self._bytes_read
+        size_bytes = sum(run.plain_bytes for run in one.runs)
+        values = sum(run.values for run in one.runs)
+        groups = self._gathered(one.runs)
+        return reducer.reduced(groups, values, lambda share: self._advance(before + share * size_bytes))
+
+    def _groups(self, one: KeyRange) -> Iterator[Group]:
+        """Return the groups of a range, and keep the position at the one that was given last."""
+        if not one.fits:
+            self._enter_range(one.runs, 1)
+            memory_bytes = self._setup.memory_bytes // 3
+            streamed = streamed_group(one.runs, self._files, value_order_of(self._step), memory_bytes)
+            return chain.from_iterable(self._entered_groups([key], [values]) for key, values in streamed)
+        groups = self._gathered(one.runs)
+        slices = slices_of(groups, sum(run.values for run in one.runs), 0, len(groups))
+        return chain.from_iterable(starmap(self._entered_groups, slices))
+
+    def _entered_groups(self, keys: list[Any], columns: Sequence[Iterable[Any]]) -> Iterator[Group]:
+        return zip(self._entered_keys(keys), columns, strict=False)
+
+    def _entered_keys(self, keys: list[Any]) -> Iterator[Any]:
+        self._keys = keys
+        self._inside = iter(keys)
+        self._keys_entered += len(keys)
+        return self._inside
+
+    def _pass_on(self, ranges: Iterator[KeyRange], order: ReduceOrder) -> None:
+        """Write the pairs of a step that only sorts. They are ours, and need no check."""
+        step = self._step
+        self._done.records_in = self._done.records_out = sum(run.values for run in order.runs)
+        has_keys = step.reducer is identity
+        follower = None if step.then is None else step.then.mapper
+        gives = "pairs" if has_keys and follower is None else getattr(follower, "only_gives", "")
+        layout = _LINE_LAYOUTS.get((gives, self._setup.out_format))
+        if layout is None or step.uses_tables or step.only_measures or not self._done.records_in:
+            self._write_part(
+                self._begun(sorted_pairs(ranges, self._files, has_keys=has_keys)), order.out_path
+            )
+            return
+
+        def encode(pairs: list[Pair]) -> Iterator[bytes]:
+            from mapreduce.records.outputs.formats import encoded
+
+            assert self._setup.out_format is not None
+            given = pairs if follower is None else _with_normal_keys(list(follower(iter(pairs))))
+            return encoded(self._setup.out_format, given)
+
+        lines = self._begun(sorted_lines(ranges, self._files, layout, encode))
+        with self._part_file(order.out_path, may_share=False) as file:
+            write_encoded(lines, "", file)
+
+    def _begun(self, output: Iterator[Any]) -> Iterator[Any]:
+        """Make the first item of an output now. That reads all runs, and sorts the first range."""
+        first = list(islice(output, 1))
+        self._meter.input_read()
+        return chain(iter(first), output)
 
     def _reduced(self, keys: list[Any], columns: list[list[Any]]) -> Iterator[Pair]:
         reducer = self._step.reducer
@@ -355,30 +425,19 @@ class Attempt(AttemptInput):
             return chain.from_iterable(map(zip, map(repeat, keys), columns))
         if self._only_sorts:
             return zip(repeat(None), chain.from_iterable(columns))
-        self._keys = keys
-        self._inside = iter(keys)
         call = iterable_results(reducer)
-        if batch_kind(reducer) == "partition":
-            return iter(call(one_at_a_time(zip(self._inside, columns, strict=False))))
         groups = watched(columns) if self._step.other_rows else map(iter, columns)
-        return chain.from_iterable(map(call, self._inside, groups))
+        return chain.from_iterable(map(call, self._entered_keys(keys), groups))
 
-    def _reduced_stream(self, groups: Iterator[tuple[Any, Iterable[Any]]]) -> Iterator[Pair]:
+    def _reduced_stream(self, groups: Iterator[Group]) -> Iterator[Pair]:
         assert self._step.reducer is not None
         call = iterable_results(self._step.reducer)
         if batch_kind(self._step.reducer) == "partition":
-            yield from call(one_at_a_time(self._told(groups)))
-            return
-        for number, (key, values) in enumerate(self._told(groups)):
-            is_watched = self._step.other_rows and number < WATCHED_GROUPS
-            yield from call(key, next(watched([values])) if is_watched else iter(values))
-
-    def _told(self, groups: Iterator[tuple[Any, Iterable[Any]]]) -> Iterator[tuple[Any, Iterable[Any]]]:
-        for group in groups:
-            self._keys = [group[0]]
-            self._inside = iter(())
-            self._done.records_in += 1
-            yield group
+            return iter(call(one_at_a_time(groups)))
+        is_watched = self._step.other_rows
+        return chain.from_iterable(
+            call(key, next(watched([values])) if is_watched else iter(values)) for key, values in groups
+        )
 
     # -- output ----------------------------------------------------------------------------------------
 
@@ -411,30 +470,43 @@ class Attempt(AttemptInput):
         if self._step.only_measures:
             self._measure(pairs)
             pairs = iter(())
-        try:
-            # Making and removing a file is a fifth of what such a task costs.
-            is_plain = self._setup.out_format in _WITHOUT_FRAME and not self._step.uses_tables
-            if self._setup.omits_empty_parts and is_plain and not self._pieces:
+        # Making and removing a file is a fifth of what such a task costs.
+        is_plain = self._setup.out_format in _WITHOUT_FRAME and not self._step.uses_tables
+        if self._setup.omits_empty_parts and is_plain and not self._pieces:
+            with self._writing_values():
                 first = list(islice(pairs, 1))
-                pairs, out_path = chain(first, pairs), out_path if first else ""
+            pairs, out_path = chain(first, pairs), out_path if first else ""
+        may_share = is_plain and self._setup.out_format is None and self._setup.head_bytes > 0  # a peer
+        with self._part_file(out_path, may_share=may_share) as file:
+            if self._step.then is not None and isinstance(self._order, ReduceOrder):
+                self._write_followed(pairs, self._step.then, file)
+            else:
+                self._write(pairs, file)
+
+    @contextmanager
+    def _part_file(self, out_path: str, *, may_share: bool) -> Iterator[BinaryIO]:
+        stay_one()
+        with (
+            self._writing_values(),
+            OutputFile(out_path, self._setup.head_bytes, may_share=may_share) as file,
+        ):
+            yield file
             stay_one()
-            may_share = is_plain and self._setup.out_format is None and self._setup.head_bytes > 0  # a peer
-            with OutputFile(out_path, self._setup.head_bytes, may_share=may_share) as file:
-                if self._step.then is not None and isinstance(self._order, ReduceOrder):
-                    self._write_followed(pairs, self._step.then, file)
-                else:
-                    self._write(pairs, file)
-                stay_one()
-                if (offset := file.moved_to_shared(self._shared)) is not None:
-                    out_path = self._shared.path
-                    self._done.offset = offset
-                self._done.bytes_out = file.tell() - self._setup.head_bytes
-                self._done.digest = file.digest
+            if (offset := file.moved_to_shared(self._shared)) is not None:
+                out_path = self._shared.path
+                self._done.offset = offset
+            self._done.bytes_out = file.tell() - self._setup.head_bytes
+            self._done.digest = file.digest
+        failpoint("attempt.written")
+        self._done.path = out_path
+
+    @contextmanager
+    def _writing_values(self) -> Iterator[None]:
+        try:
+            yield
         except BadValue:
             self._forget_position()  # it names its key; what was read last is another one
             raise
-        failpoint("attempt.written")
-        self._done.path = out_path
 
     def _measure(self, output: Iterator[Any]) -> None:
         """Count the bytes that a later step would read of this output, and leave its part empty."""
@@ -476,7 +548,7 @@ class Attempt(AttemptInput):
     def _followed(self, pairs: Iterator[Pair]) -> Iterator[list[Pair]]:
         for chunk in chunks(pairs, SLICE_VALUES):
             self._records_followed = (self._records_followed or 0) + len(chunk)
-            yield chunk if are_normal_pairs(chunk) else [(normal_key(key), value) for key, value in chunk]
+            yield _with_normal_keys(chunk)
 
     def _write(self, pairs: Iterator[Pair], file: BinaryIO) -> None:
         self._write_pairs(pairs, file)
@@ -540,6 +612,10 @@ def _check_pair(pair: Any, role: str = "mapper") -> None:
         raise JobDefinitionError(
             f"the {role} gave {short_repr(pair)} (a {type(pair).__name__}); it must yield pairs, (key, value)"
         )
+
+
+def _with_normal_keys(pairs: list[Pair]) -> list[Pair]:
+    return pairs if are_normal_pairs(pairs) else [(normal_key(key), value) for key, value in pairs]
 
 
 def _sampled_key(pair: Any) -> Any:

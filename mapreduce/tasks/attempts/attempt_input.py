@@ -72,6 +72,9 @@ class AttemptInput:
         self._inside: Iterator[Any] | None = None
         self._index = 0  # of the record in the batch, where there is no `_inside`
         self._keys: list[Any] = []
+        # Of the range of keys that is being reduced: the keys and the bytes before it, and its own bytes.
+        self._key_range: tuple[int, int, int] | None = None
+        self._keys_entered = 0  # of that range, including `_keys`
         self._bytes_read = 0
         self._told_at = time.monotonic()
         self._records_read = self._batch_records = 0

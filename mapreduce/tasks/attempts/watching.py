@@ -60,7 +60,7 @@ class AttemptWatch:
         order = self._order
         if isinstance(order, ReduceOrder):
             size_bytes = order.size_bytes
-            records, bytes_read = _reduced(attempt, order, size_bytes)
+            records, bytes_read = _reduced(attempt, size_bytes)
         else:
             size_bytes = order.split.size_bytes
             records, bytes_read = _mapped(attempt)
@@ -113,12 +113,13 @@ def _mapped(attempt: AttemptInput) -> tuple[int, int]:
     return (records if inside is None else 0), attempt._bytes_read
 
 
-def _reduced(attempt: AttemptInput, order: ReduceOrder, size_bytes: int) -> tuple[int, int]:
+def _reduced(attempt: AttemptInput, size_bytes: int) -> tuple[int, int]:
     """Return the keys that the reducer has taken, and the bytes that they stand for."""
-    keys = attempt._done.records_in
-    if not attempt._meter.has_read_input:  # it is streamed, and the number of keys is known only at most
-        return keys, size_bytes * keys // max(1, sum(run.keys for run in order.runs))
-    if attempt._bytes_read or attempt._inside is None or len(attempt._keys) < keys:  # reduced in ranges
-        return round(keys * attempt._bytes_read / max(1, size_bytes)), attempt._bytes_read
-    taken = keys - length_hint(attempt._inside)
-    return taken, size_bytes * max(0, taken - 1) // max(1, keys)
+    keys_before, bytes_before, range_bytes = attempt._key_range or (0, 0, size_bytes)
+    keys = attempt._done.records_in - keys_before
+    taken = attempt._keys_entered - length_hint(attempt._inside)
+    taken_bytes = range_bytes * max(0, taken - 1) // max(1, keys)
+    # What forked copies have reduced shows only in the bytes.
+    reported_bytes = attempt._bytes_read - bytes_before
+    reported = round(keys * reported_bytes / max(1, range_bytes))
+    return keys_before + min(keys, max(taken, reported)), bytes_before + max(taken_bytes, reported_bytes)

@@ -7,30 +7,26 @@ copies of the process reduce the remaining ranges (`mapreduce.tasks.ranges.paral
 Either way one writer receives the same pairs in the same order.  So the part has the same bytes in every
 format, and the engine sees one task with one setup, one teardown and one report.
 
-A partition that does not fit in memory is streamed.  Once its reducer turns out to be slow, it is read in
-windows that fit, and each window is cut into ranges.
+A partition that does not fit in memory comes in pieces that do
+(`mapreduce.records.shuffle.large_partitions`), and each piece is cut into ranges.
 
 Shell: reads the clock.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from itertools import chain, islice
+from collections.abc import Callable, Generator, Iterator
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.job import Pair, Step, batch_kind, identity
-from mapreduce.records.shuffle.gathering import GroupLists, SortedGroups
-from mapreduce.records.shuffle.run_ranges import RunRange, memory_needed
-from mapreduce.records.values.memory_sizes import next_chunk
-from mapreduce.tasks.task_files import resident_bytes
+from mapreduce.records.shuffle.gathering import Lists, SortedGroups
 
 if TYPE_CHECKING:
     from mapreduce.tasks.orders import TaskDone
     from mapreduce.tasks.ranges.parallel import Parallel
 
-__all__ = ["Cores", "RangeReducer", "Ranges"]
+__all__ = ["Cores", "RangeReducer", "Ranges", "slices_of"]
 
 MAX_RANGES = 256
 # About so many values are decoded at a time. With the reducer's results they fit the second-level cache.
@@ -43,13 +39,7 @@ MIN_REDUCING_PER_WRITING = 1.0
 # A faster reducer is limited by memory, and a copy would have to duplicate each page that it reads.
 SLOW_VALUE_S = 1e-6
 SLOW_KEY_S = 3e-6
-# Includes merging, which stays on one core.
-SLOW_STREAMED_VALUE_S = 2e-5
-# A window may take this share of the task's memory, which is checked after so many values.
-WINDOW_SHARE = 0.125
-WINDOW_STEP_VALUES = 64
 
-Group = tuple[Any, Iterable[Any]]
 Reduce = Callable[[list[Any], list[Any]], Iterator[list[Pair]]]
 
 
@@ -72,7 +62,7 @@ class Ranges:
         self._reduce = reduce
         self.count = min(MAX_RANGES, len(groups))
         self.done = 0
-        self._slice_keys = max(1, SLICE_VALUES * len(groups) // max(1, values))
+        self._values = values
 
     def first_key(self, index: int) -> int:
         """Return the position of a range's first key."""
@@ -80,9 +70,18 @@ class Ranges:
 
     def reduce(self, start: int, stop: int) -> Iterator[list[Pair]]:
         """Run the reducer over the ranges from `start` up to `stop`, in this process."""
-        end = self.first_key(stop)
-        for first in range(self.first_key(start), end, self._slice_keys):
-            yield from self._reduce(*self._groups.take(first, min(end, first + self._slice_keys)))
+        for keys, columns in slices_of(
+            self._groups, self._values, self.first_key(start), self.first_key(stop)
+        ):
+            yield from self._reduce(keys, columns)
+            del keys, columns  # the next slice reuses their memory
+
+
+def slices_of(groups: SortedGroups, values: int, start: int, stop: int) -> Iterator[Lists]:
+    """Decode the groups at these positions, a few at a time. All groups together have so many values."""
+    step = max(1, SLICE_VALUES * len(groups) // max(1, values))
+    for first in range(start, stop, step):
+        yield groups.take(first, min(stop, first + step))
 
 
 class RangeReducer:
@@ -90,22 +89,18 @@ class RangeReducer:
 
     Args:
         step: has the reducer; one that is marked with `@batch` is never cut.
-        runs: the partition.
         reduce: calls the reducer for keys and their values; yields checked pairs, a list at a time.
         cores: the pool; None where there is none.
         prefix: of the paths of temporary files.
-        on_progress: takes the share of the partition that is done, from 0 to 1.
     """
 
     def __init__(
         self,
         step: Step,
-        runs: Sequence[RunRange],
         *,
         reduce: Reduce,
         cores: Cores | None,
         prefix: str,
-        on_progress: Callable[[float], None],
     ) -> None:
         is_per_key = (
             step.reducer is not None and step.reducer is not identity and not batch_kind(step.reducer)
@@ -114,13 +109,9 @@ class RangeReducer:
         only_passes_values = getattr(step.reducer, "only_passes_values", False)
         self._cores = cores if is_per_key and not only_passes_values else None
         self._step = step
-        self._runs = runs
         self._reduce = reduce
         self._prefix = prefix
-        self._on_progress = on_progress
-        self._values = sum(run.values for run in runs)
         self._parallel: Parallel | None = None
-        self._wants_windows = False
 
     def finish(self, done: TaskDone) -> None:
         """End all copies, remove their files, and add their work to the attempt's report."""
@@ -129,53 +120,14 @@ class RangeReducer:
             done.records_out += self._parallel.pairs
             done.cpu_s += self._parallel.cpu_s
 
-    def in_memory(self, groups: SortedGroups) -> Iterator[list[Pair]]:
-        """Reduce the whole partition."""
-        if self._cores is None:
-            return self._reduce(*groups.take(0, len(groups)))
-        return self._in_ranges(groups, self._values, self._on_progress)
-
-    def while_fast(self, groups: Iterator[Group]) -> Iterator[Group]:
-        """Pass streamed groups on until more cores would help; the rest is for `in_windows`."""
-        return groups if self._cores is None else self._while_fast(groups, self._cores)
-
-    def _while_fast(self, groups: Iterator[Group], cores: Cores) -> Iterator[Group]:
-        slow_key_s = SLOW_STREAMED_VALUE_S * self._values / max([1, *(run.keys for run in self._runs)])
-        yield from islice(groups, 1)  # its time includes sorting the runs
-        checked_at = monotonic()
-        keys = 0
-        for group in groups:
-            yield group
-            keys += 1
-            if (took_s := monotonic() - checked_at) >= CHECK_INTERVAL_S:
-                if took_s >= keys * slow_key_s and cores.ask() > 1:
-                    self._wants_windows = True
-                    return
-                checked_at = monotonic()
-                keys = 0
-
-    def in_windows(self, groups: Iterator[Group], memory_bytes: int) -> Iterator[list[Pair]]:
-        """Reduce the groups that `while_fast` has left, in a task that may use so much memory."""
-        if not self._wants_windows:
-            return
-        window_bytes = int(memory_bytes * WINDOW_SHARE)
-        values = max(1, self._values * window_bytes // memory_needed(self._runs))
-        limit_bytes = resident_bytes() + window_bytes
-        while True:
-            keys, columns, unfinished = _window(groups, values, limit_bytes)
-            yield from self._in_ranges(GroupLists(keys, columns), sum(map(len, columns)), lambda _: None)
-            if unfinished is None:
-                return
-            del keys, columns
-            yield from self._reduce([unfinished[0]], [unfinished[1]])
-            # Freed memory stays resident and is used again, so only further growth ends the next window.
-            limit_bytes = max(limit_bytes, resident_bytes())
-
-    def _in_ranges(
+    def reduced(
         self, groups: SortedGroups, values: int, on_progress: Callable[[float], None]
     ) -> Iterator[list[Pair]]:
-        assert self._cores is not None, "without a pool nothing is cut"
+        """Reduce groups that have so many values. `on_progress` takes the share that is done, from 0 to 1."""
         ranges = Ranges(groups, values, self._reduce)
+        if self._cores is None:
+            yield from ranges.reduce(0, ranges.count) if ranges.count else ()
+            return
         slow_s = values * SLOW_VALUE_S + len(groups) * SLOW_KEY_S
         reducing_s = writing_s = 0.0
         measured = 0
@@ -215,29 +167,3 @@ def _for_a_while(ranges: Ranges) -> Generator[list[Pair], None, float]:
         ranges.done += 1
         if ranges.done == ranges.count or monotonic() >= until:
             return writing_s
-
-
-def _window(
-    groups: Iterator[Group], most_values: int, limit_bytes: int
-) -> tuple[list[Any], list[list[Any]], Group | None]:
-    """Read groups into memory; the third result is the group that did not fit, None at the end."""
-    keys: list[Any] = []
-    columns: list[list[Any]] = []
-    held = checked = 0
-    for key, values in groups:
-        column: list[Any] = []
-        rest = iter(values)
-        while True:
-            chunk = next_chunk(rest, WINDOW_STEP_VALUES)
-            taken = list(chunk)
-            if not taken:
-                break
-            column += taken
-            held += len(taken)
-            if chunk.large_bytes or held - checked >= min(WINDOW_STEP_VALUES, most_values):
-                checked = held
-                if held >= most_values or resident_bytes() > limit_bytes:
-                    return keys, columns, (key, chain(column, rest))
-        keys.append(key)
-        columns.append(column)
-    return keys, columns, None

@@ -14,9 +14,11 @@ from pytest_benchmark.fixture import BenchmarkFixture
 from mapreduce.records.shuffle.combiner import combined
 from mapreduce.records.shuffle.gathering import gather
 from mapreduce.records.shuffle.groups import Groups, Rows
+from mapreduce.records.shuffle.large_partitions import KeyRange
 from mapreduce.records.shuffle.map_output import CHUNK_PAIRS
-from mapreduce.records.shuffle.merging import gather_sorted, merge_runs
+from mapreduce.records.shuffle.merging import merge_runs
 from mapreduce.records.shuffle.partitioner import split_by_hash
+from mapreduce.records.shuffle.passing import sorted_pairs
 from mapreduce.records.shuffle.piling import GroupsOrPile
 from mapreduce.records.shuffle.run_ranges import RunRange, write_rows
 from mapreduce.records.values.keys import Pair, in_key_order
@@ -44,6 +46,9 @@ class Files:
         if path not in self._open:
             self._open[path] = Path(path).open("rb")  # noqa: SIM115 - see close
         return self._open[path]
+
+    def remove(self, path: str) -> None:
+        Path(path).unlink()
 
     def close(self) -> None:
         """Close everything."""
@@ -165,7 +170,7 @@ def test_sort_the_pairs_of_sixteen_runs(
     files = Files(tmp_path)
     runs = runs_of(files, words, is_sorted=False)
     try:
-        keys, _ = benchmark(gather_sorted, runs, files)
-        assert keys == sorted(words)
+        pairs = benchmark(lambda: list(sorted_pairs([KeyRange(runs, fits=True)], files, has_keys=True)))
+        assert [key for key, _ in pairs] == sorted(words)
     finally:
         files.close()

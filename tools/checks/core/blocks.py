@@ -14,8 +14,9 @@ from mapreduce.errors import JobError
 from mapreduce.records import compiled
 from mapreduce.records.shuffle.gathering import gather
 from mapreduce.records.shuffle.groups import Rows
+from mapreduce.records.shuffle.passing import LineLayout
 from mapreduce.records.shuffle.run_format import layout_of, read_payloads
-from mapreduce.records.shuffle.run_ranges import write_rows
+from mapreduce.records.shuffle.run_ranges import RunRange, write_rows
 from mapreduce.records.values.kinds import built
 from tools.checks.core.data import Data
 
@@ -23,18 +24,37 @@ from tools.checks.core.data import Data
 _OF_DAMAGE = (ValueError, TypeError, ArithmeticError)
 
 
-class _OneFile(io.BytesIO):
-    def create(self) -> tuple[str, BinaryIO]:
-        return "", self
+class _Unclosed(io.BytesIO):
+    def close(self) -> None:
+        pass
 
-    def open(self, path: str) -> BinaryIO:  # noqa: ARG002 - there is one file
-        return self
+
+class MemoryFiles:
+    """`OpenFiles` in memory."""
+
+    def __init__(self) -> None:
+        self._files: list[_Unclosed] = []
+
+    def create(self) -> tuple[str, BinaryIO]:
+        self._files.append(_Unclosed())
+        return str(len(self._files) - 1), self._files[-1]
+
+    def open(self, path: str) -> BinaryIO:
+        return self._files[int(path)]
+
+    def remove(self, path: str) -> None:
+        self.open(path).truncate(0)
+
+    def written(self, runs: list[Rows]) -> list[RunRange]:
+        """Write unsorted runs into a new file."""
+        path, file = self.create()
+        return [write_rows(file, path, "", rows, False) for rows in runs]
 
 
 def gathered(runs: list[Rows]) -> list[Any]:
     """Write runs and read their groups back, in three ranges."""
-    file = _OneFile()
-    groups = gather([write_rows(file, "", "", rows, False) for rows in runs], file, None)
+    files = MemoryFiles()
+    groups = gather(files.written(runs), files, None)
     return [groups.take(*ends) for ends in pairwise(len(groups) * third // 3 for third in range(4))]
 
 
@@ -54,6 +74,7 @@ def direct_calls(rng: Random) -> list[Callable[[], Any]]:
     whole = tuple((data, *layout_of(data)) for data in payloads)
     damaged = [(*whole, _damaged(rng, rng.choice(whole))) for _ in range(4)]
     calls = [partial(_sort_and_take, blocks) for blocks in (whole, *damaged)]
+    calls += [partial(_scatter, tuple(keys[:3]), pairs, blocks) for blocks in (whole, *damaged)]
     return [*calls, *(partial(_unpack, blocks[-1]) for blocks in (whole, *damaged))]
 
 
@@ -72,7 +93,23 @@ def _sort_and_take(blocks: tuple[Any, ...]) -> None:
     core: Any = compiled.core
     try:
         if (groups := core.SortedBlocks.sort(blocks, built)) is not None:
+            for layout in LineLayout:
+                groups.next_lines(layout, 200)
+                groups.next_pairs(2, True)
             groups.take(0, len(groups))
+    except _OF_DAMAGE:
+        pass
+
+
+def _scatter(borders: tuple[Any, ...], pairs: list[Any], blocks: tuple[Any, ...]) -> None:
+    core: Any = compiled.core
+    if (scatter := core.Scatter.between(borders, True, built)) is None:
+        return
+    try:
+        scatter.add_pairs(iter(pairs), len(pairs), 10_000, [])
+        for block in blocks:
+            scatter.add_block(block)
+        scatter.take(True)
     except _OF_DAMAGE:
         pass
 

@@ -13,8 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mapreduce.errors import BadKey, BadValue
+from mapreduce.records.shuffle.large_partitions import KeyRange
 from mapreduce.records.shuffle.map_output import MapOutput
-from mapreduce.records.shuffle.merging import gather_sorted
+from mapreduce.records.shuffle.passing import sorted_pairs
 from mapreduce.records.shuffle.run_ranges import memory_needed
 from mapreduce.records.values.keys import Partitions
 from tests.mapreduce.contract import exactly, keys
@@ -127,8 +128,8 @@ def test_a_pile_is_sorted_like_groups_without_being_grouped(
         expected_groups = merged([groups], grouped)
         assert merged([pile], piled) == expected_groups
         for run, task in ((pile, piled), (groups, grouped)):
-            found = gather_sorted([run] if run is not None else [], task.files)
-            assert [(exactly(key), exactly(value)) for key, value in zip(*found, strict=True)] == [
+            found = sorted_pairs([KeyRange([run] if run else [], fits=True)], task.files, has_keys=True)
+            assert [(exactly(key), exactly(value)) for key, value in found] == [
                 (key, value) for key, values in expected_groups for value in values
             ]
 

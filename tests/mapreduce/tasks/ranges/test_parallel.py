@@ -30,7 +30,7 @@ if in_child:
     from mapreduce.tasks.attempts import attempt
     from mapreduce.tasks.ranges import reducing
     reducing.CHECK_INTERVAL_S = reducing.MIN_REMAINING_S = reducing.MIN_REDUCING_PER_WRITING = 0
-    reducing.SLOW_KEY_S = reducing.SLOW_VALUE_S = reducing.SLOW_STREAMED_VALUE_S = 0
+    reducing.SLOW_KEY_S = reducing.SLOW_VALUE_S = 0
 
 def mapper(line):
     for value in range(3):
@@ -120,8 +120,12 @@ def test_a_fresh_job_is_cut_too(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_partition_that_is_streamed_is_cut_in_windows(tmp_path: Path) -> None:
-    source = "if in_child:\n    attempt.memory_needed = reducing.memory_needed = lambda runs: 1 << 28\n"
+def test_a_partition_beyond_memory_gets_more_cores_too(tmp_path: Path) -> None:
+    source = """
+if in_child:
+    from mapreduce.records.shuffle.large_partitions import key_ranges, memory_needed
+    attempt.key_ranges = lambda runs, files, _: key_ranges(runs, files, memory_needed(runs) - 1)
+"""
     assert processes_for_same_result(tmp_path, source + MANY_TYPES, memory_bytes=1 << 29) > 2
 
 

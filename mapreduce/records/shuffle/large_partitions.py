@@ -1,0 +1,133 @@
+"""Cuts a partition that does not fit in memory into ranges of keys that do.
+
+One pass over the runs samples their keys, and picks borders.  A second pass deals their blocks to the ranges,
+in a temporary file; the compiled core decodes no value for that.  Each range is then gathered like a small
+partition.  Blocks are dealt in order, so a key's values stay in (run, position) order.
+
+Each border key has a range of its own.  So a frequent key ends up alone, and a range that is still too large
+has fewer keys than before, and can be cut again.  A single key that does not fit is streamed.
+
+Where the borders fall depends on the memory, and cannot be seen in the order of keys or values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate, chain, groupby
+from random import Random
+from typing import Any, NamedTuple
+
+from mapreduce.records.shuffle.gathering import payloads_of
+from mapreduce.records.shuffle.merging import fan_in_for, merge_runs
+from mapreduce.records.shuffle.open_runs import OpenRuns
+from mapreduce.records.shuffle.partitioner import split_by_borders
+from mapreduce.records.shuffle.run_format import decode_block, decode_keys
+from mapreduce.records.shuffle.run_ranges import OpenFiles, RunRange, memory_for, memory_needed
+from mapreduce.records.values.keys import order_key
+from mapreduce.records.values.memory_sizes import large_bytes
+from mapreduce.records.values.value_order import ValueOrder
+
+__all__ = ["KeyRange", "key_ranges", "streamed_group"]
+
+# More would make the blocks of each range small. Ranges that stay too large are cut again.
+MAX_BORDERS = 255
+SAMPLES_PER_RANGE = 32
+# A range is meant to take one of so many shares of the memory: the sample and the estimate are rough.
+SHARES = 4
+
+
+class KeyRange(NamedTuple):
+    """The runs of some neighbouring keys. Unless they fit in memory, they have one key, and each run fits."""
+
+    runs: Sequence[RunRange]
+    fits: bool
+
+
+def key_ranges(runs: Sequence[RunRange], files: OpenFiles, memory_bytes: int) -> Iterator[KeyRange]:
+    """Yield the ranges of a partition in key order. Each can be read until the next one is asked for."""
+    if memory_needed(runs) <= memory_bytes:
+        yield KeyRange(runs, fits=True)
+    else:
+        yield from _cut(runs, files, max(1, memory_bytes // SHARES))
+
+
+def streamed_group(
+    runs: Sequence[RunRange], files: OpenFiles, value_order: ValueOrder | None, memory_bytes: int
+) -> Iterator[tuple[Any, Iterable[Any]]]:
+    """Yield the one key of a range that does not fit, with an iterator over its values."""
+    if value_order is not None:
+        yield from merge_runs(runs, files, value_order, fan_in_for(memory_bytes))
+        return
+    key = decode_keys(*next(payloads_of(runs, files)))[0][0]
+    yield key, chain.from_iterable(decode_block(*block)[2] for block in payloads_of(runs, files))
+
+
+def _cut(runs: Sequence[RunRange], files: OpenFiles, share_bytes: int) -> Iterator[KeyRange]:
+    path, ranges = _dealt(runs, files, _borders(runs, files, share_bytes), share_bytes)
+    for index, some in enumerate(ranges):
+        fits = memory_needed(some) <= 2 * share_bytes
+        has_one_key = index % 2 == 1
+        if not (fits or has_one_key):
+            yield from _cut(some, files, share_bytes)
+        elif some:
+            yield KeyRange(some, fits)
+    files.remove(path)
+
+
+def _borders(runs: Sequence[RunRange], files: OpenFiles, share_bytes: int) -> list[Any]:
+    """Return distinct keys of the runs in key order, with about one share of memory between neighbours."""
+    total_bytes = memory_needed(runs)
+    count = min(MAX_BORDERS, total_bytes // share_bytes) + 1
+    sample = _sample(runs, files, total_bytes / (count * SAMPLES_PER_RANGE), share_bytes)
+    sample.sort(key=order_key)
+    picked = [sample[index * len(sample) // count] for index in range(1, count) if sample]
+    return [next(equal) for _, equal in groupby(picked, order_key)]
+
+
+def _sample(runs: Sequence[RunRange], files: OpenFiles, step_bytes: float, most_bytes: int) -> list[Any]:
+    """Draw a key for each `step_bytes` of memory, and at least one; fewer if they exceed `most_bytes`."""
+    rng = Random(0)
+    sample: list[Any] = []
+    due = 1.0
+    held_bytes = 0
+    for codec, payload in payloads_of(runs, files):
+        keys, counts = decode_keys(codec, payload)
+        if not keys:
+            continue
+        due += memory_for(len(keys), sum(counts) if counts else len(keys), len(payload)) / step_bytes
+        drawn = rng.choices(keys, cum_weights=counts and list(accumulate(counts)), k=int(due))
+        due -= len(drawn)
+        sample += drawn
+        held_bytes += large_bytes(drawn)
+        while held_bytes > most_bytes and len(sample) > 1:
+            sample = sample[::2]
+            step_bytes *= 2
+            held_bytes = large_bytes(sample)
+    return sample
+
+
+def _dealt(
+    runs: Sequence[RunRange], files: OpenFiles, borders: list[Any], share_bytes: int
+) -> tuple[str, list[list[RunRange]]]:
+    """Write the ranges into a new file, a share of memory at a time; return it, and each range's runs."""
+    ranges: list[list[RunRange]] = [[] for _ in range(2 * len(borders) + 1)]
+    held = OpenRuns(len(ranges), split_by_borders(borders, len(ranges), isolates=True), "range")
+    path, file = files.create()
+
+    def write_held() -> None:
+        for some, run in zip(ranges, held.finish(file, path), strict=True):
+            if run is not None:
+                some.append(run)
+
+    with file:
+        held_bytes = 0.0
+        for run in runs:
+            memory_per_byte = memory_needed([run]) / run.plain_bytes
+            for codec, payload in payloads_of([run], files):
+                held.add_block(codec, payload)
+                held_bytes += len(payload) * memory_per_byte
+                if held_bytes >= share_bytes:
+                    write_held()
+                    held_bytes = 0
+        write_held()
+    return path, ranges
