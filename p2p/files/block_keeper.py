@@ -469,7 +469,7 @@ class BlockKeeper:
             self._context.warn(f"a segment cannot be removed: {store.unremoved}")
             store.unremoved = ""
         self.puts.drop_idle(now)
-        self.cache.review(self._context.clock.at(now))
+        self.cache.review(self._context.clock.at(now), may_miss_jobs=self.absences.returning.may_hide_jobs)
 
     def next_deadline(self, now: float) -> float:
         """When to be ticked again."""

@@ -36,6 +36,7 @@ from membership.view import NodeId
 
 __all__ = ["Returning"]
 
+KEEPERS: Final = 3  # of a job with the default number of replicas
 MAX_ABSENT: Final = 1_024  # beyond that, the longest absences are forgotten
 
 
@@ -94,6 +95,11 @@ class Returning:
     def ends(self) -> dict[NodeId, float]:
         """When the wait for each peer ends, or has ended. Former members are left out."""
         return {node: absent.until for node, absent in self._absent.items() if absent.dropped_at_s == inf}
+
+    @property
+    def may_hide_jobs(self) -> bool:
+        """Whether so many peers are absent and not replaced that they may be all the keepers of a job."""
+        return sum(end > -inf for end in self.ends.values()) >= KEEPERS
 
     def gone_after(self, began_at: float, born_at_s: float) -> dict[NodeId, float]:
         """Return the same for the peers that may have taken part in a job.

@@ -17,7 +17,8 @@ idle    it is the store's oldest spare, and room is short    evicted
 
 *Safety.* States are reviewed only now and then, so each eviction checks again that the blob is not needed.
 A peer that has just started or was cut off may not know all jobs, and evicts nothing. A lease outlasts the
-time in which the job that follows it becomes known.
+time in which the job that follows it becomes known. In a large ring, all keepers of a queued job may be
+absent while a majority runs. Idle blobs then stay for `UNKNOWN_JOBS_S`, but still yield their room.
 
 The time of the last use is stored with the blocks, so a restart resets neither ages nor their order.
 
@@ -38,6 +39,7 @@ __all__ = ["BlobCache"]
 
 GRACE_S = 10.0  # a block may arrive before its lease does
 IDLE_LIMIT_S = 24 * 3600.0
+UNKNOWN_JOBS_S = 7 * 24 * 3600.0
 MAX_IDLE_BLOBS = 10_000  # every peer tracks the blocks of all others
 
 
@@ -88,7 +90,7 @@ class BlobCache:
             self._end_idleness(file)
             self._used_at_s[file] = time_s
 
-    def review(self, time_s: float) -> None:
+    def review(self, time_s: float, *, may_miss_jobs: bool = False) -> None:
         """Update the states, and evict what is too old or too much."""
         for file, used_at_s in list(self._used_at_s.items()):
             if self._store.is_empty(file):
@@ -98,7 +100,7 @@ class BlobCache:
                 self.use(file, time_s)
         if not self._is_behind():
             self._find_idle(time_s)
-            self._trim(time_s)
+            self._trim(time_s, UNKNOWN_JOBS_S if may_miss_jobs else IDLE_LIMIT_S)
 
     def _find_idle(self, time_s: float) -> None:
         busy = self._used_at_s.keys() - self._idle.keys()
@@ -110,9 +112,9 @@ class BlobCache:
                     file, partial(self._evict, file), cached_bytes=self._store.job_bytes(file)
                 )
 
-    def _trim(self, time_s: float) -> None:
+    def _trim(self, time_s: float, limit_s: float) -> None:
         for file in list(self._idle):
-            has_expired = time_s - self._used_at_s[file] >= IDLE_LIMIT_S
+            has_expired = time_s - self._used_at_s[file] >= limit_s
             if has_expired or len(self._idle) > MAX_IDLE_BLOBS:
                 self._evict(file)
         self._store.spares.trim()

@@ -199,3 +199,10 @@ def test_a_known_peer_that_reboots_with_an_absent_ones_address_does_not_replace_
     back = [member("a", is_up=True), member("b", is_up=True), Member(NodeId(mover), "d:1")]
     observer.absences.update(View.of([*back, member("d", is_up=False)]), [one.id for one in back], 20.0)
     assert "d" in observer.absences.awaited_by_jobs
+
+
+def test_three_absent_peers_may_hide_a_job_until_they_are_replaced() -> None:
+    observer = Observer()
+    for now, present, may_hide in [(10, "ab", False), (11, "a", True), (1e5, "a", True), (2e5, "an", False)]:
+        observer.awaits(now, present)
+        assert observer.absences.returning.may_hide_jobs == may_hide

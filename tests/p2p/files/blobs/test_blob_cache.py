@@ -121,3 +121,12 @@ def test_a_file_that_was_put_is_never_evicted_even_after_a_restart(tmp_path: Pat
         peer.cache.review(max(peer.time_s, peer.store.last_use_s(file)) + 2 * IDLE_LIMIT_S)
         assert peer.held == {file}
         peer.restart()
+
+
+def test_an_upload_stays_for_a_week_while_all_keepers_of_its_job_may_be_absent(tmp_path: Path) -> None:
+    peer = Peer(tmp_path)
+    peer.use(BLOBS[0])
+    peer.cache.review(peer.time_s + 6.9 * IDLE_LIMIT_S, may_miss_jobs=True)
+    assert peer.held
+    peer.cache.review(peer.time_s + 7 * IDLE_LIMIT_S, may_miss_jobs=True)
+    assert not peer.held
