@@ -125,8 +125,11 @@ class HeldTasks:
     def __contains__(self, task: int) -> bool:
         if self._absent.outputs and self._inputs:
             piece = self._inputs[task]
-            is_own_part = isinstance(piece, Piece) and not piece.job
-            if is_own_part and (piece.stage, piece.part) in self._absent.outputs:
+            if (
+                isinstance(piece, Piece)
+                and not piece.job
+                and (piece.stage, piece.part) in self._absent.outputs
+            ):
                 return True
         return task in self._lacking_blocks()
 
