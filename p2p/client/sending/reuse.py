@@ -171,7 +171,8 @@ class SwarmReuse:
             reuse=reuse,
             out_format=last.out_format,
             ttl_s=max([whole.ttl_s, *lasts_s]),
-            awaits_reader=False,  # its parts may be kept steps, which have their own time to live
+            # Kept steps have their own time to live, and a session reads its results at once.
+            awaits_reader=whole.awaits_reader and self._kept.is_alone and not lasts_s,
         )
         return replace(spec, plan=self._plan)
 
