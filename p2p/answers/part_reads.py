@@ -39,7 +39,7 @@ class PartReads:
         ranges = [self._range(read, read.attempt, min(q.CHUNK_BYTES, read.most_bytes))]
         ranges += [self._range(read, attempt, q.SMALL_PART_BYTES) for attempt in read.more]
         step = self._store.threads.run(
-            partial(_chunk, read, ranges, now),
+            partial(_chunk, read, ranges, now, read.offset > 0 and connection.is_link_idle()),
             sum(one.length for one in ranges if one is not None),
             # One after another, or chunks could pile up behind one that waits for the disk.
             after=self._waiting[-1][1] if self._waiting else None,
@@ -74,10 +74,14 @@ class PartReads:
         return FileRange(located.path, located.offset + read.offset, size)
 
 
-def _chunk(read: q.ReadPart, ranges: Sequence[FileRange | None], asked_at: float) -> _Read:
+def _chunk(
+    read: q.ReadPart, ranges: Sequence[FileRange | None], asked_at: float, is_link_idle: bool
+) -> _Read:
     truncated: list[str] = []
     data, *more = (None if one is None else _bytes(one, truncated) for one in ranges)
-    chunk = partial(q.PartChunk, number=read.number, offset=read.offset, sent_at_s=asked_at)
+    chunk = partial(
+        q.PartChunk, number=read.number, offset=read.offset, sent_at_s=asked_at, is_link_idle=is_link_idle
+    )
     if data is None:
         return chunk(data=b"", is_here=False), truncated
     packed = pack(data) if read.may_pack else b""

@@ -363,7 +363,11 @@ class Client:
             first_bytes = NEAR_WINDOW_BYTES if is_near else FIRST_WINDOW_BYTES
             by_all = self.contact.inward if is_inward else self.contact.outward
             self._paces[key] = Pace(
-                is_near=is_near, first_bytes=first_bytes, by_all=by_all, clock=time.monotonic
+                is_near=is_near,
+                first_bytes=first_bytes,
+                by_all=by_all,
+                clock=time.monotonic,
+                is_link_idle=None if is_inward else partial(self._transport.is_link_idle, address),
             )
         return self._paces[key]
 

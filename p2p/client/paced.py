@@ -90,6 +90,9 @@ class PacedClient(Client):
                     heard_at = time.monotonic()
                     asking_s = None if message.sent_at_s is None else message.sent_at_s - flight.sent_at
                     pace.arrived(flight, heard_at, asking_s)
+                    # Behind a tunnel, the peer sees only its own end of the way.
+                    is_idle = message.is_link_idle and not self._route().is_tunnelled
+                    pace.saw_link(flight, heard_at, is_idle=is_idle)
                     data = arrived[message.number] = bytes_of(message)
                     if not message.is_here or len(data) != flight.plain_bytes:
                         return False  # nothing more would come of what is lacking

@@ -376,6 +376,7 @@ class PartChunk(Struct, frozen=True, kw_only=True, array_like=True):
     packed: Chunk = b""
     more: Many[Chunk] = ()
     sent_at_s: Finite | None = None  # by the peer's clock; see `p2p.transfers.pace`
+    is_link_idle: bool = False  # see `p2p.transport.idle_links`
 
 
 class FindPart(Struct, frozen=True, kw_only=True, array_like=True):

@@ -34,7 +34,7 @@ from p2p.messages.wire import Kind
 from p2p.transport.addresses import bulk_address
 from p2p.transport.interface import MAX_BULK_BYTES, BulkArrival, Transport
 
-__all__ = ["FORWARD_KIND", "FORWARD_ROOM", "Forward", "Forwarding", "send_chunk"]
+__all__ = ["FORWARD_KIND", "FORWARD_ROOM", "Forward", "Forwarding", "is_link_idle", "send_chunk"]
 
 HELD_BYTES: Final = 16 << 20
 LINK_HELD_BYTES: Final = HELD_BYTES // 4  # any one message fits
@@ -59,6 +59,12 @@ class Forward(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 FORWARD_KIND = Kind(tag=9, message=Forward, role=Role.PEER)
+
+
+def is_link_idle(swim: Swim, transport: Transport, to: NodeId) -> bool:
+    """Apply `Transport.is_link_idle` to the way of `send_chunk`. Nothing is known of a detour."""
+    member = swim.get(to)
+    return member is not None and swim.detour(to) is None and transport.is_link_idle(bulk_address(member))
 
 
 def send_chunk(swim: Swim, transport: Transport, to: NodeId, parts: Sequence[bytes]) -> bool:

@@ -44,7 +44,7 @@ from p2p.messages.keys import ALONE_META, DISK_META
 from p2p.messages.leader_worker import MAX_RECORD_BYTES
 from p2p.messages.questions import AskMembers
 from p2p.peer.engine import PeerEngine
-from p2p.peer.forwarding import send_chunk
+from p2p.peer.forwarding import is_link_idle, send_chunk
 from p2p.peer.loop import JOIN_PATIENCE_S, Peer
 from p2p.peer.message_table import wire_format
 from p2p.peer.parts import EngineParts, OwnLimits
@@ -293,6 +293,7 @@ def _jobs(
         # A leader gathers what it commits; what comes while a round is under way goes with the next anyway.
         registers=replace(registers, payload_bytes_max=MAX_RECORD_BYTES, batch_s=0.0),
         send_chunk=partial(send_chunk, swim, transport),
+        is_link_idle=partial(is_link_idle, swim, transport),
         log=logger.info,
         warn=logger.warning,
         now=time.monotonic(),

@@ -238,6 +238,7 @@ class Bulk:
         refuse: says why an output of a stage of a job is not wanted from a peer, or "".
         is_beside: whether a peer is on this machine; None disables short-circuit reads.
         is_far: whether a peer is on another machine, so that its link may be slow.
+        is_link_idle: See `p2p.transport.idle_links`.
         clock: times the codec, in seconds.
     """
 
@@ -248,6 +249,7 @@ class Bulk:
     refuse: InitVar[Callable[[str, int, NodeId], str]] = lambda _job, _stage, _sender: ""
     is_beside: Callable[[NodeId], bool] | None = None
     is_far: Callable[[NodeId], bool] = lambda _node: False
+    is_link_idle: Callable[[NodeId], bool] = lambda _node: False
     clock: Callable[[], float] = float
 
     def __post_init__(self, refuse: Callable[[str, int, NodeId], str]) -> None:
@@ -383,7 +385,12 @@ class Bulk:
             self.speed.began(self._number, size, now)
         if one.to not in self._paces:
             least = {} if self.is_far(one.to) else {"first_bytes": WINDOW_BYTES, "least_bytes": WINDOW_BYTES}
-            self._paces[one.to] = Pace(is_near=bool(least), by_all=self.delivered, **least)
+            self._paces[one.to] = Pace(
+                is_near=bool(least),
+                by_all=self.delivered,
+                is_link_idle=partial(self.is_link_idle, one.to),
+                **least,
+            )
         lane = self._lanes.setdefault(one.to, _Lane(self._paces[one.to]))
         lane.turns.append(self._number)
         if one.line is not None:

@@ -2,7 +2,7 @@
 
 Theory
 ------
-Compression saves the link some bytes, and costs the loops at both ends time. It pays while the link needs
+Compression saves the link some bytes, and costs both ends time. It pays while the link needs
 longer for the saved bytes than the codec needs for the chunk. So the *break-even speed* is what the codec has
 lately saved in a second, by the wall clock. It is lower for data that shrinks little, and on a slow or busy
 machine. But the wall clock also counts the time in which other processes run, which raw chunks would not
@@ -12,7 +12,7 @@ Each acknowledged chunk is a sample: the bytes on the wire during its round trip
 flows of one loop share its link and its time, so a sample includes the other flows' bytes, up to `MOST_FLOWS`
 times its own. A flow to a slow peer thus stays compressed beside fast ones.
 
-A busy loop at either end makes a link look slow, and compression makes both loops busier. But no load makes a
+A busy loop at either end makes a link look slow, and compression makes both ends busier. But no load makes a
 link look fast. So one fast sample outweighs the slow ones around it:
 
 event                                   compression
@@ -20,9 +20,13 @@ event                                   compression
 a sample at the break-even speed        stops
 `TRUSTED_S` of sending without another  resumes; idle time does not count
 plain bytes at `CODEC_BYTES_PER_S`      stops while that lasts
+`IDLE_LOOKS` find the link idle         stops while that lasts
 every `WINDOWS_PER_TRIAL` windows       stops for one round trip, in case the codec itself is the limit
 
-Such a trial stays within the window, so it adds no queue. A client that fetches makes none: its window counts
+On machines that stay busy, no sample is fast. So the sender also *looks* whether its chunks wait for the link
+at all (`p2p.transport.idle_links`).
+
+A trial stays within the window, so it adds no queue. A client that fetches makes none: its window counts
 plain bytes, which a slow link could not carry uncompressed.
 
 Without compression, nothing would show that the data or the load has changed. So one chunk is compressed
@@ -33,11 +37,12 @@ Pure: no clock, socket, file or process.
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import dataclass
 from math import inf
 from typing import Final, NamedTuple
 
-__all__ = ["Compression", "Delivered", "Mark"]
+__all__ = ["BURST_BYTES", "Compression", "Delivered", "Mark"]
 
 CODEC_BYTES_PER_S: Final = 100 << 20  # a third of zstd's level 1 on text, as the sender has other work
 LEAST_BREAK_EVEN_BYTES_PER_S: Final = 36 << 20
@@ -51,6 +56,8 @@ TRUSTED_S: Final = 2.0
 FIRST_TRIAL_BYTES: Final = 8 << 20  # a short transfer needs none
 WINDOWS_PER_TRIAL: Final = 32  # so trials take about 3 % of a slow link's time
 LEAST_TRIAL_BYTES: Final = 2 * BURST_BYTES  # a smaller window proves nothing
+LOOKS: Final = 12  # the latest ones count
+IDLE_LOOKS: Final = 4  # a limiting link is hardly ever idle, but an idle one may await a delayed ACK
 KNOWN_FOR_BYTES: Final = 64 << 20
 
 
@@ -82,6 +89,7 @@ class Compression:
         self._plain_bytes_per_s = 0.0
         self._sampled_at = -inf
         self._trusted_s = 0.0  # for how much more sending the link counts as fast
+        self._idle_looks: deque[bool] = deque(maxlen=LOOKS)
         self._is_on_trial = False
         self._until_trial_bytes = FIRST_TRIAL_BYTES
         self._unseen_bytes = 0  # sent since the last compressed chunk
@@ -89,11 +97,17 @@ class Compression:
     @property
     def pays(self) -> bool:
         """Whether to compress the next chunk."""
+        if sum(self._idle_looks) >= IDLE_LOOKS:
+            return False
         if self._unseen_bytes >= KNOWN_FOR_BYTES and self._break_even_bytes_per_s < CODEC_BYTES_PER_S:
             return True
         if self._trusted_s > 0 or self._is_on_trial:
             return False
         return self._plain_bytes_per_s < CODEC_BYTES_PER_S
+
+    def saw_link(self, *, is_idle: bool) -> None:
+        """Note whether the link had nothing to carry although chunks were in flight."""
+        self._idle_looks.append(is_idle)
 
     def shrank(self, plain_bytes: int, packed_bytes: int, took_s: float) -> None:
         """Note what compression has made of a chunk, and the sender's time for it; 0 if unknown."""

@@ -38,7 +38,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
-from p2p.transfers.compression import Compression, Delivered, Mark
+from p2p.transfers.compression import BURST_BYTES, Compression, Delivered, Mark
 from p2p.transfers.packing import pack
 
 __all__ = ["FIRST_WINDOW_BYTES", "WINDOW_BYTES", "Flight", "Pace"]
@@ -56,6 +56,7 @@ OTHERS_DELAY_S: Final = 0.5
 CLOCK_DRIFT: Final = 2e-4  # at most, between two machines
 LONGEST_BASE_S: Final = 1.0
 SLOWEST_BYTES_PER_S: Final = 64 << 10
+LOOK_EVERY_S: Final = 0.01
 SKIPPED_CHUNKS: Final = 7  # not compressed after one that did not shrink
 
 
@@ -80,6 +81,7 @@ class Pace:
         least_bytes: the smallest window.
         by_all: shared with this loop's other flows in the same direction.
         clock: times the codec, in seconds.
+        is_link_idle: Asks the sender's kernel. The receiving end calls `saw_link` instead.
     """
 
     def __init__(
@@ -90,6 +92,7 @@ class Pace:
         least_bytes: int = LEAST_WINDOW_BYTES,
         by_all: Delivered | None = None,
         clock: Callable[[], float] = float,
+        is_link_idle: Callable[[], bool] | None = None,
     ) -> None:
         self.is_near = is_near
         self.window_bytes = first_bytes
@@ -100,6 +103,8 @@ class Pace:
         self._least_own_way_s = self._least_other_way_s = inf  # the clocks' offset cancels in their sum
         self._stamped_at = self._other_delay_s = 0.0
         self._clock = clock
+        self._is_link_idle = None if is_near else is_link_idle
+        self._looked_at = -inf
         self._wire_delivered = 0
         self._sending_since = 0.0
         # Bytes that stay on this machine say nothing about its link.
@@ -201,6 +206,8 @@ class Pace:
         trip_s = max(now - flight.sent_at, 1e-4)
         if flight.plain_bytes >= self.chunk_bytes // 2:  # a small chunk measures only latency
             self._compression.sample(flight.mark, flight.sent_at, max(trip_s, flight.sending_s), now)
+        if self._is_link_idle is not None and self._may_look(flight, now):
+            self.saw_link(flight, now, is_idle=self._is_link_idle())
         self._is_prompt = trip_s < PROMPT_S
         self.base_s = min(self.base_s, trip_s)
         other_queue_s = 0.0 if other_way_s is None else self._other_queue_s(trip_s, other_way_s, now)
@@ -221,6 +228,18 @@ class Pace:
             risen_s = max(0.0, min(trip_s - other_queue_s, OTHERS_DELAY_S) - self.base_s)
             self.base_s += risen_s
             self._least_own_way_s += risen_s
+
+    def saw_link(self, flight: Flight, now: float, *, is_idle: bool) -> None:
+        """Take what the sender's kernel says, after a chunk has `arrived`."""
+        if self._may_look(flight, now):
+            self._looked_at = now
+            is_burst = self._wire_delivered - flight.wire_before < BURST_BYTES
+            self._compression.saw_link(is_idle=is_idle and not is_burst)
+
+    def _may_look(self, flight: Flight, now: float) -> bool:
+        """Whether a look tells something new. Any link is idle at the start and at the end of a flow."""
+        is_flowing = self.out_bytes > 0 and flight.sending_s > self.base_s
+        return is_flowing and now - self._looked_at >= LOOK_EVERY_S
 
     def _note_queue(self, flight: Flight, now: float) -> None:
         """Extend the run of chunks that met a queue, or begin a new one."""

@@ -78,6 +78,10 @@ class Connection:
         self.speaker = ""
         self.closed_at = inf
 
+    def is_link_idle(self) -> bool:
+        """Like `Transport.is_link_idle`, for replies. Ask this when a frame has just arrived."""
+        return False
+
 
 class Arrival(Struct, frozen=True):
     """One control frame.
@@ -191,6 +195,9 @@ class Transport(Protocol):
 
     def take_notices(self) -> list[Notice]:
         """Return the connection events since the last call. On overflow the oldest are dropped."""
+
+    def is_link_idle(self, to: str, /) -> bool:
+        """Whether the link to an address is known to wait for processors (`p2p.transport.idle_links`)."""
 
     def knock(self, address: str) -> None:
         """Test whether an address accepts connections. A refusal is reported as `PortClosed`.

@@ -6,6 +6,7 @@ its file descriptor only. Every frame carries both, so this table can tell which
 
 from __future__ import annotations
 
+from p2p.transport.idle_links import is_link_idle
 from p2p.transport.interface import IN_USE_S, Connection
 
 __all__ = ["Callers", "RouterConnection"]
@@ -14,12 +15,17 @@ __all__ = ["Callers", "RouterConnection"]
 class RouterConnection(Connection):
     """A connection to the inbox, with the identity that replies are sent to."""
 
-    __slots__ = ("heard_at", "identity")
+    __slots__ = ("_descriptor", "heard_at", "identity")
 
-    def __init__(self, identity: bytes) -> None:
+    def __init__(self, identity: bytes, descriptor: int) -> None:
         super().__init__()
         self.identity = identity
         self.heard_at = 0.0
+        self._descriptor = descriptor
+
+    def is_link_idle(self) -> bool:
+        """See `Connection.is_link_idle`."""
+        return is_link_idle(self._descriptor)
 
 
 class Callers:
@@ -32,7 +38,7 @@ class Callers:
         """Record a frame, and return the connection that it came over."""
         caller = self._by_descriptor.get(descriptor)
         if caller is None or caller.identity != identity:  # the system reuses descriptors
-            caller = self._by_descriptor[descriptor] = RouterConnection(identity)
+            caller = self._by_descriptor[descriptor] = RouterConnection(identity, descriptor)
         caller.heard_at = now
         return caller
 

@@ -52,7 +52,7 @@ DOOR_EVENTS = {
     int(zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL): DoorEvent.UNFINISHED,
     int(zmq.EVENT_DISCONNECTED): DoorEvent.ENDED,
 }
-LINK_EVENTS = ALL_FAILURES | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CLOSED
+LINK_EVENTS = ALL_FAILURES | zmq.EVENT_CONNECTED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CLOSED
 # Enums are slow.
 READABLE = int(zmq.POLLIN)
 WRITABLE = int(zmq.POLLOUT)
@@ -75,6 +75,7 @@ class Link:
     way: Way
     waiting: deque[tuple[float, bytes]] = field(default_factory=deque)
     stuck_since: float | None = None
+    descriptor: int = -1  # of the last connection that the monitor saw
     has_stood: bool = False  # was ever connected; tracked only by clients
 
 

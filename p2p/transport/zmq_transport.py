@@ -37,6 +37,7 @@ from p2p.errors import (
 from p2p.messages.roles import Role
 from p2p.messages.wire import MAX_CONTROL_BYTES
 from p2p.transport.addresses import HostPort, parse_address
+from p2p.transport.idle_links import is_link_idle
 from p2p.transport.interface import (
     Arrival,
     BulkArrival,
@@ -196,6 +197,11 @@ class ZmqTransport:
         notices = list(self._notices)
         self._notices.clear()
         return notices
+
+    def is_link_idle(self, to: str, /) -> bool:
+        """See `Transport.is_link_idle`."""
+        link = self._links.get((to, True)) or self._links.get((to, False))
+        return link is not None and is_link_idle(link.descriptor, to)  # a tunnel leads elsewhere
 
     def knock(self, address: str) -> None:
         """See `Transport.knock`."""
@@ -375,6 +381,9 @@ class ZmqTransport:
         assert link.monitor is not None
         has_ended = False
         for event, value in monitor_events(link.monitor):
+            if event == zmq.EVENT_CONNECTED:
+                link.descriptor = value
+                continue
             if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
                 if self._inboxes is not None:
                     self._close_monitor(link)

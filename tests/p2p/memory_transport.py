@@ -155,6 +155,10 @@ class MemoryTransport:
         self._notices.clear()
         return notices
 
+    def is_link_idle(self, _to: str, /) -> bool:
+        """See `Transport.is_link_idle`."""
+        return False
+
     def knock(self, address: str) -> None:
         """See `Transport.knock`."""
         if not self._network.swallows(self.address, address) and self._network.end_at(address) is None:

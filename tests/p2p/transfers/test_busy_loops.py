@@ -18,7 +18,8 @@ class Flow:
         self.link = SlowLink(mbit * MBIT, 0.0005)
         self.now = 0.0
         self.share = 1 / 3
-        self._pace = Pace(is_near=False)
+        self.is_link_idle = False
+        self._pace = Pace(is_near=False, is_link_idle=lambda: self.is_link_idle)
         self._codec_bytes_per_s = codec_bytes_per_s
         self._is_inward = is_inward
 
@@ -90,6 +91,22 @@ def test_an_overloaded_machine_compresses_only_for_a_slow_link(
         flow.run(0.2, turn_s=0.03)  # if all turns were long, a gigabit would look like 200 Mbit/s
         shares.append(flow.run(1, turn_s=0.1))
     assert mean(shares[2:]) == pytest.approx(float(is_compressed), abs=0.06)
+
+
+def test_late_answers_cause_no_compression_while_the_kernel_finds_the_link_idle() -> None:
+    flow = Flow(100)  # the speed of starved processes
+    flow.is_link_idle = True
+    flow.run(1)
+    assert flow.run(10) == 0
+    flow.is_link_idle = False
+    flow.run(1)
+    assert flow.run(5) > 0.95
+
+
+def test_a_link_that_is_idle_between_bursts_stays_compressed() -> None:
+    flow = Flow(8)
+    flow.is_link_idle = True
+    assert flow.run(5) == 1
 
 
 def test_a_flow_notices_that_its_data_now_compresses_well() -> None:

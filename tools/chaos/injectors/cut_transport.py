@@ -71,6 +71,10 @@ class CutTransport:
         notices = self._inner.take_notices()
         return [] if is_cut() else notices
 
+    def is_link_idle(self, to: str, /) -> bool:
+        """See `Transport.is_link_idle`."""
+        return self._inner.is_link_idle(to)
+
     def knock(self, address: str) -> None:
         """See `Transport.knock`."""
         if not is_cut():

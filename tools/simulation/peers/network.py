@@ -341,6 +341,10 @@ class End:
         self._notices.clear()
         return notices
 
+    def is_link_idle(self, _to: str, /) -> bool:
+        """See `Transport.is_link_idle`."""
+        return False
+
     def knock(self, address: str) -> None:
         """See `Transport.knock`."""
         host = address.rpartition(":")[0]
