@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
+import select
 import signal
 import socket
 import sys
@@ -25,6 +26,7 @@ M_TRIM_THRESHOLD = -1
 M_MMAP_THRESHOLD = -3
 # Blocks up to the first come from a heap, which keeps as much as the second when they are freed: several
 # messages of bulk, of a megabyte each.
+M_ARENA_MAX = -8
 HEAP_BLOCK_BYTES = 4 << 20
 KEPT_FREE_BYTES = 16 << 20
 
@@ -36,7 +38,7 @@ def kill_with_parent() -> None:
 
 
 def keep_freed_memory() -> bool:
-    """Have malloc keep the memory of one large message for the next, up to `KEPT_FREE_BYTES` a heap.
+    """Have malloc keep the memory of one large message for the next, up to `KEPT_FREE_BYTES`.
 
     Otherwise glibc returns each megabyte to the system and maps another. Mapping, faulting and unmapping then
     cost the receiver of a transfer more than all its other work on a chunk.
@@ -48,6 +50,7 @@ def keep_freed_memory() -> bool:
         mallopt = ctypes.CDLL(None).mallopt
     except AttributeError:
         return False
+    mallopt(M_ARENA_MAX, 1)  # or each thread would keep that much in a heap of its own
     return bool(mallopt(M_MMAP_THRESHOLD, HEAP_BLOCK_BYTES) and mallopt(M_TRIM_THRESHOLD, KEPT_FREE_BYTES))
 
 
@@ -65,6 +68,8 @@ class Wakeup:
         self._read, self._write = socket.socketpair()
         self._read.setblocking(False)
         self._write.setblocking(False)
+        self._poll = select.poll()
+        self._poll.register(self._read, select.POLLIN)
 
     def fileno(self) -> int:
         """What to watch."""
@@ -77,7 +82,7 @@ class Wakeup:
 
     def drain(self) -> None:
         """Forget the signals so far."""
-        with contextlib.suppress(BlockingIOError):
+        if self._poll.poll(0):  # in most turns there is none, and an exception costs more
             self._read.recv(4_096)
 
     @contextlib.contextmanager

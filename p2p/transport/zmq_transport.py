@@ -125,7 +125,8 @@ class ZmqTransport:
         self._dropped = 0
         self._sockets = Sockets()
         self._inboxes: Inboxes | None = None
-        self._may_have_bulk = True  # False after a wait that saw none; reading an empty inbox is slow
+        # False after a wait that saw none; reading an empty inbox is slow.
+        self._may_have_frames = self._may_have_bulk = True
         self.address = self.bulk_address = ""
         try:
             if listen is not None:
@@ -183,7 +184,9 @@ class ZmqTransport:
         arrivals: list[Arrival] = []
         while self._answers and len(arrivals) < most:
             arrivals.append(self._answers.popleft())
-        if self._inboxes is not None:
+        may_have_frames, self._may_have_frames = self._may_have_frames, True
+        # A peer's last frames must be read before the notice that it has hung up.
+        if self._inboxes is not None and (may_have_frames or self._notices):
             arrivals += self._inboxes.receive(most - len(arrivals))
         return arrivals
 
@@ -221,6 +224,7 @@ class ZmqTransport:
         if has_route:
             timeout_s = min(timeout_s, self._follow_at - self._clock())
         ready = self._sockets.wait(timeout_s)
+        self._may_have_frames = self._inboxes is not None and self._inboxes.control in ready
         self._may_have_bulk = self._inboxes is not None and self._inboxes.bulk in ready
         if has_route and self._clock() >= self._follow_at:
             self._follow_route()
