@@ -496,6 +496,7 @@ class PeerEngine:
     def pump(self, arrivals: Sequence[BulkArrival], now: float) -> Sequence[Effect]:
         """See `EngineService.pump`."""
         parts = self.parts
+        parts.deadlines.note_turn(now)
         # Of several chunks of a transfer, what is said of the last says it of those before it.
         answers: dict[tuple[NodeId, int, int], Answer] = {}
         said = [answer for arrival in arrivals for answer in parts.bulk.inbound.take(arrival.parts, now)]

@@ -18,3 +18,12 @@ def test_a_turn_with_another_input_or_without_calls_searches_again() -> None:
     after_a_call(cache, 0.0)
     cache.note_input(0.0, is_routine=False)
     assert (after_a_call(cache, 0.0), cache.deadline()) == (8.0, 7.0)
+
+
+def test_a_deadline_that_is_reached_is_searched_again_only_after_its_tick() -> None:
+    cache = DeadlineCache(iter([2.0, 3.0, 9.0]).__next__)
+    cache.deadline()
+    cache.note_turn(1.0)
+    assert cache.deadline() == 3.0
+    cache.note_turn(3.0)
+    assert [cache.deadline(), cache.deadline()] == [3.0, 9.0]
