@@ -384,17 +384,16 @@ class Bulk:
         if not one.is_repair:
             self.speed.began(self._number, size, now)
         if one.to not in self._paces:
-            least = {} if self.is_far(one.to) else {"first_bytes": WINDOW_BYTES, "least_bytes": WINDOW_BYTES}
-            self._paces[one.to] = Pace(
-                is_near=bool(least),
-                by_all=self.delivered,
-                is_link_idle=partial(self.is_link_idle, one.to),
-                **least,
-            )
+            self._paces[one.to] = self._new_pace(one.to)
         lane = self._lanes.setdefault(one.to, _Lane(self._paces[one.to]))
         lane.turns.append(self._number)
         if one.line is not None:
             lane.lines.setdefault(one.line, []).append(self._number)
+
+    def _new_pace(self, to: NodeId) -> Pace:
+        if self.is_far(to):
+            return Pace(is_near=False, by_all=self.delivered, is_link_idle=partial(self.is_link_idle, to))
+        return Pace(is_near=True, first_bytes=WINDOW_BYTES, least_bytes=WINDOW_BYTES)
 
     def _find_damage(self, transfer: _Transfer, reason: str) -> None:
         """End a transfer. Its failure is reported once its sources are checked, so no retry meets them."""

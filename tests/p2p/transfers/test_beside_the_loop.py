@@ -12,9 +12,13 @@ from typing import Any
 import pytest
 
 from mapreduce.engines.protocol.failures import NO_ROOM
+from p2p.answers.part_reads import PartReads
+from p2p.messages.jobs import PartChunk, ReadPart
 from p2p.storage.io_threads import IoThreads, Step
 from p2p.storage.segments import WHOLE, DamagedSegment, whole_output
+from p2p.storage.store import Store
 from p2p.transfers.bulk import SendFailed, Sent
+from p2p.transport.interface import Connection
 from tests.p2p.transfer_pair import JOB, A, B, Pair, is_busy, source
 
 DATA = random.Random(1).randbytes(20_000) + bytes(30_000)
@@ -159,3 +163,26 @@ def test_the_digest_is_checked_after_the_last_write(pair: LatePair) -> None:
     with pytest.raises(DamagedSegment):
         writer.is_stored()
     assert pair.files() == []
+
+
+@pytest.mark.parametrize(("fate", "damaged"), [("kept", 0), ("dropped", 0), ("torn", 1)])
+def test_a_client_gets_its_chunks_in_order_or_hears_that_the_part_is_gone(
+    tmp_path: Path, fate: str, damaged: int
+) -> None:
+    store = Store(str(tmp_path), syncs=None)
+    store.put(JOB, 0, 0, 1, DATA)
+    threads = store.threads = LateThreads(1)
+    chunks: list[PartChunk] = []
+    reads = PartReads(store, lambda _connection, chunk: chunks.append(chunk))
+    for offset in range(0, len(DATA), 10_000):
+        read = ReadPart(number=1, job=JOB, stage=0, attempt=1, offset=offset, most_bytes=10_000)
+        reads.read(read, Connection(), 0.0)
+    if fate == "dropped":
+        store.drop_job(JOB)
+    elif fate == "torn":
+        next(tmp_path.rglob("*.seg")).write_bytes(b"")
+    threads.perform()
+    reads.advance()
+    assert [chunk.is_here for chunk in chunks] == [fate == "kept"] * 5
+    assert b"".join(chunk.data for chunk in chunks) == (DATA if fate == "kept" else b"")
+    assert store.damaged == damaged
