@@ -115,6 +115,7 @@ class BlockPuts:
         self._keeper = keeper
         self._failed = Recent[str, None](MAX_FAILED_PUTS)
         self._uploads: OrderedDict[str, _Upload] = OrderedDict()
+        self._unstored: list[_Upload] = []  # most uploads are over, and every turn asks `has_work`
 
     def on_put(self, put: f.PutBlock, connection: Connection, now: float) -> None:
         """Handle a chunk of a block from a client."""
@@ -197,6 +198,7 @@ class BlockPuts:
             )
             _abort(self._uploads.pop(over or next(iter(self._uploads))))
         self._uploads[put.upload] = upload
+        self._unstored.append(upload)
         if self._keeper.holds(file, block):  # a retry by a client that missed our reply
             incoming.abort()
             upload.incoming = None
@@ -230,12 +232,12 @@ class BlockPuts:
     def has_work(self) -> bool:
         """Whether `advance` has something to do."""
         return any(
-            one.incoming is not None and (one.incoming.has_news or one.can_copy)
-            for one in self._uploads.values()
+            one.incoming is not None and (one.incoming.has_news or one.can_copy) for one in self._unstored
         )
 
     def advance(self, now: float) -> None:
         """Copy a little from an equal block, and start replicating the blocks whose sync has finished."""
+        self._unstored = [one for one in self._unstored if one.incoming and one.incoming.is_under_way]
         for name, upload in self._uploads.items():
             if upload.can_copy:
                 self._copy_some(name, upload)
