@@ -320,7 +320,8 @@ class Attempt(AttemptInput):
             self._pass_on(ranges, order)
             return
         if batch_kind(self._step.reducer) == "partition":
-            groups = chain.from_iterable(self._begun(map(self._groups, ranges)))
+            slices = chain.from_iterable(self._begun(map(self._slices, ranges)))
+            groups = chain.from_iterable(self._noting_failure(slices))
             reduced = self._checked(self._reduced_stream(groups))
             self._write_part(chain.from_iterable(reduced), order.out_path)
             return
@@ -360,23 +361,31 @@ class Attempt(AttemptInput):
 
     def _reduced_range(self, reducer: RangeReducer, one: KeyRange) -> Iterator[list[Pair]]:
         if not one.fits:
-            return self._checked(self._reduced_stream(self._groups(one)))
+            return self._checked(self._reduced_stream(chain.from_iterable(self._slices(one))))
         before = self._bytes_read
         size_bytes = sum(run.plain_bytes for run in one.runs)
         values = sum(run.values for run in one.runs)
         groups = self._gathered(one.runs)
         return reducer.reduced(groups, values, lambda share: self._advance(before + share * size_bytes))
 
-    def _groups(self, one: KeyRange) -> Iterator[Group]:
-        """Return the groups of a range, and keep the position at the one that was given last."""
+    def _slices(self, one: KeyRange) -> Iterator[Iterator[Group]]:
+        """Return the groups of a range, some at a time. The position follows the one that was given last."""
         if not one.fits:
             self._enter_range(one.runs, 1)
             memory_bytes = self._setup.memory_bytes // 3
             streamed = streamed_group(one.runs, self._files, value_order_of(self._step), memory_bytes)
-            return chain.from_iterable(self._entered_groups([key], [values]) for key, values in streamed)
+            return (self._entered_groups([key], [values]) for key, values in streamed)
         groups = self._gathered(one.runs)
         slices = slices_of(groups, sum(run.values for run in one.runs), 0, len(groups))
-        return chain.from_iterable(starmap(self._entered_groups, slices))
+        return starmap(self._entered_groups, slices)
+
+    def _noting_failure(self, items: Iterator[Any]) -> Iterator[Any]:
+        """User code may catch what its input raises, and must not succeed with a part of it."""
+        try:
+            yield from items
+        except Exception as error:
+            self._failed_reads.append(error)
+            raise
 
     def _entered_groups(self, keys: list[Any], columns: Sequence[Iterable[Any]]) -> Iterator[Group]:
         return zip(self._entered_keys(keys), columns, strict=False)
