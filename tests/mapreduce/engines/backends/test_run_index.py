@@ -57,7 +57,7 @@ def test_a_reduce_task_finds_its_runs_in_map_order_whichever_merges_succeed(
         path = output_path(store, first)
         for partition in random.choices(range(6), k=random.randint(1, 9)):  # repeated ones are spills
             content = random.randbytes(random.choice((1, 5, 300)))
-            facts = (number, len(runs), random.random() < 0.5)
+            facts = (number, len(runs), random.random() < 0.5, 3 * len(content), content[:8])
             runs.append((partition, RunRange(path, first + len(data), len(content), *facts)))
             expected[partition].append((content, *facts))
             data += content
