@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import heapq
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, time, timezone
 from decimal import Decimal
+from functools import partial
 from itertools import chain, compress, groupby, islice, repeat, starmap
 from math import copysign
-from operator import itemgetter
+from operator import contains, itemgetter, not_
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from xxhash import xxh3_64_intdigest
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
 CHUNK_VALUES = 4096
 # A join spills the right rows of one key beyond this weight. They take up to three times as much memory.
 MAX_RIGHT_BYTES = 16 << 20
+Group = tuple[Any, Iterable[Any]]
 Cells = tuple[Any, ...]
 T = TypeVar("T", bound=Operation)
 
@@ -165,11 +167,19 @@ class PlainForm(ABC, Generic[T]):
             present = dict.fromkeys(chain.from_iterable(one[3] for one in announcements))
             check_absent([one[2] for one in announcements], list(present))
 
-    def partitioner(self, key: Any, _: int) -> int:
-        """Return the partition that the same row has in a table."""
-        if type(key) is int:
-            return key
-        return self._partitions.of(key if len(key) == 1 else [key])[0]
+    def partitions_of(self, keys: Sequence[Any]) -> list[int]:
+        """Return the partition of each key: an announcement's own, or that of the same row in a table."""
+        if int not in set(map(type, keys)):
+            return self._partitions_of_rows(keys)
+        of_rows = iter(self._partitions_of_rows([key for key in keys if type(key) is not int]))
+        return [key if type(key) is int else next(of_rows) for key in keys]
+
+    def _partitions_of_rows(self, keys: Sequence[Cells]) -> list[int]:
+        if len(self.operation.key) == 1:
+            return self._partitions.of(map(itemgetter(0), keys))
+        if self.operation.key:
+            return self._partitions.of(keys)
+        return self._partitions.of([key[0] if len(key) == 1 else key for key in keys])
 
     def combiner(self, key: Any, values: Iterable[Any]) -> list[Pair]:
         """Shorten the values of a key."""
@@ -178,6 +188,12 @@ class PlainForm(ABC, Generic[T]):
     @batch("partition")
     def reducer(self, groups: Iterator[tuple[Any, Iterable[Any]]]) -> Iterator[Pair]:
         """Yield (None, cells) for each output row."""
+        for key, values in self._arranged(self._after_announcements(groups)):
+            for cells in self._rows(key, values):
+                yield None, cells
+
+    def _after_announcements(self, groups: Iterator[Group]) -> Iterator[Group]:
+        """Learn and check the columns; return the groups of rows."""
         first = next(groups, None)
         if first is not None and type(first[0]) is int:
             self._hear(list(first[1]))
@@ -187,9 +203,7 @@ class PlainForm(ABC, Generic[T]):
         self.names = self._names()
         if first is None and not self.operation.key and not isinstance(self.operation, Distinct):
             first = (), ()  # the count of no rows is 0
-        for key, values in self._arranged(chain([first] if first else [], groups)):
-            for cells in self._rows(key, values):
-                yield None, cells
+        return chain([first] if first else [], groups)
 
     def _arranged(self, groups: Iterable[tuple[Any, Iterable[Any]]]) -> Iterable[tuple[Any, Iterable[Any]]]:
         return groups
@@ -229,7 +243,7 @@ def _may_be_ambiguous(rows: list[Row], name: str) -> bool:
     zones = map(getattr, values, repeat("tzinfo"), repeat(None))
     if set(map(type, zones)) <= {type(None), timezone}:
         return False
-    return not compiled.core or None in map(compiled.core.moment_bytes, values)
+    return not compiled.core or None in map(compiled.core.key_bytes, values, repeat(False))
 
 
 def unambiguous(moment: datetime) -> datetime:
@@ -308,9 +322,9 @@ def _merged(function: str, column: Any, states: Iterable[Any]) -> Any:
     if function in ("min", "max"):
         return _best(1, present, _order, column, smallest=function == "min")[0]
     terms = [state for state in present if type(state) is not tuple]
-    partial = [state for state in present if type(state) is tuple]
-    count = len(terms) + sum(state[0] for state in partial)
-    return (count, *shortened(chain(terms, *(state[1:] for state in partial))))
+    sums = [state for state in present if type(state) is tuple]
+    count = len(terms) + sum(state[0] for state in sums)
+    return (count, *shortened(chain(terms, *(state[1:] for state in sums))))
 
 
 def _order(value: Any) -> tuple[Any, float]:
@@ -376,11 +390,13 @@ class _DistinctByName(_Distinct):
         self._layouts: dict[Names, int] = {}  # with their digests
         (self._null,) = self._partitions.of([None])
 
-    def partitioner(self, key: Any, _: int) -> int:
+    def _partitions_of_rows(self, keys: Sequence[Cells]) -> list[int]:
         """Return the same as `mapreduce.records.columns.hashing.partitions_of_rows`."""
-        if type(key) is int:
-            return key
-        return (sum(self._partitions.of(list(key))) - (len(key) - 1) * self._null) % self._count
+        of_cells = iter(self._partitions.of(chain.from_iterable(keys)))
+        return [
+            (sum(islice(of_cells, width)) - (width - 1) * self._null) % self._count
+            for width in map(len, keys)
+        ]
 
     def _see(self, side: int, names: Names) -> None:
         PlainForm._see(self, side, names)
@@ -436,7 +452,9 @@ class _Read(PlainForm[Read]):
         return zip(keys, map(dict, rows), strict=True)
 
 
-class _Join(PlainForm[Join]):
+class JoinForm(PlainForm[Join]):
+    """A value is (its side, a row)."""
+
     combines = False
     sort_values = itemgetter(0)
 
@@ -454,19 +472,31 @@ class _Join(PlainForm[Join]):
             self._key_types[side].update(key_types)
 
     def _pairs(self, keys: list[Cells], rows: list[Row], side: int) -> Iterable[Pair]:
-        can_match = list(map(self.operation.can_match, keys, repeat(self.blank_keys)))
+        if self.blank_keys and "" in chain.from_iterable(keys):
+            can_match = list(map(self.operation.can_match, keys, repeat(self.blank_keys)))
+        else:
+            can_match = list(map(not_, map(contains, keys, repeat(None))))
         matchable = list(compress(keys, can_match))
-        examples = {tuple(map(type, key)): key for key in matchable}
+        self._see_key_types(matchable, side)
+        if len(matchable) == len(keys):
+            return zip(keys, zip(repeat(side), rows), strict=True)
+        return self._pairs_with_nulls(zip(keys, rows, can_match, strict=True), side)
+
+    def _see_key_types(self, matchable: list[Cells], side: int) -> None:
+        types = [map(type, map(itemgetter(at), matchable)) for at in range(len(self.operation.key))]
+        examples = dict(zip(zip(*types, strict=True), matchable, strict=True))
         if any(issubclass(kind, (datetime, time)) for kinds in examples for kind in kinds):
             # `type_names` also tells times with a zone from those without.
             of_zones = {(*map(type, key), *map(_has_zone, key)): key for key in matchable}
             self._key_types[side].update(map(type_names, of_zones.values()))
         self._key_types[side].update(map(type_names, examples.values()))
-        for key, row, can in zip(keys, rows, can_match, strict=True):
-            if can:
-                yield key, (side, dict(row))
+
+    def _pairs_with_nulls(self, rows: Iterable[tuple[Cells, Row, bool]], side: int) -> Iterator[Pair]:
+        for key, row, can_match in rows:
+            if can_match:
+                yield key, (side, row)
             elif self.operation.keeps(side):
-                yield key, (LEFT if side == LEFT else UNMATCHED, dict(row))
+                yield key, (LEFT if side == LEFT else UNMATCHED, row)
             else:
                 normal_key(key)  # refuses NaN, as columns do
 
@@ -474,6 +504,21 @@ class _Join(PlainForm[Join]):
         self.operation.check_key_types(self._key_types[LEFT], self._key_types[RIGHT], self.remedy)
         self._output = self.operation.output(list(self._seen[LEFT]), list(self._seen[RIGHT]))
         return tuple(self._output)
+
+    def joined(self, groups: Iterator[Group]) -> Iterator[Pair]:
+        """Like `reducer`, but faster. Values that come as a list need not be sorted."""
+        values = map(itemgetter(1), self._after_announcements(groups))
+        join = self.operation
+        function: Callable[[Iterable[Any]], Iterable[Pair]] = self._joined_group
+        if compiled.core:
+            how = join.keeps(LEFT), join.keeps(RIGHT), join.anti, join.semi
+            function = partial(compiled.core.joined_group, function, tuple(self._output.values()), *how)
+        return chain.from_iterable(map(function, values))
+
+    def _joined_group(self, values: Iterable[Any]) -> Iterable[Pair]:
+        if isinstance(values, list):
+            values = sorted(values, key=itemgetter(0))
+        return zip(repeat(None), self._rows((), values))
 
     def _rows(self, _: Cells, values: Iterable[Any]) -> Iterable[Cells]:
         without_match: list[Row] = [{}] if self.operation.keeps(LEFT) else []
@@ -538,6 +583,6 @@ _FORMS: dict[type, type[PlainForm[Any]]] = {
     CountDistinct: _CountDistinct,
     Distinct: _Distinct,
     Top: _Top,
-    Join: _Join,
+    Join: JoinForm,
     Read: _Read,
 }

@@ -24,11 +24,12 @@ from mapreduce.errors import BadKey, JobDefinitionError
 from mapreduce.instances import is_mapper_class
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.keyed_rows import keyed_rows
+from mapreduce.interfaces.datasets.pair_joins import shortcut_of
 from mapreduce.interfaces.datasets.table_layouts import count_layout
 from mapreduce.interfaces.datasets.verb_functions import Keyed, by_key, counted, task_number
 from mapreduce.job import ARROW, batch_kind
 from mapreduce.plan import Split
-from mapreduce.records.columns.plain_rows import row_of, rows_among_pairs, rows_of_block
+from mapreduce.records.columns.plain_rows import as_dicts, rows_among_pairs, rows_of_block
 from mapreduce.records.readers.batches import Batch, ListBatch
 from mapreduce.records.readers.rows import Row
 from mapreduce.records.shuffle.run_format import ARROW_CODEC, ROWS_CODEC, decode_block, read_payloads
@@ -104,7 +105,8 @@ class Stage:
         if call.method == "map" and type(function) is Keyed and not function.reverse:
             return keyed_rows(call, function, rows)
         if call.method == "map":
-            return _mapped(call, function, rows)
+            shortcut = shortcut_of(function, lambda row: next(_mapped(call, function, iter((row,)))))
+            return _mapped(call, function, rows) if shortcut is None else map(shortcut, rows)
         if call.method in ("fold", "csv"):  # ours; see `mapreduce.interfaces.datasets.verb_functions`
             return _folded(function, rows)
         if call.method == "filter":
@@ -379,18 +381,24 @@ def _json(row: Any) -> str:
     return encode_jsonl([(None, row)]).decode()[len("[null, ") : -len("]\n")]
 
 
+def _json_lines(rows: Iterator[Any]) -> Iterator[Pair]:
+    from mapreduce.records.outputs.named_rows import json_texts
+
+    return _wrapped(json_texts(rows, _json))
+
+
 _FORMS: Mapping[Gives, Callable[[Iterator[Any]], Iterator[Any]]] = {
     "as is": iter,  # for a shuffle of pairs, or a ready-made step
     "rows": _wrapped,
     "located": lambda rows: ((task.input_path, row) for row in rows),
-    "tables": partial(map, row_of),
+    "tables": as_dicts,
     "pickles": lambda rows: _wrapped(map(pickle_of, rows)),
     "nothing": _nothing,
     "fields": _fields,
-    "json": lambda rows: _wrapped(map(_json, rows)),
+    "json": _json_lines,
     "keyed": _keyed,
     "keyed json": lambda rows: ((key, _json(value)) for key, value in _keyed(rows)),
-    "objects": lambda rows: _wrapped(map(row_of, rows)),
+    "objects": lambda rows: _wrapped(as_dicts(rows)),
 }
 
 

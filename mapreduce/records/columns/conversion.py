@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence, Sized
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from itertools import chain, groupby
+from itertools import chain
 from math import isnan, prod
 from typing import Any, NoReturn
 
@@ -14,14 +14,15 @@ import pyarrow as pa
 from pyarrow import types
 
 from mapreduce.errors import BadValue, Cause
+from mapreduce.records import compiled
 from mapreduce.records.columns.arrays import Numbers, array_of, offsets_of, table_of
-from mapreduce.records.columns.plain_rows import Names, Row, Rows, check_width, row_of, zipped
+from mapreduce.records.columns.plain_rows import Names, Row, Rows, as_dicts, check_width, zipped
 from mapreduce.records.columns.schemas import imported
-from mapreduce.records.columns.table import is_table
+from mapreduce.records.columns.table import tables_and_rows
 from mapreduce.records.readers.field_types import UndeclaredFloat
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.json_text import plain_of, text_of
-from mapreduce.records.values.keeping import keep
+from mapreduce.records.values.keeping import keep, kept_rows
 from mapreduce.records.values.memory_sizes import chunks
 from mapreduce.system.warning_lines import warn
 
@@ -181,7 +182,9 @@ def with_constants(table: pa.Table, values: Mapping[str, Any]) -> pa.Table:
 
 def columns_of(records: Iterable[Any]) -> dict[str, list[Any]]:
     """Return the fields of records by name, with None where a record lacks one."""
-    rows = list(map(row_of, records))
+    rows = list(as_dicts(records))
+    if compiled.core and (found := compiled.core.columns_of_rows(rows)):
+        return found
     names = dict.fromkeys(chain.from_iterable(rows))
     check_width(len(names), max(map(len, rows), default=0))
     columns = {text_of(name): [dict.get(row, name) for row in rows] for name in names}
@@ -198,7 +201,7 @@ def tables_among(
     An unnamed pandas index is dropped, unless it is among the columns that the code was `given`: it holds
     row numbers within a batch, which depend on the split size.
     """
-    for are_tables, group in groupby(results, is_table):
+    for are_tables, group in tables_and_rows(results):
         if are_tables:
             for table in map(imported, group):
                 index = [
@@ -210,7 +213,7 @@ def tables_among(
                     warn(_NO_COLUMNS)
                 yield table.drop_columns(index) if index else table
         else:
-            for chunk in chunks(map(_kept_row, group), CHUNK_ROWS):
+            for chunk in chunks(kept_rows(group, _kept_row), CHUNK_ROWS):
                 columns = columns_of(chunk)
                 if not columns:
                     warn(_NO_COLUMNS)
@@ -238,6 +241,10 @@ def _array(
 
     Mixed types are refused at every level: pyarrow would turn strings into bytes and datetimes into dates.
     """
+    if compiled.core and (found := compiled.core.arrow_buffers(values)):
+        kind, nulls, contents = found
+        buffers = [None if content is None else pa.py_buffer(content) for content in contents]
+        return pa.Array.from_buffers(ARROW_TYPES[kind], len(values), buffers, nulls)
     try:
         if _keep_their_dtype(values, keeps_dtypes):
             return _nested_lists(values)

@@ -14,15 +14,15 @@ Shell: reads and writes parts.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, islice
+from itertools import chain, islice, repeat
 from tempfile import TemporaryFile
 from typing import Any, BinaryIO
 
 from mapreduce.context import task
 from mapreduce.errors import BadValue, TaskFailed, UsageError
-from mapreduce.records.columns.plain_rows import check_width, row_of
+from mapreduce.records.columns.plain_rows import as_dicts, check_width
 from mapreduce.records.inputs.compression import decompressed
-from mapreduce.records.outputs.cells import cell_of
+from mapreduce.records.outputs.cells import csv_lines
 from mapreduce.records.outputs.formats import encoded
 from mapreduce.records.outputs.part_writing import write_encoded, writing
 from mapreduce.records.outputs.styles import Dialect, Style
@@ -66,7 +66,7 @@ class Draft:
             waiting.seek(0)
             body = (self._padded(waiting.read(size_bytes), width) for size_bytes, width in shapes)
             mark = [] if self._dialect.has_header and self._names else [_MARK + b"\n"]
-            return write_encoded(chain(mark, self._lines([self._names]), body), self._compress, file)
+            return write_encoded(chain(mark, self._lines([tuple(self._names)]), body), self._compress, file)
 
     def _padded(self, piece: bytes, width: int) -> bytes:
         if width == len(self._names):
@@ -75,14 +75,17 @@ class Draft:
         return b"".join(record + ending for record in _rejoined(piece.split(b"\n")[:-1], b"\n"))
 
     def _encoded_rows(self, records: Iterable[Any]) -> Iterator[bytes]:
-        names = self._names
-        rows = []
-        for row in map(row_of, records):
-            if not row.keys() <= names.keys():
-                row = with_text_names(row)
-                self._add_columns(list(row))
-            rows.append(row)
-        return self._lines([dict.get(row, name) for name in names] for row in rows)
+        rows = list(as_dicts(records))
+        if not set(chain.from_iterable(rows)) <= self._names.keys():
+            rows = list(map(self._with_known_names, rows))
+        columns = [map(dict.get, rows, repeat(name)) for name in self._names]
+        return self._lines(zip(*columns, strict=True) if columns else [()] * len(rows))
+
+    def _with_known_names(self, row: dict[Any, Any]) -> dict[str, Any]:
+        if not row.keys() <= self._names.keys():
+            row = with_text_names(row)
+            self._add_columns(list(row))
+        return row
 
     def _encoded_table(self, table: Any) -> Iterator[bytes]:
         from mapreduce.records.columns.arrays import filled_up
@@ -102,16 +105,13 @@ class Draft:
         self._widest = max(self._widest, len(names))
         check_width(len(self._names), self._widest)
 
-    def _lines(self, rows: Iterable[Iterable[Any]]) -> Iterator[bytes]:
+    def _lines(self, rows: Iterable[tuple[Any, ...]]) -> Iterator[bytes]:
         escapes, comma = self._dialect.escape_formulas, self._dialect.delimiter
         try:
-            lines = [
-                comma.join([cell_of(one, text_of, escape_formulas=escapes, delimiter=comma) for one in row])
-                for row in rows
-            ]
+            lines = csv_lines(list(rows), text_of, escape_formulas=escapes, delimiter=comma)
         except (TypeError, ValueError) as error:
             raise TaskFailed(f"a row cannot be written as CSV: {error}") from None
-        return encoded("lines", [(None, line) for line in lines])
+        return encoded("lines", zip(repeat(None), lines))
 
 
 def with_text_names(row: dict[Any, Any]) -> dict[str, Any]:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import fields
+from itertools import chain, groupby
 from operator import itemgetter
 from typing import Any, NamedTuple
 
 from mapreduce.errors import BadValue, JobDefinitionError
+from mapreduce.records import compiled
 from mapreduce.records.shuffle.run_format import ROWS_CODEC
 from mapreduce.records.values.columns import pack_column, short_repr, unpack_column
 from mapreduce.records.values.kinds import OtherRow
@@ -51,6 +53,8 @@ class Rows(NamedTuple):
 
     def dicts(self) -> list[Row]:
         """Return each row as {column: value}."""
+        if compiled.core and (dicts := compiled.core.rows_of_columns(self.columns, self.num_rows)):
+            return dicts
         rows = zip(*self.columns.values(), strict=True)
         return [dict(zip(self.columns, row, strict=True)) for row in rows]
 
@@ -102,6 +106,12 @@ def row_of(record: Any) -> Row:
     if isinstance(record, (list, tuple)):
         return {f"column_{number}": field for number, field in enumerate(record, 1)}
     return {"value": record}
+
+
+def as_dicts(records: Iterable[Any], convert: Callable[[Any], Any] = row_of) -> Iterator[Any]:
+    """Like `map(convert, records)`, but plain dicts pass without a call."""
+    runs = groupby(records, type)
+    return chain.from_iterable(some if kind is dict else map(convert, some) for kind, some in runs)
 
 
 def table_row(record: Any) -> Row:

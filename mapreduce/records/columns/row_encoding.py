@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import chain
+from itertools import chain, repeat
 
 from mapreduce.records.columns.plain_rows import Rows
-from mapreduce.records.outputs.cells import cell_of
+from mapreduce.records.outputs.cells import csv_lines
 from mapreduce.records.outputs.formats import encoded
 from mapreduce.records.outputs.named_rows import encoded_objects, with_header
 from mapreduce.records.outputs.styles import CSV_HEADER, OBJECTS
@@ -25,5 +25,5 @@ def encoded_rows(out_format: str, chunks: Iterable[Rows]) -> Iterator[bytes]:
 
 
 def _csv(rows: Rows) -> Iterator[bytes]:
-    cells = zip(*rows.columns.values(), strict=True)
-    return encoded("lines", ((None, ",".join([cell_of(value, text_of) for value in row])) for row in cells))
+    cells = list(zip(*rows.columns.values(), strict=True))
+    return encoded("lines", zip(repeat(None), csv_lines(cells, text_of)))

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import chain, groupby
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.records.columns import require_arrow
@@ -77,7 +79,16 @@ class Table:
 
 def is_table(value: Any) -> bool:
     """Whether a value supports the Arrow PyCapsule interface."""
-    kind = type(value)
+    return _is_table_class(type(value))
+
+
+def tables_and_rows(items: Iterable[Any]) -> Iterator[tuple[bool, Iterator[Any]]]:
+    """Like `groupby(items, is_table)`, but asks only where the class of the items changes."""
+    for are_tables, runs in groupby(groupby(items, type), lambda run: _is_table_class(run[0])):
+        yield are_tables, chain.from_iterable(map(itemgetter(1), runs))
+
+
+def _is_table_class(kind: type) -> bool:
     return hasattr(kind, "__arrow_c_stream__") or hasattr(kind, "__arrow_c_array__")
 
 

@@ -120,6 +120,28 @@ static inline Outcome append_new(PyObject *list, PyObject *item) {
     return status < 0 ? FAILED : DONE;
 }
 
+/* Return (first, second).  Takes the reference to `second`, which is NULL if making it failed. */
+static inline PyObject *pair_with_new(PyObject *first, PyObject *second) {
+    PyObject *pair = second != NULL ? PyTuple_Pack(2, first, second) : NULL;
+    Py_XDECREF(second);
+    return pair;
+}
+
+/* A shortcut (interface.py) takes a function of Python, its settings, and one item. */
+typedef PyObject *Shortcut(PyObject *module, PyObject *const *args, Py_ssize_t count);
+Shortcut core_joined_group, core_joined_pair, core_side_row; /* joining.c */
+Shortcut core_kept_row;                                      /* pairs.c */
+Shortcut core_json_text;                                     /* text.c */
+
+static inline bool check_count(Py_ssize_t count, Py_ssize_t expected) {
+    if (count != expected) PyErr_Format(PyExc_TypeError, "expected %zd arguments, got %zd", expected, count);
+    return count == expected;
+}
+
+static inline PyObject *call_pure(PyObject *const *args, Py_ssize_t count) {
+    return PyObject_CallOneArg(args[0], args[count - 1]);
+}
+
 /* buffer.c: growing bytes.  A buffer starts as {0}. */
 typedef struct {
     unsigned char *data;
@@ -163,6 +185,8 @@ static inline Outcome put_utf8(Buffer *buffer, PyObject *text, Outcome (*write)(
     Py_DECREF(encoded);
     return outcome;
 }
+
+Outcome put_json(Buffer *buffer, PyObject *value, int depth); /* text.c */
 
 /* msgpack, byte for byte as the library writes it.  The extensions are those of values/columns.py and keys.py. */
 enum { EXT_TUPLE = 1, EXT_ORDER = 100 };
@@ -296,6 +320,8 @@ static inline PyObject *finish_codes(PyObject *codes, size_t count, Outcome outc
 
 typedef PyObject *Function(PyObject *module, PyObject *args);
 Function core_unpack_marked;                                                   /* unpacking.c */
+Function core_csv_lines;                                                       /* cells.c */
+Function core_arrow_buffers, core_columns_of_rows, core_rows_of_columns;       /* converting.c */
 Function core_kept;                                                            /* pairs.c */
 Function core_pile, core_kept_pairs, core_kept_lists, core_are_plain_pairs;    /* pairs.c */
 Function core_pack_column, core_encode_msgpack, core_partitions, core_divided; /* packing.c */

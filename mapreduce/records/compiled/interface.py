@@ -8,6 +8,9 @@ A function that returns None has declined and changed nothing.  Encoders also de
 Functions that read an iterator copy each value before they ask for the next pair, as
 `mapreduce.records.values.keeping` does.  They take its `ATOMS`, and its `keep_under` for values that are not
 plain.
+
+A *shortcut* is made for `map(partial(shortcut, pure, …), items)`.  It returns what `pure(item)` does, and
+calls that only for an item that it declines.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Protocol
 
 Column = list[Any]
+Pure = Callable[[Any], Any]
 Keep = Callable[[Any, Any], Any]
 Built = Callable[[int, Any], Any]  # `mapreduce.records.values.kinds.built`
 
@@ -250,3 +254,40 @@ class Core(Protocol):
 
     def keep_freed_memory(self, size_bytes: int, /) -> None:
         """Have `malloc` keep so much freed memory for this process's later use; glibc only."""
+
+    def columns_of_rows(self, rows: Column, /) -> dict[str, Column] | None:
+        """See `conversion.columns_of`. The rows must be dicts whose keys are strings."""
+
+    def rows_of_columns(self, columns: dict[str, Column], count: int, /) -> list[dict[str, Any]] | None:
+        """See `Rows.dicts`."""
+
+    def arrow_buffers(self, values: Column, /) -> tuple[type, int, list[bytes | None]] | None:
+        """Return the type, the number of nulls and the buffers of a column of str, int, float or bool."""
+
+    def csv_lines(self, rows: Column, delimiter: str, escapes: bool, cell_of: Pure, /) -> list[str] | None:
+        """See `cells.csv_lines`. `cell_of` gets possible formulas, and values other than text and numbers."""
+
+    def json_text(self, pure: Pure, value: Any, /) -> str:
+        """A shortcut for `json_of`."""
+
+    def kept_row(self, pure: Pure, atoms: set[type], row: Any, /) -> Any:
+        """A shortcut for `keep`."""
+
+    def side_row(self, pure: Pure, key_column: str, side: str, pair: Any, /) -> Any:
+        """A shortcut for `JoinSide`."""
+
+    def joined_pair(self, pure: Pure, left: str, right: str, row: Any, /) -> Any:
+        """A shortcut for `joined_pair`, given the names of the two columns."""
+
+    def joined_group(
+        self,
+        pure: Pure,
+        sources: tuple[tuple[int | None, str], ...],
+        keeps_left: bool,
+        keeps_right: bool,
+        is_anti: bool,
+        is_semi: bool,
+        values: Column,
+        /,
+    ) -> Iterable[Any]:
+        """A shortcut for one group of `JoinForm.joined`. The sources are the values of `Join.output`."""

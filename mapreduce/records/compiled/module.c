@@ -16,8 +16,11 @@ __asm__(".pushsection " READ_ONLY_SECTION "\n" LABEL("ringreduce_sources")
         EMBED("atoms.c")
         EMBED("blocks.c")
         EMBED("buffer.c")
+        EMBED("cells.c")
+        EMBED("converting.c")
         EMBED("core.h")
         EMBED("grouping.c")
+        EMBED("joining.c")
         EMBED("key_bytes.c")
         EMBED("module.c")
         EMBED("numbers.c")
@@ -41,24 +44,32 @@ static PyObject *core_sources(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(a
 }
 
 #define FUNCTION(name) {#name, core_##name, METH_VARARGS, NULL}
+#define FAST_FUNCTION(name) {#name, (PyCFunction)(void (*)(void))core_##name, METH_FASTCALL, NULL}
 
 static PyMethodDef functions[] = {
     FUNCTION(add_floats),
     FUNCTION(add_integers),
     FUNCTION(are_plain_pairs),
+    FUNCTION(arrow_buffers),
     FUNCTION(best_rows),
+    FUNCTION(columns_of_rows),
+    FUNCTION(csv_lines),
     FUNCTION(divided),
     FUNCTION(encode_jsonl),
     FUNCTION(encode_lines),
     FUNCTION(encode_msgpack),
     FUNCTION(encode_text),
     FUNCTION(join_strings),
+    FAST_FUNCTION(joined_group),
+    FAST_FUNCTION(joined_pair),
+    FAST_FUNCTION(json_text),
     FUNCTION(keep_extremes),
     FUNCTION(keep_freed_memory),
     FUNCTION(kept),
     FUNCTION(kept_lists),
     FUNCTION(kept_pairs),
-    {"key_bytes", (PyCFunction)(void (*)(void))core_key_bytes, METH_FASTCALL, NULL},
+    FAST_FUNCTION(kept_row),
+    FAST_FUNCTION(key_bytes),
     FUNCTION(large_bytes),
     FUNCTION(lines),
     FUNCTION(pack_column),
@@ -67,6 +78,8 @@ static PyMethodDef functions[] = {
     FUNCTION(pile),
     FUNCTION(rank_strings),
     FUNCTION(row_partitions),
+    FUNCTION(rows_of_columns),
+    FAST_FUNCTION(side_row),
     FUNCTION(sort),
     FUNCTION(sources),
     FUNCTION(split_fields),

@@ -83,6 +83,12 @@ PyObject *core_kept(PyObject *Py_UNUSED(module), PyObject *args) {
     return outcome == DONE ? copy : none_unless_failed(outcome);
 }
 
+PyObject *core_kept_row(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
+    if (!check_count(count, 3)) return NULL;
+    PyObject *copy;
+    return copy_value(args[2], args[1], 0, &copy) == DECLINED ? call_pure(args, count) : copy;
+}
+
 bool check_iterator(PyObject *object) {
     if (PyIter_Check(object)) return true;
     PyErr_SetString(PyExc_TypeError, "pairs must come from an iterator");

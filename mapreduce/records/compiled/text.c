@@ -74,7 +74,7 @@ static Outcome put_atom(Buffer *buffer, PyObject *value, Outcome (*write)(Buffer
     return outcome;
 }
 
-static Outcome put_json(Buffer *buffer, PyObject *value, int depth) {
+Outcome put_json(Buffer *buffer, PyObject *value, int depth) {
     if (is_str(value)) return put_utf8(buffer, value, put_quoted);
     if (PyLong_CheckExact(value)) return put_int(buffer, value);
     if (PyFloat_CheckExact(value)) return put_float(buffer, PyFloat_AS_DOUBLE(value));
@@ -128,6 +128,15 @@ static Outcome put_json_line(Buffer *buffer, PyObject *key, PyObject *value) {
     TRY(put_word(buffer, ", "));
     TRY(put_json(buffer, value, 0));
     return put_word(buffer, "]\n");
+}
+
+PyObject *core_json_text(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
+    if (!check_count(count, 2)) return NULL;
+    Buffer buffer = {0};
+    Outcome outcome = put_json(&buffer, args[1], 0);
+    PyObject *text = outcome == DONE ? PyUnicode_DecodeUTF8((char *)buffer.data, buffer.size, NULL) : NULL;
+    PyMem_Free(buffer.data);
+    return outcome == DECLINED ? call_pure(args, count) : text;
 }
 
 PyObject *core_encode_text(PyObject *Py_UNUSED(module), PyObject *args) {

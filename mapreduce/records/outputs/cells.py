@@ -20,6 +20,7 @@ from collections.abc import Callable
 from math import isfinite
 from typing import Any
 
+from mapreduce.records import compiled
 from mapreduce.system.warning_lines import warn
 
 Pair = tuple[Any, Any]
@@ -74,6 +75,23 @@ def rows_of(pairs: list[Pair], text_of: Callable[[Any], str]) -> str:
         for key, value in pairs
     ]
     return "".join(rows)
+
+
+def csv_lines(
+    rows: list[tuple[Any, ...]],
+    text_of: Callable[[Any], str],
+    *,
+    escape_formulas: bool = True,
+    delimiter: str = ",",
+) -> list[str]:
+    """Return each row's cells as one line, without its end."""
+
+    def cell(value: Any) -> str:
+        return cell_of(value, text_of, escape_formulas=escape_formulas, delimiter=delimiter)
+
+    if compiled.core and (lines := compiled.core.csv_lines(rows, delimiter, escape_formulas, cell)):
+        return lines
+    return [delimiter.join([cell(value) for value in row]) for row in rows]
 
 
 def cell_of(

@@ -7,10 +7,12 @@ task has no rows from which to learn the columns is empty. On a stream, the head
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain
+from functools import partial
+from itertools import chain, repeat
 from typing import Any, TypeVar
 
 from mapreduce.errors import BadValue
+from mapreduce.records import compiled
 from mapreduce.records.outputs.cells import cell_of
 from mapreduce.records.outputs.formats import encoded
 from mapreduce.records.outputs.styles import OBJECTS
@@ -45,7 +47,12 @@ def with_header(
 
 def encoded_objects(rows: Iterable[dict[str, Any]]) -> Iterator[bytes]:
     """Yield each row as a line with one JSON object."""
-    return encoded("lines", ((None, _object(row)) for row in rows))
+    return encoded("lines", zip(repeat(None), json_texts(rows, _object)))
+
+
+def json_texts(rows: Iterable[Any], encode: Callable[[Any], str]) -> Iterator[str]:
+    """Return `map(encode, rows)`, for a function that treats plain values as `json_of` does."""
+    return map(partial(compiled.core.json_text, encode) if compiled.core else encode, rows)
 
 
 def encoded_pairs(out_format: str, pairs: Iterable[tuple[Any, Any]]) -> Iterator[bytes]:

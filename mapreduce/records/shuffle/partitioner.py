@@ -18,7 +18,15 @@ from mapreduce.errors import JobDefinitionError
 from mapreduce.records import compiled
 from mapreduce.records.values.keys import Partitions, cuts_at, in_key_order, order_key, sort_keys
 
-__all__ = ["Part", "Splitter", "borders_of", "split_by_borders", "split_by_function", "split_by_hash"]
+__all__ = [
+    "Part",
+    "Splitter",
+    "borders_of",
+    "split_by_borders",
+    "split_by_function",
+    "split_by_hash",
+    "split_by_index",
+]
 
 # Keys and beside each a row: a list of values, or one value.
 Part = tuple[list[Any], list[Any]]
@@ -41,7 +49,7 @@ class Splitter(NamedTuple):
 
 def split_by_hash(count: int) -> Splitter:
     """Return what cuts rows into partitions by the hash of their keys."""
-    return _split_by_index(Partitions(count).of, count)
+    return split_by_index(Partitions(count).of, count)
 
 
 def split_by_function(function: Callable[[Any, int], int], count: int) -> Splitter:
@@ -57,7 +65,7 @@ def split_by_function(function: Callable[[Any, int], int], count: int) -> Splitt
                 )
         return found
 
-    return _split_by_index(partition, count)
+    return split_by_index(partition, count)
 
 
 def split_by_borders(borders: Sequence[Any], count: int, *, isolates: bool = False) -> Splitter:
@@ -79,7 +87,9 @@ def split_by_borders(borders: Sequence[Any], count: int, *, isolates: bool = Fal
     return Splitter(cut=cut, sorts=True, borders=tuple(borders), isolates=isolates)
 
 
-def _split_by_index(partition: Callable[[Sequence[Any]], list[int]], count: int) -> Splitter:
+def split_by_index(partition: Callable[[Sequence[Any]], list[int]], count: int) -> Splitter:
+    """Return what cuts rows by a function that gives the partition of each key in a column."""
+
     def cut(keys: list[Any], rows: list[Any], _distinct: bool) -> list[Part]:
         indexes = partition(keys)
         return [(keys, rows)] if count == 1 else _divided(indexes, keys, rows, count)

@@ -7,7 +7,8 @@ would be on the other side of the shuffle (`mapreduce.records.values.kinds`).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
 from itertools import chain
 from operator import itemgetter
 from typing import Any
@@ -25,6 +26,7 @@ __all__ = [
     "keep_under",
     "kept_lists",
     "kept_pairs",
+    "kept_rows",
     "never_changes",
     "own_record",
 ]
@@ -93,6 +95,11 @@ def kept_pairs(pairs: Iterable[Any]) -> list[Any]:
         pair if type(pair) is tuple and len(pair) == 2 and type(pair[1]) in atoms else _own_pair(pair)
         for pair in pairs
     ]
+
+
+def kept_rows(rows: Iterable[Any], keep_row: Callable[[Any], Any] = keep) -> Iterator[Any]:
+    """Return `map(keep_row, rows)`, for a function that treats plain values as `keep` does."""
+    return map(partial(compiled.core.kept_row, keep_row, ATOMS) if compiled.core else keep_row, rows)
 
 
 def kept_lists(results: Iterable[Iterable[Any]]) -> list[list[Any]]:

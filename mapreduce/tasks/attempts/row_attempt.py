@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import chain, groupby, repeat
+from itertools import chain, repeat
 from operator import itemgetter
 from typing import Any, BinaryIO
 
@@ -17,12 +17,21 @@ from mapreduce.packing.specs.step_inputs import is_among
 from mapreduce.plan import Split
 from mapreduce.records.columns import require_arrow
 from mapreduce.records.columns.checks import has_typed_rows, is_arrow, runs_on_arrow
-from mapreduce.records.columns.plain_rows import Names, Row, Rows, rows_among_pairs, rows_of_block, table_row
-from mapreduce.records.columns.table import is_table
+from mapreduce.records.columns.plain_rows import (
+    Names,
+    Row,
+    Rows,
+    as_dicts,
+    rows_among_pairs,
+    rows_of_block,
+    table_row,
+)
+from mapreduce.records.columns.table import is_table, tables_and_rows
 from mapreduce.records.outputs.styles import PARQUET, style_of
 from mapreduce.records.readers import Text
 from mapreduce.records.readers.batches import Batch, ListBatch
 from mapreduce.records.readers.first_records import FirstRecords, whole_batch
+from mapreduce.records.shuffle.partitioner import Splitter, split_by_index
 from mapreduce.records.shuffle.run_format import (
     ARROW_CODEC,
     ROWS_CODEC,
@@ -31,7 +40,7 @@ from mapreduce.records.shuffle.run_format import (
     read_payloads,
 )
 from mapreduce.records.values.columns import short_repr
-from mapreduce.records.values.keeping import keep, kept_pairs
+from mapreduce.records.values.keeping import kept_pairs, kept_rows
 from mapreduce.records.values.keys import Pair
 from mapreduce.records.values.memory_sizes import chunks, next_chunk
 from mapreduce.steps.csv_fields import CsvFields
@@ -54,7 +63,9 @@ def attempt_class(job: Job, name: str) -> type[Attempt]:
     if is_arrow(step.mapper) or step.operation is None:
         require_arrow(f"step {name!r}")
     if not runs_on_arrow(job, step):
-        return PlainAttempt
+        from mapreduce.tasks.attempts.join_attempt import JoinAttempt
+
+        return JoinAttempt if isinstance(step.operation, Join) else PlainAttempt
     require_arrow(f"step {name!r}, unless it is given plain=True,")
     from mapreduce.tasks.attempts.table_attempt import TableAttempt
 
@@ -213,9 +224,14 @@ class PlainAttempt(RowAttempt):
             self._step,
             combiner=form.combiner if form.combines else None,
             reducer=reducer,
-            partitioner=form.partitioner,
+            partitioner=None,
             sort_values=form.sort_values,
         )
+
+    def _splitter(self) -> Splitter:
+        if self._setup.borders is not None:
+            return super()._splitter()
+        return split_by_index(self._form.partitions_of, self._setup.partitions)
 
     def _streams(self, split: Split) -> Iterator[Iterable[Pair]]:
         for file in self._mapped_apart(split):
@@ -252,7 +268,7 @@ class PlainAttempt(RowAttempt):
         elif self._join and self._runs_side:
             is_wrapped = self._join.is_wrapped(file.name)
             for pairs in chunks(chain.from_iterable(Attempt._streams(self, file)), CHUNK_PAIRS, kept_pairs):
-                yield None, list(map(_row, rows_among_pairs(pairs, is_wrapped)))
+                yield None, list(as_dicts(rows_among_pairs(pairs, is_wrapped), _row))
         elif self._has_python_mapper:
             yield from _rows_among(self._mapped_items(file))
         else:
@@ -265,7 +281,7 @@ class PlainAttempt(RowAttempt):
             records = self._good_records(some, self._check)
             if self._join and self._join.of_steps and not isinstance(some, _NamedBatch):
                 records = list(rows_among_pairs(records, self._join.is_wrapped(file.name)))
-            rows = [{name: record} for record in records] if name else list(map(_row, records))
+            rows = [{name: record} for record in records] if name else list(as_dicts(records, _row))
             names = getattr(whole_batch(some), "columns", None)
             if known := self._folder_values(file):
                 names = names and tuple(dict.fromkeys([*names, *known]))
@@ -291,11 +307,11 @@ class PlainAttempt(RowAttempt):
     def _output_rows(self, pairs: Iterator[Pair]) -> Iterator[Rows]:
         """Yield at least one chunk, which has the column names even if there is no row."""
         is_first = True
-        while (rows := [cells for _, cells in next_chunk(pairs, CHUNK_PAIRS)]) or is_first:
+        while (rows := list(map(itemgetter(1), next_chunk(pairs, CHUNK_PAIRS)))) or is_first:
             names = self._form.names
             is_first = False
             for some in in_pieces(rows, self._pieces if self._setup.out_format is None else 1):
-                columns = {name: [row[at] for row in some] for at, name in enumerate(names)}
+                columns = {name: list(map(itemgetter(at), some)) for at, name in enumerate(names)}
                 yield Rows(columns, self._form.operation.output_key(names))
 
 
@@ -326,10 +342,10 @@ def _row(record: Any) -> Row:
 
 
 def _rows_among(items: Iterable[Any]) -> Iterator[tuple[Names | None, list[Row]]]:
-    for are_tables, some in groupby(items, is_table):
+    for are_tables, some in tables_and_rows(items):
         if not are_tables:
-            for chunk in chunks(map(keep, some), CHUNK_PAIRS):
-                yield None, list(map(_row, chunk))
+            for chunk in chunks(kept_rows(some), CHUNK_PAIRS):
+                yield None, list(as_dicts(chunk, _row))
             continue
         require_arrow("a mapper that returns tables")
         from mapreduce.records.columns.conversion import tables_among
@@ -359,6 +375,9 @@ def _yielding_pairs(mapper: Mapper) -> Mapper:
         elif result is None:
             return
         for item in result:
+            if type(item) is dict:
+                yield None, item
+                continue
             if names_rows and not is_table(item):
                 item = table_row(item)
             elif not (isinstance(item, (dict, tuple)) or is_table(item)):

@@ -33,7 +33,7 @@ from mapreduce.records.values.columns import pack_column, unpack_column
 from mapreduce.records.values.keeping import ATOMS, kept_lists
 from mapreduce.records.values.keys import in_key_order
 from mapreduce.records.values.memory_sizes import large_bytes, next_chunk
-from tools.checks.core import blocks, groups, strings
+from tools.checks.core import blocks, groups, named_rows, strings
 from tools.checks.core.data import Data
 
 Check = Callable[[list[Any]], Any]
@@ -166,6 +166,7 @@ CHECKS: tuple[Check, ...] = (
     weighing,
     writing,
     reading,
+    *named_rows.CHECKS,
 )
 
 
@@ -234,6 +235,7 @@ def check_memory(seed: int) -> None:
         # New objects each time, so that a leaked reference is leaked memory.
         calls = strings.direct_calls(Random(seed)) + groups.direct_calls(Random(seed))
         calls += blocks.direct_calls(Random(seed))
+        calls += named_rows.direct_calls(Data(Random(seed)).pairs())
         for call in _direct_calls(Data(Random(seed)).pairs()) + calls:
             call()
             if hooks is not None:

@@ -1,0 +1,60 @@
+"""An attempt of a shuffled join of Python rows.
+
+A join's reducer needs the right rows of a key before the left ones. Sorting values costs more than joining
+them, so this attempt avoids it. A map task that reads one table has nothing to sort. A reduce task joins each
+group that fits in memory as a whole.
+
+Shell: runs user code on files.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Any
+
+from mapreduce.plan import Split
+from mapreduce.records.shuffle.gathering import SortedGroups, gather
+from mapreduce.records.shuffle.run_ranges import RunRange
+from mapreduce.records.values.keys import Pair
+from mapreduce.records.values.memory_sizes import chunks
+from mapreduce.steps.plain import JoinForm
+from mapreduce.tasks.attempts.row_attempt import PlainAttempt
+from mapreduce.tasks.orders import MapOrder
+from mapreduce.tasks.ranges.reducing import SLICE_VALUES
+
+__all__ = ["JoinAttempt"]
+
+
+class JoinAttempt(PlainAttempt):
+    """Takes the arguments of `Attempt`."""
+
+    _form: JoinForm
+
+    def _map(self, order: MapOrder) -> None:
+        if self._reads_one_table(order.split):
+            self._step = replace(self._step, sort_values=False)
+        super()._map(order)
+
+    def _reads_one_table(self, split: Split) -> bool:
+        join = self._form.operation
+        if not split.files:
+            return True
+        # An empty file may belong to neither table, but the part of a step cannot.
+        return join.of_steps and len({join.side_of(file.name) for file in split.files}) == 1
+
+    def _gathered(self, runs: Sequence[RunRange]) -> SortedGroups:
+        groups = gather(runs, self._files, None)
+        self._enter_range(runs, len(groups))
+        return groups
+
+    def _reduced_stream(self, groups: Iterator[tuple[Any, Iterable[Any]]]) -> Iterator[Pair]:
+        return self._form.joined(groups)
+
+    def _checked(self, pairs: Iterator[Pair]) -> Iterator[list[Pair]]:
+        """Count the joined rows. No user code holds them, so they need neither a check nor a copy."""
+        for chunk in chunks(pairs, SLICE_VALUES):
+            self._done.records_out += len(chunk)
+            keys, self._keys = self._keys, []  # the last key is not to blame if the writer fails
+            yield chunk
+            self._keys = keys
