@@ -3,9 +3,6 @@
 A `Chain` works on Python rows and a `TableChain` on Arrow tables. The engine moves pairs, so a row that is
 not known to be a pair travels as `(None, row)`.
 
-Stages are generators, not `map` and `filter`: those would take a StopIteration of user code for the end of
-the input, and lose the remaining rows without a word.
-
 Shell: runs user code, and reads the parts of earlier steps.
 """
 
@@ -20,11 +17,12 @@ from itertools import chain, islice, repeat
 from typing import Any, ClassVar, Literal
 
 from mapreduce.context import task
-from mapreduce.errors import BadKey, JobDefinitionError
+from mapreduce.errors import JobDefinitionError
 from mapreduce.instances import is_mapper_class
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.keyed_rows import keyed_rows
 from mapreduce.interfaces.datasets.pair_joins import shortcut_of
+from mapreduce.interfaces.datasets.row_loops import as_fields, filtered_rows, mapped_rows
 from mapreduce.interfaces.datasets.table_layouts import count_layout
 from mapreduce.interfaces.datasets.verb_functions import Keyed, by_key, counted, task_number
 from mapreduce.job import ARROW, batch_kind
@@ -34,7 +32,7 @@ from mapreduce.records.readers.batches import Batch, ListBatch
 from mapreduce.records.readers.rows import Row
 from mapreduce.records.shuffle.run_format import ARROW_CODEC, ROWS_CODEC, decode_block, read_payloads
 from mapreduce.records.values.columns import short_repr
-from mapreduce.records.values.keys import Pair, are_normal_pairs, normal_key
+from mapreduce.records.values.keys import Pair, are_normal_pairs
 from mapreduce.records.values.kinds import OtherRow
 from mapreduce.records.values.memory_sizes import chunks
 from mapreduce.records.values.pickled import pickle_of
@@ -102,15 +100,15 @@ class Stage:
         function = self.prepared()
         if self.takes_csv_rows:
             rows = (Row(row) if type(row) is dict else row for row in rows)
-        if call.method == "map" and type(function) is Keyed and not function.reverse:
+        if call.method == "map" and type(function) is Keyed:
             return keyed_rows(call, function, rows)
         if call.method == "map":
-            shortcut = shortcut_of(function, lambda row: next(_mapped(call, function, iter((row,)))))
-            return _mapped(call, function, rows) if shortcut is None else map(shortcut, rows)
+            shortcut = shortcut_of(function, lambda row: next(mapped_rows(call, function, iter((row,)))))
+            return mapped_rows(call, function, rows) if shortcut is None else map(shortcut, rows)
         if call.method in ("fold", "csv"):  # ours; see `mapreduce.interfaces.datasets.verb_functions`
             return _folded(function, rows)
         if call.method == "filter":
-            return _filtered(call, function, rows)
+            return filtered_rows(call, function, rows)
         if self.size and self.spans_files:
             rows = _batches_across_files(call, rows, self.size)
         elif call.method == "map_batches":
@@ -145,28 +143,8 @@ def _batches_across_files(call: Call, rows: Iterator[Any], size: int) -> Iterato
             task.input_path = path
 
 
-def _mapped(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
-    for row in rows:
-        try:
-            yield function(row)
-        except Exception as error:
-            error.add_note(f"in {call.place}")  # a builtin leaves no frame of the user's
-            raise
-
-
-def _filtered(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
-    for row in rows:
-        try:
-            if not function(row):
-                continue
-        except Exception as error:
-            error.add_note(f"in {call.place}")
-            raise
-        yield row
-
-
 def _collections(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Iterable[Any]]:
-    for result in _mapped(call, function, rows):
+    for result in mapped_rows(call, function, rows):
         yield result if type(result) is list else _checked_rows(call, result)
 
 
@@ -246,6 +224,11 @@ class Chain:
     def takes_single_rows(self) -> bool:
         """Whether it reads all rows, and passes each by itself to its functions."""
         return self.limit is None and all(stage.takes_single_rows for stage in self.stages)
+
+    @property
+    def only_gives(self) -> str:
+        """Its `gives` if its rows are the values of its records, all and unchanged; else ""."""
+        return self.gives if self.unwraps and not self.stages and self.limit is None else ""
 
     @property
     def has_batches(self) -> bool:
@@ -344,28 +327,12 @@ def _nothing(rows: Iterator[Any]) -> Iterator[Pair]:
     yield from ()
 
 
-def _fields(rows: Iterator[Any]) -> Iterator[Pair]:
-    """Give a pair as key and value, so that it is written as a reducer's pair is."""
-    for row in rows:
-        if type(row) is not tuple or len(row) != 2:
-            yield None, row
-            continue
-        try:
-            normal_key(row[0])
-        except BadKey:
-            from mapreduce.records.values.json_text import text_of
-
-            yield text_of(row[0]), row[1]
-        else:
-            yield row
-
-
 def _fields_of_stored(rows: list[Any]) -> Iterable[Pair]:
-    """Like `_fields`, for rows that no user code holds, which may therefore wait in a list."""
+    """Like `as_fields`, for rows that no user code holds, which may therefore wait in a list."""
     kinds = set(map(type, rows))
     if tuple not in kinds:
         return _wrapped(rows)
-    return rows if kinds == {tuple} and are_normal_pairs(rows) else _fields(iter(rows))
+    return rows if kinds == {tuple} and are_normal_pairs(rows) else as_fields(iter(rows))
 
 
 def _keyed(rows: Iterator[Any]) -> Iterator[Pair]:
@@ -394,7 +361,7 @@ _FORMS: Mapping[Gives, Callable[[Iterator[Any]], Iterator[Any]]] = {
     "tables": as_dicts,
     "pickles": lambda rows: _wrapped(map(pickle_of, rows)),
     "nothing": _nothing,
-    "fields": _fields,
+    "fields": as_fields,
     "json": _json_lines,
     "keyed": _keyed,
     "keyed json": lambda rows: ((key, _json(value)) for key, value in _keyed(rows)),

@@ -7,10 +7,13 @@ Shell: calls user code.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import chain
 from typing import Any
 
 from mapreduce.interfaces.datasets.functions import Call
+from mapreduce.interfaces.datasets.row_loops import fail_in, suits_core
 from mapreduce.interfaces.datasets.verb_functions import Keyed
 from mapreduce.records import compiled
 from mapreduce.records.values.key_bytes import encoder_of
@@ -20,24 +23,47 @@ __all__ = ["keyed_rows"]
 
 
 def keyed_rows(call: Call, keyed: Keyed, rows: Iterator[Any]) -> Iterator[Pair]:
-    """Yield `keyed(row)` for each row, where all parts of a key go the same way. Errors name the call."""
-    assert not keyed.reverse
+    """Return `keyed(row)` for each row. Errors name the call."""
+    return chain.from_iterable(_loops(call, keyed, iter(rows)))
+
+
+def _loops(call: Call, keyed: Keyed, rows: Iterator[Any]) -> Iterator[Iterator[Pair]]:
+    for first in rows:  # a task without rows builds no instance of the user's class
+        try:
+            key_of = None if keyed.key is None else keyed.key.prepared()
+        except Exception as error:
+            fail_in(call, error)
+        yield _loop(call, keyed, key_of, chain((first,), rows))
+        return
+
+
+def _loop(
+    call: Call, keyed: Keyed, key_of: Callable[[Any], Any] | None, rows: Iterator[Any]
+) -> Iterator[Pair]:
+    if not (compiled.core and suits_core(key_of)):
+        return _keyed(call, keyed, key_of, rows)
+    verb = "g" if keyed.purpose == "group" else "k"
+    reverse = keyed.reverse or keyed.purpose == "descending"
+    return compiled.core.RowStage(verb, rows, key_of, partial(fail_in, call), _encoder(keyed), reverse)
+
+
+def _keyed(
+    call: Call, keyed: Keyed, key_of: Callable[[Any], Any] | None, rows: Iterator[Any]
+) -> Iterator[Pair]:
     is_grouped = keyed.purpose == "group"
-    is_ordered = keyed.purpose in ("ascending", "descending")
-    reverse = keyed.purpose == "descending"
-    encode = encoder_of(is_ordered=is_ordered, reverse=reverse)
-    encode_plain = compiled.core.key_bytes if compiled.core else None
-    key_of = None
-    is_prepared = keyed.key is None
+    encode = _encoder(keyed)
     for row in rows:
         try:
-            if not is_prepared:  # a task without rows builds no instance of the user's class
-                assert keyed.key is not None
-                key_of = keyed.key.prepared()
-                is_prepared = True
             key = row if key_of is None else key_of(row)
-            data = None if encode_plain is None else encode_plain(key, reverse)
-            yield encode(key) if data is None else data, (key, row) if is_grouped else row
+            yield encode(key), (key, row) if is_grouped else row
         except Exception as error:
             error.add_note(f"in {call.place}")
             raise
+
+
+def _encoder(keyed: Keyed) -> Callable[[Any], bytes]:
+    if keyed.reverse:
+        of_keys = Keyed(None, keyed.purpose, keyed.reverse)
+        return lambda key: of_keys(key)[0]
+    is_ordered = keyed.purpose in ("ascending", "descending")
+    return encoder_of(is_ordered=is_ordered, reverse=keyed.purpose == "descending")

@@ -133,6 +133,23 @@ class Core(Protocol):
     ) -> Any:
         """See `values.memory_sizes.next_chunk`; `weigh` takes the items that are not plain."""
 
+    def RowStage(  # noqa: N802 - it is a class
+        self,
+        verb: str,
+        rows: Iterator[Any],
+        function: Callable[[Any], Any] | None,
+        fail: Callable[[Exception], Any] = ...,
+        encode: Callable[[Any], bytes] = ...,
+        reverse: bool | tuple[bool, ...] = ...,
+        /,
+    ) -> Iterator[Any]:
+        """Pass rows through a function; `fail` gets its errors, and must raise.
+
+        The verb "m" maps and "f" filters. "k" gives (`key_bytes` of the result, row), and "g" gives (those
+        bytes, (result, row)); `encode` takes the results that are not plain. "p" gives each row as a pair,
+        and calls the function only for a tuple of two whose key is not plain.
+        """
+
     def large_bytes(
         self, items: Column, max_bytes: int, atoms: set[type], weigh: Callable[[Any], int], /
     ) -> int:
@@ -174,8 +191,19 @@ class Core(Protocol):
     def unpack_marked(self, data: bytes | memoryview, built: Built, /) -> Column | None:
         """See `mapreduce.records.values.columns.unpack_column`; for the form `MARKED`."""
 
-    def key_bytes(self, value: Any, reverse: bool, /) -> bytes | None:
-        """Return `key_bytes.order_bytes` of plain scalars and datetimes, and of tuples and lists of these."""
+    def key_bytes(self, value: Any, reverse: bool | tuple[bool, ...], /) -> bytes | None:
+        """Return `key_bytes.order_bytes` of plain scalars and datetimes, and of tuples and lists of these.
+
+        With a direction for each item of a tuple, return the bytes of these items in a row.
+        """
+
+    def next_lines(
+        self, pairs: Iterator[Any], layout: int, size_bytes: int, /
+    ) -> tuple[bytes, int, tuple[Any, ...]]:
+        """Write each pair in a `LineLayout` as it comes, until that size is reached.
+
+        Returns the lines, their number, and `(item,)` if it has stopped at one that needs Python, else `()`.
+        """
 
     def encode_lines(self, pairs: Column, /) -> bytes | None:
         """See `mapreduce.records.outputs.cells`."""

@@ -64,18 +64,29 @@ Outcome put_key_bytes(Buffer *buffer, PyObject *value, int depth) {
     return put_byte(buffer, 0);
 }
 
+static inline Outcome put_directed(Buffer *buffer, PyObject *value, PyObject *reverse) {
+    size_t start = buffer->size;
+    TRY(PyBool_Check(reverse) ? put_key_bytes(buffer, value, 0) : DECLINED);
+    if (reverse == Py_True) invert(buffer->data + start, buffer->size - start);
+    return DONE;
+}
+
+static Outcome put_parts(Buffer *buffer, PyObject *parts, PyObject *reverse) {
+    if (!PyTuple_CheckExact(parts) || Py_SIZE(parts) != Py_SIZE(reverse)) return DECLINED;
+    for (Py_ssize_t i = 0; i < Py_SIZE(parts); i++)
+        TRY(put_directed(buffer, PyTuple_GET_ITEM(parts, i), PyTuple_GET_ITEM(reverse, i)));
+    return DONE;
+}
+
 /* One small buffer serves call after call.  A call takes it away meanwhile, since another thread may get its turn. */
 #define KEPT_BYTES 8192
 static Buffer kept;
 
 PyObject *core_key_bytes(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
     if (count != 2) return PyErr_Format(PyExc_TypeError, "key_bytes takes a value, and whether to reverse its order");
-    int reverses = PyObject_IsTrue(args[1]);
-    if (reverses < 0) return NULL;
     Buffer buffer = {kept.data, 0, kept.capacity};
     kept = (Buffer){0};
-    Outcome outcome = put_key_bytes(&buffer, args[0], 0);
-    if (reverses) invert(buffer.data, buffer.size);
+    Outcome outcome = (PyTuple_CheckExact(args[1]) ? put_parts : put_directed)(&buffer, args[0], args[1]);
     if (outcome == FAILED || buffer.capacity > KEPT_BYTES || kept.data != NULL) return finish_buffer(&buffer, outcome);
     kept = buffer;
     return outcome == DONE ? buffer_bytes(&buffer) : Py_NewRef(Py_None);

@@ -30,6 +30,7 @@ __asm__(".pushsection " READ_ONLY_SECTION "\n" LABEL("ringreduce_sources")
         EMBED("scattering.c")
         EMBED("sizes.c")
         EMBED("sorting.c")
+        EMBED("stages.c")
         EMBED("strings.c")
         EMBED("table.c")
         EMBED("taking.c")
@@ -72,6 +73,7 @@ static PyMethodDef functions[] = {
     FAST_FUNCTION(key_bytes),
     FUNCTION(large_bytes),
     FUNCTION(lines),
+    FUNCTION(next_lines),
     FUNCTION(pack_column),
     FUNCTION(parse_numbers),
     FUNCTION(partitions),
@@ -101,6 +103,7 @@ static int add_types(PyObject *module) {
     if (add_type(module, "Table", &table_spec) < 0 || add_type(module, "Index", &index_spec) < 0) return -1;
     if (add_type(module, "SortedBlocks", &blocks_spec) < 0) return -1;
     if (add_type(module, "Scatter", &scatter_spec) < 0) return -1;
+    if (add_type(module, "RowStage", &stage_spec) < 0) return -1;
     return add_type(module, "Chunk", &chunk_spec);
 }
 

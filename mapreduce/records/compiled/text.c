@@ -149,6 +149,32 @@ PyObject *core_encode_jsonl(PyObject *Py_UNUSED(module), PyObject *args) {
 
 PyObject *core_encode_lines(PyObject *Py_UNUSED(module), PyObject *args) { return encode_pairs(args, put_line); }
 
+PyObject *core_next_lines(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *pairs, *pair = NULL;
+    int layout;
+    unsigned int size_bytes;
+    if (!PyArg_ParseTuple(args, "OiI", &pairs, &layout, &size_bytes) || !check_iterator(pairs)) return NULL;
+    Buffer buffer = {0};
+    Py_ssize_t count = 0;
+    for (; buffer.size < size_bytes && (pair = PyIter_Next(pairs)) != NULL; count++) {
+        if (!is_pair(pair) || !is_plain_key(PyTuple_GET_ITEM(pair, 0), 0)) break;
+        PyObject *key = PyTuple_GET_ITEM(pair, 0), *value = PyTuple_GET_ITEM(pair, 1);
+        size_t before = buffer.size;
+        Outcome outcome = layout == PAIR_AS_LINE ? put_line(&buffer, key, value)
+                        : layout == PAIR_AS_TEXT ? put_text_line(&buffer, key, value)
+                        : layout == PAIR_AS_JSON ? put_json_line(&buffer, key, value) : DECLINED;
+        if (outcome != DONE) {
+            buffer.size = before;
+            break;
+        }
+        Py_CLEAR(pair);
+    }
+    PyObject *lines = finish_buffer(&buffer, PyErr_Occurred() ? FAILED : DONE);
+    PyObject *result = lines == NULL ? NULL : Py_BuildValue(pair != NULL ? "Nn(O)" : "Nn()", lines, count, pair);
+    Py_XDECREF(pair);
+    return result;
+}
+
 /* -- the same lines, straight from msgpack ----------------------------------------------------------- */
 
 /* Take the content of a string or of bytes.  Declines lone surrogates, which begin with ED A0 to ED BF. */
@@ -209,7 +235,7 @@ static inline Outcome put_encoded_fields(Buffer *buffer, Cursor *key, Cursor *va
     return put_encoded_field(buffer, value, omits_none);
 }
 
-/* A tuple of two is written as key and value, like `_fields` of datasets/chains.py. */
+/* A tuple of two is written as key and value, like `as_fields` of datasets/row_loops.py. */
 static inline Outcome put_encoded_row(Buffer *buffer, Cursor *in, bool has_tuples) {
     Cursor items = *in;
     Head head;

@@ -26,6 +26,7 @@ from dataclasses import fields, is_dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from functools import partial
 from math import inf
 from typing import Any
 
@@ -64,6 +65,9 @@ def order_bytes(value: Any, *, reverse: bool = False) -> bytes:
 
 def encoder_of(*, is_ordered: bool, reverse: bool = False) -> Callable[[Any], bytes]:
     """Return `order_bytes` or `equality_bytes` as a function that is faster for many usual keys."""
+    if core := compiled.core:
+        other = partial(order_bytes, reverse=reverse) if is_ordered else equality_bytes
+        return lambda value: core.key_bytes(value, reverse) or other(value)
 
     def encode(value: Any) -> bytes:
         kind = type(value)

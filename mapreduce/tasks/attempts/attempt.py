@@ -30,7 +30,7 @@ from mapreduce.records.shuffle.large_partitions import KeyRange, key_ranges, str
 from mapreduce.records.shuffle.map_output import EARLY_PAIRS, MapOutput
 from mapreduce.records.shuffle.merging import fan_in_for, merge_runs
 from mapreduce.records.shuffle.partitioner import Splitter, split_by_borders, split_by_function, split_by_hash
-from mapreduce.records.shuffle.passing import LineLayout, sorted_lines, sorted_pairs
+from mapreduce.records.shuffle.passing import PIECE_BYTES, LineLayout, sorted_lines, sorted_pairs
 from mapreduce.records.shuffle.run_format import RunWriter
 from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.records.values import class_lookup
@@ -83,8 +83,8 @@ KEPT_FREE_BYTES = 64 << 20
 
 # Formats in which a part without pairs has nothing to keep, unlike a gzip or Parquet file.
 _WITHOUT_FRAME = (None, "text", "jsonl", "msgpack")
-# By what a step that only sorts gives, and the format of its parts. Compressed bytes may depend on the pieces
-# that the library is fed, so those parts are written from pairs.
+# By what a step gives, and the format of its parts. Compressed bytes may depend on the pieces that the
+# library is fed, so those parts are written from lists of pairs.
 _LINE_LAYOUTS: Mapping[tuple[str, str | None], LineLayout] = {
     ("pairs", "text"): LineLayout.PAIR_AS_TEXT,
     ("pairs", "lines"): LineLayout.PAIR_AS_LINE,
@@ -199,8 +199,7 @@ class Attempt(AttemptInput):
     def _map(self, order: MapOrder) -> None:
         failpoint("attempt.map")
         if self._step.map_only and self._step.combiner is None:
-            mapped = chain.from_iterable(self._streams(order.split))
-            self._write_part(chain.from_iterable(self._checked(mapped)), order.out_path)
+            self._write_mapped(chain.from_iterable(self._streams(order.split)), order.out_path)
             return
         splitter = self._splitter()
         heavy = HeavyKeys()
@@ -243,6 +242,27 @@ class Attempt(AttemptInput):
         """Whether the reducer is one of ours that passes all values on, and need not be called."""
         reducer = self._step.reducer
         return reducer is identity or getattr(reducer, "gives_its_values", False) is True
+
+    def _write_mapped(self, pairs: Iterator[Pair], out_path: str) -> None:
+        layout = self._line_layout("pairs")
+        if layout is None or not compiled.core:
+            self._write_part(chain.from_iterable(self._checked(pairs)), out_path)
+        else:
+            self._write_lines(self._mapped_lines(pairs, layout), out_path)
+
+    def _mapped_lines(self, pairs: Iterator[Pair], layout: LineLayout) -> Iterator[bytes]:
+        """Write each plain pair as it comes, which saves its copy. Any other one begins a checked chunk."""
+        assert compiled.core
+        while True:
+            lines, count, declined = compiled.core.next_lines(pairs, layout, PIECE_BYTES)
+            self._done.records_out += count
+            if count:
+                yield lines
+            if declined:
+                chunk = islice(chain(declined, pairs), CHUNK_PAIRS)
+                yield from self._encoded(chain.from_iterable(self._checked(chunk)))
+            elif not count:
+                return
 
     def _write_combined(self, output: MapOutput, out_path: str) -> None:
         """Write the combined pairs of a kept map side as a part."""
@@ -403,23 +423,19 @@ class Attempt(AttemptInput):
         has_keys = step.reducer is identity
         follower = None if step.then is None else step.then.mapper
         gives = "pairs" if has_keys and follower is None else getattr(follower, "only_gives", "")
-        layout = _LINE_LAYOUTS.get((gives, self._setup.out_format))
-        if layout is None or step.uses_tables or step.only_measures or not self._done.records_in:
+        layout = self._line_layout(gives)
+        if layout is None:
             self._write_part(
                 self._begun(sorted_pairs(ranges, self._files, has_keys=has_keys)), order.out_path
             )
             return
 
         def encode(pairs: list[Pair]) -> Iterator[bytes]:
-            from mapreduce.records.outputs.formats import encoded
+            return self._encoded(
+                pairs if follower is None else _with_normal_keys(list(follower(iter(pairs))))
+            )
 
-            assert self._setup.out_format is not None
-            given = pairs if follower is None else _with_normal_keys(list(follower(iter(pairs))))
-            return encoded(self._setup.out_format, given)
-
-        lines = self._begun(sorted_lines(ranges, self._files, layout, encode))
-        with self._part_file(order.out_path, may_share=False) as file:
-            write_encoded(lines, "", file)
+        self._write_lines(self._begun(sorted_lines(ranges, self._files, layout, encode)), order.out_path)
 
     def _begun(self, output: Iterator[Any]) -> Iterator[Any]:
         """Make the first item of an output now. That reads all runs, and sorts the first range."""
@@ -491,6 +507,27 @@ class Attempt(AttemptInput):
                 self._write_followed(pairs, self._step.then, file)
             else:
                 self._write(pairs, file)
+
+    def _line_layout(self, gives: str) -> LineLayout | None:
+        if self._step.uses_tables or self._step.only_measures:
+            return None
+        return _LINE_LAYOUTS.get((gives, self._setup.out_format))
+
+    def _encoded(self, pairs: Iterable[Pair]) -> Iterator[bytes]:
+        from mapreduce.records.outputs.formats import encoded
+
+        assert self._setup.out_format is not None
+        return encoded(self._setup.out_format, pairs)
+
+    def _write_lines(self, pieces: Iterator[bytes], out_path: str) -> None:
+        """Like `_write_part`, for pairs that are lines already."""
+        with self._writing_values():
+            first = list(islice(pieces, 1))
+        if not first:
+            self._write_part(iter(()), out_path)
+            return
+        with self._part_file(out_path, may_share=False) as file:
+            write_encoded(chain(first, pieces), "", file)
 
     @contextmanager
     def _part_file(self, out_path: str, *, may_share: bool) -> Iterator[BinaryIO]:

@@ -33,7 +33,7 @@ from mapreduce.records.values.columns import pack_column, unpack_column
 from mapreduce.records.values.keeping import ATOMS, kept_lists
 from mapreduce.records.values.keys import in_key_order
 from mapreduce.records.values.memory_sizes import large_bytes, next_chunk
-from tools.checks.core import blocks, groups, named_rows, strings
+from tools.checks.core import blocks, groups, named_rows, sorts, stages, strings
 from tools.checks.core.data import Data
 
 Check = Callable[[list[Any]], Any]
@@ -77,16 +77,34 @@ def shuffling(pairs: list[Any]) -> Any:
     return file.getvalue(), gathered.take_in_key_order()
 
 
-def gathering(pairs: list[Any]) -> Any:
-    """Read runs of grouped and of piled pairs back, in ranges of keys."""
+def _runs(pairs: list[Any]) -> list[Rows]:
+    """Return grouped pairs, piled ones, some with one value, and some with one key."""
     keys, values = _piled(pairs)
-    return blocks.gathered(
-        [
-            Rows(*_grouped(pairs).take(), False),
-            Rows(keys, values, True),
-            Rows(keys[:2], values[:1] * len(keys[:2]), True),
-        ]
-    )
+    return [
+        Rows(*_grouped(pairs).take(), False),
+        Rows(keys, values, True),
+        Rows(keys[:2], values[:1] * len(keys[:2]), True),
+        Rows(keys[:1] * len(keys[:3]), values[:3], True),
+    ]
+
+
+def gathering(pairs: list[Any]) -> Any:
+    """Read runs of every form back, in ranges of keys."""
+    return blocks.gathered(_runs(pairs))
+
+
+def passing(pairs: list[Any]) -> Any:
+    """Read such runs back as sorted pairs and lines."""
+    files = blocks.MemoryFiles()
+    return sorts.passed(files.written(_runs(pairs)), files)
+
+
+def dealing(pairs: list[Any]) -> Any:
+    """Deal pairs to the partitions of a total order, and read each back."""
+    files = blocks.MemoryFiles()
+    keys, values = _piled(pairs)
+    runs = sorts.dealt(reused(list(zip(keys, values, strict=True))), keys, files)
+    return [run and sorts.passed([run], files) for run in runs]
 
 
 def combining(pairs: list[Any]) -> Any:
@@ -158,6 +176,9 @@ def reading(pairs: list[Any]) -> Any:
 CHECKS: tuple[Check, ...] = (
     shuffling,
     gathering,
+    passing,
+    dealing,
+    stages.looping,
     combining,
     sorting,
     packing,
@@ -206,6 +227,9 @@ def _direct_calls(pairs: list[Any]) -> list[Callable[[], Any]]:
 
     return [
         lambda: (table().keys(), table().counts()),
+        lambda: [list(core.RowStage(verb, iter(keys), id, slice, slice, (True,))) for verb in "mfkgp"],
+        lambda: list(core.RowStage("g", iter(pairs), None, slice, slice, (True, False))),
+        lambda: [core.next_lines(iter(pairs), layout, 500) for layout in range(4)],
         lambda: table().take(),
         lambda: table().take_to_combine(repeat),
         lambda: core.pile(iter(pairs), ATOMS, slice, [], []),

@@ -1,0 +1,86 @@
+"""The loops that pass single rows through a stage: generators, or their forms in the compiled core.
+
+`map` and `filter` would take a StopIteration of user code for the end of the input, and lose the remaining
+rows without a word.
+
+Shell: calls user code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from operator import itemgetter
+from types import FunctionType, MethodType
+from typing import Any, NoReturn
+
+from mapreduce.errors import BadKey
+from mapreduce.interfaces.datasets.functions import Call
+from mapreduce.records import compiled
+from mapreduce.records.values.keys import Pair, normal_key
+
+__all__ = ["as_fields", "fail_in", "filtered_rows", "mapped_rows", "suits_core"]
+
+
+def suits_core(function: object) -> bool:
+    """Whether a compiled loop may call it. Between slow built-in calls, no signal or thread would run."""
+    return function is None or type(function) in (FunctionType, MethodType, itemgetter)
+
+
+def fail_in(call: Call, error: Exception) -> NoReturn:
+    """Raise the error of a compiled loop as its generator would."""
+    error.add_note(f"in {call.place}")
+    if isinstance(error, StopIteration):
+        raise RuntimeError("generator raised StopIteration") from error
+    raise error
+
+
+def mapped_rows(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
+    """Return the function's result for each row. Errors name the call."""
+    if compiled.core and suits_core(function):
+        return compiled.core.RowStage("m", iter(rows), function, partial(fail_in, call))
+    return _mapped(call, function, rows)
+
+
+def filtered_rows(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
+    """Return the rows that the function accepts. Errors name the call."""
+    if compiled.core and suits_core(function):
+        return compiled.core.RowStage("f", iter(rows), function, partial(fail_in, call))
+    return _filtered(call, function, rows)
+
+
+def as_fields(rows: Iterator[Any]) -> Iterator[Pair]:
+    """Give a pair as key and value, so that it is written as a reducer's pair is."""
+    if compiled.core:
+        return compiled.core.RowStage("p", iter(rows), _with_valid_key)
+    return (_with_valid_key(row) if type(row) is tuple and len(row) == 2 else (None, row) for row in rows)
+
+
+def _mapped(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
+    for row in rows:
+        try:
+            yield function(row)
+        except Exception as error:
+            error.add_note(f"in {call.place}")  # a builtin leaves no frame of the user's
+            raise
+
+
+def _filtered(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
+    for row in rows:
+        try:
+            if not function(row):
+                continue
+        except Exception as error:
+            error.add_note(f"in {call.place}")
+            raise
+        yield row
+
+
+def _with_valid_key(pair: Pair) -> Pair:
+    try:
+        normal_key(pair[0])
+    except BadKey:
+        from mapreduce.records.values.json_text import text_of
+
+        return text_of(pair[0]), pair[1]
+    return pair
