@@ -7,8 +7,9 @@ it were one file, by the offsets of the whole: `Pieces` finds the piece in which
 lies in none of them, or its piece is damaged or gone, the read asks the file's *supplier*, waits for new
 pieces, and goes on.  So readers and user code see neither case.  Without a supplier, the read raises.
 
-Pieces lie in *bodies*, each with a digest.  A body is checked when it is first touched by this process,
-whole, because damaged bytes must never be used; the same body is not read twice for that.
+Pieces are in *bodies*, each with a digest. Damaged bytes must never be used, so a process verifies a whole
+body when it first touches it. The file then keeps those bytes until it moves on to another body, so a block
+is read once. Of a body that was verified before, it reads only what is asked for.
 
 A path says all of it (`pieces_path`), so that readers need not know: it ends as the file's name does, by
 which they tell how it is compressed.
@@ -37,6 +38,7 @@ from mapreduce.records.inputs.positions import PositionedFile
 __all__ = ["BlockDamaged", "BlockNotHere", "Gap", "Piece", "Pieces", "Supplier", "pieces_path", "supplied"]
 
 CHECK_BYTES = 1 << 20
+MOST_HELD_BYTES = 33 << 20  # the longest block of a ring file, with the bytes around it
 MAX_CHECKED = 4_096
 _ENDING = re.compile(r"(\.[A-Za-z0-9]{1,16})?")
 _START = attrgetter("at")
@@ -119,7 +121,7 @@ def pieces_path(pieces: Sequence[Piece], size_bytes: int, name: str, reader: str
     return f"{PIECES}{base64.urlsafe_b64encode(packed).decode('ascii')}/{reader}{ending}"
 
 
-_checked: dict[tuple[str, int, int, int], None] = {}
+_checked: dict[tuple[str, int, bytes, int, int, int], None] = {}
 
 
 class Pieces(PositionedFile):
@@ -137,6 +139,8 @@ class Pieces(PositionedFile):
         self._path = path
         self._longest = max((piece.length for piece in self._pieces), default=0)
         self._open: BinaryIO | None = None
+        self._open_body = ("", 0)  # its path and offset
+        self._body = b""  # of the open file, if it has just been verified
 
     def _whole_size(self) -> int:
         return int(self._size)
@@ -159,7 +163,7 @@ class Pieces(PositionedFile):
         self._close_body()
         super().close()
 
-    def _read_supplied(self, most_bytes: int, supply: Supplier) -> bytes:
+    def _read_supplied(self, most_bytes: int, supply: Supplier) -> bytes | memoryview:
         asked = 0
         while True:
             gap = Gap(self._position, asked)
@@ -180,24 +184,31 @@ class Pieces(PositionedFile):
                 self._longest = max(self._longest, new.length)
             asked += 1
 
-    def _read_piece(self, piece: Piece, most_bytes: int) -> bytes:
+    def _read_piece(self, piece: Piece, most_bytes: int) -> bytes | memoryview:
         file = self._file(piece)
         within = self._position - piece.at
+        length = min(most_bytes, piece.length - within)
+        if self._body:
+            start = piece.offset - piece.body_offset + within
+            return memoryview(self._body)[start : start + length]
         file.seek(piece.offset + within)
-        data = file.read(min(most_bytes, piece.length - within))
+        data = file.read(length)
         if not data:
             raise BlockDamaged(piece.path)
         return data
 
     def _piece_of(self, position: int) -> Piece | None:
-        """Return the piece that reaches farthest from here."""
+        """Return a piece with this byte: that of the open body, or else the one that reaches farthest."""
         first = bisect_right(self._pieces, position - self._longest, key=_START)  # earlier ones end before it
         begun = self._pieces[first : bisect_right(self._pieces, position, key=_START)]
-        best = max(reversed(begun), key=lambda piece: piece.at + piece.length, default=None)
-        return None if best is None or best.at + best.length <= position else best
+        having = [piece for piece in reversed(begun) if position < piece.at + piece.length]
+        return max(having, key=lambda piece: (self._is_open(piece), piece.at + piece.length), default=None)
+
+    def _is_open(self, piece: Piece) -> bool:
+        return self._open is not None and self._open_body == (piece.path, piece.body_offset)
 
     def _file(self, piece: Piece) -> BinaryIO:
-        if self._open is not None and self._open.name == piece.path:
+        if self._open is not None and self._is_open(piece):
             return self._open
         self._close_body()
         try:
@@ -205,28 +216,33 @@ class Pieces(PositionedFile):
         except FileNotFoundError:  # the peer has removed it, as damaged or as an extra copy
             raise BlockDamaged(piece.path) from None
         try:
-            _check(file, piece)
+            self._body = _verify(file, piece)
         except BaseException:
             file.close()
             raise
         self._open = file
+        self._open_body = piece.path, piece.body_offset
         return file
 
     def _close_body(self) -> None:
         if self._open is not None:
             self._open.close()
         self._open = None
+        self._body = b""
 
 
-def _check(file: BinaryIO, piece: Piece) -> None:
+def _verify(file: BinaryIO, piece: Piece) -> bytes:
+    """Verify a piece's body, unless that is done. Return the body if that has brought it into memory."""
     found = os.fstat(file.fileno())
-    key = (piece.path, found.st_ino, found.st_mtime_ns, found.st_size)
+    key = (piece.path, piece.body_offset, piece.digest, found.st_ino, found.st_mtime_ns, found.st_size)
     if key in _checked:
-        return
+        return b""
     digest = xxhash.xxh3_128()
     file.seek(piece.body_offset)
     left = piece.body_length
-    while left and (data := file.read(min(left, CHECK_BYTES))):
+    step_bytes = left if left <= MOST_HELD_BYTES else CHECK_BYTES
+    data = b""
+    while left and (data := file.read(min(left, step_bytes))):
         digest.update(data)
         left -= len(data)
     if left or digest.digest() != piece.digest:
@@ -234,3 +250,4 @@ def _check(file: BinaryIO, piece: Piece) -> None:
     if len(_checked) >= MAX_CHECKED:
         _checked.clear()
     _checked[key] = None
+    return data if len(data) == piece.body_length else b""

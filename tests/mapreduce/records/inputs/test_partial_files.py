@@ -105,6 +105,22 @@ def test_a_piece_that_is_damaged_or_gone_is_named_and_replaced(tmp_path: Path, h
     assert gaps == [(0, made.path), (1, made.path)]
 
 
+def test_a_body_is_read_once(tmp_path: Path) -> None:
+    made = piece(tmp_path, 0, 1_000)
+    with Pieces(pieces_path([made], 1_000, "x")) as file:
+        first = file.read(1)
+        Path(made.path).write_bytes(b"")
+        assert first + file.read() == DATA
+
+
+def test_the_end_of_a_record_does_not_touch_the_next_block(tmp_path: Path) -> None:
+    body = piece(tmp_path, 0, 510)
+    after = body._replace(at=500, length=10, offset=body.offset + 500)
+    following = piece(tmp_path, 500, 500)._replace(digest=b"wrong")
+    with Pieces(pieces_path([body._replace(length=500), after, following], 1_000, "x")) as file:
+        assert file.read(500) + file.read(100) == DATA[:510]
+
+
 def test_a_file_of_no_bytes_needs_no_piece() -> None:
     with open_source(pieces_path([], 0, "x")) as file:
         assert file.read() == b""
