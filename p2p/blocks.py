@@ -18,7 +18,7 @@ The ids of releases up to 0.7.0 have no layout. Each of their blocks is placed b
 
 A block is a segment of the store (`p2p.storage.segments`): the "job" is the file's id, the stage
 `FILE_STAGE`, the task the number of the block.  It has three entries: the block itself, what stands before
-it, and what behind it.
+it, and what behind it. Their order in the body varies.
 
 A job names a file by a `RingPath`, which holds its id, size and block length, so the peer that gets a task
 needs to know nothing else of the file. Small inputs share one file. The path of each then names its *extent*,

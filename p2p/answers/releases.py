@@ -87,7 +87,7 @@ class JobReleases(JobPart):
         if plan is None or (StageGraph(plan).kept_stages and not message.is_forced):
             return
         if message.is_spare:
-            if self._store.job_bytes(job) >= REMEMBERED_BYTES:
+            if max(self._store.job_bytes(job), self._store.output_bytes(job)) >= REMEMBERED_BYTES:
                 self._lifetimes.leases.waive(job)
             self._store.spares.add(job, partial(self._drop, job))
         elif message.gives_up_output or not self._outputs.is_unwritten(job):

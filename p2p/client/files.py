@@ -22,13 +22,11 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import Any, BinaryIO, Self
 
-import xxhash
 from msgspec.structs import replace
 
 from mapreduce.errors import Cause
 from p2p.blocks import (
     AFTER,
-    AFTER_BYTES,
     BEFORE,
     MAX_BLOCKS,
     PART_MARK,
@@ -44,6 +42,7 @@ from p2p.client.file_lookups import FileUnknown
 from p2p.client.file_reading import FileLost, FileReader
 from p2p.client.jobs import JobClient
 from p2p.client.storing.block_sending import BlockSender
+from p2p.client.storing.file_blocks import FileBlocks
 from p2p.client.storing.lanes import Block
 from p2p.client.storing.part_origins import Nearby
 from p2p.client.storing.verified_blocks import VerifiedBlocks
@@ -124,7 +123,7 @@ class FileClient(FileReader, BlockSender):
         """
         size = source.seek(0, os.SEEK_END)
         run_blocks = run_blocks_for(size) if block_bytes is None else 1
-        block_bytes = block_bytes or block_bytes_for(max(size, nearby.output_bytes if nearby else 0))
+        block_bytes = block_bytes or (nearby.block_bytes(size) if nearby else block_bytes_for(size))
         blocks = block_count(size, block_bytes)
         if blocks > MAX_BLOCKS:
             raise FileRefused(f"{name}: {size:,} bytes is too large: split it into files below 512 GiB")
@@ -134,28 +133,9 @@ class FileClient(FileReader, BlockSender):
         put = Layout(seed=digits[-4:], run_blocks=run_blocks).file_id(
             PART_MARK if nearby else PUT_MARK, digits
         )
-        digests: dict[int, bytes] = {}
-
-        def read(number: int) -> tuple[bytes, bytes]:
-            at = number * block_bytes
-            source.seek(max(0, at - 1))
-            before = source.read(1) if at else b""
-            data = source.read(min(block_bytes, size - at))
-            digest = xxhash.xxh3_128_digest(data)
-            if digests.setdefault(number, digest) != digest:
-                raise FileRefused("the file has changed while it was read")
-            return block_segment(put, number, data, before, source.read(AFTER_BYTES))
-
-        def block_of(number: int, nearby: Nearby | None = None) -> Block:
-            block = Block(number, partial(read, number))
-            if nearby is not None:
-                block.origin = nearby.origin(number * block_bytes, min(size, (number + 1) * block_bytes))
-                block.may_be_there = block.origin is not None
-                block.places.extend(block.origin.holders if block.origin else [nearby.address])
-            return block
-
+        cut = FileBlocks(put, source, size, block_bytes, nearby)
         copies = replicas
-        coming = (block_of(number, nearby) for number in range(blocks))
+        coming = map(cut.offered, range(blocks))
         try:
             for block, count in self._stored(put, coming, blocks, replicas):
                 copies = min(copies, count)
@@ -172,7 +152,7 @@ class FileClient(FileReader, BlockSender):
             file=put,
             size_bytes=size,
             block_bytes=block_bytes,
-            digests=b"".join(digests[number] for number in range(blocks)),
+            digests=b"".join(cut.digests[number] for number in range(blocks)),
             replicas=replicas,
             made_at_s=now,
             expires_at_s=now + ttl_s if ttl_s is not None else 0.0,
@@ -182,7 +162,7 @@ class FileClient(FileReader, BlockSender):
             if not lacking:
                 return entry, copies
             copies = min(
-                copies, *[count for _, count in self._stored(put, map(block_of, lacking), blocks, replicas)]
+                copies, *[count for _, count in self._stored(put, map(cut.block, lacking), blocks, replicas)]
             )
         raise BlocksVanished(f"{name}: its blocks disappeared before the file was named: try again")
 

@@ -7,8 +7,8 @@ it is forwarded to the other holders, and the client is sent the number of copie
 when all blocks have their copies. Repeated requests are answered again, but a block is not written twice.
 
 A header that comes alone, from a client or a peer, may describe bytes that are here in another blob or in
-a part (`p2p.files.blobs.relatives`, `p2p.files.part_blocks`). They are copied in steps, beside the
-loop. Meanwhile the client is told that all bytes have arrived. If the copy fails, the upload is forgotten,
+a part (`p2p.files.blobs.relatives`, `p2p.files.part_blocks`). They are linked, or copied beside the loop.
+Meanwhile the client is told that all bytes have arrived. If the copy fails, the upload is forgotten,
 and the client's next question shows that the bytes are needed after all.
 
 *A put does not wait for a slow link.* If a holder is marked slow while its copy is under way, another peer
@@ -44,10 +44,11 @@ from p2p.blocks import MAX_BLOCKS, block_key, block_of, is_file_id
 from p2p.bounds import CHUNK_BYTES, Recent
 from p2p.core.context import Context
 from p2p.files.blobs.relatives import equal_block
-from p2p.files.part_blocks import ranges_in_part
+from p2p.files.part_blocks import link_to_part, ranges_in_part
 from p2p.messages import files as f
 from p2p.reasons import FileReason
 from p2p.storage.file_ranges import FileRange, read_ranges
+from p2p.storage.linked_blocks import Linking
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import COPY_BYTES, FILE_STAGE, DamagedSegment, Header, parse_header
 from p2p.storage.store import Store, StoreFull
@@ -73,8 +74,8 @@ class _Upload:
 
     `waiting` holds the peers that have not acknowledged their copy. `has_moved` is set if bytes have arrived
     since the last progress notification. `client` is None if a peer has sent the header. A block that is made
-    from bytes on this peer has `chunks` until all are copied, and an `offer` for the `related` peers, which
-    have those bytes too.
+    from bytes on this peer has an `offer` for the `related` peers, which have those bytes too. Unless it is
+    linked, it has `chunks` until all are copied.
     """
 
     file: str
@@ -84,7 +85,7 @@ class _Upload:
     size: int
     client: _Client
     heard_at: float
-    incoming: SegmentWriter | None
+    incoming: SegmentWriter | Linking | None
     has_moved: bool = True
     is_syncing: bool = False
     waiting: set[NodeId] = field(default_factory=set)
@@ -97,7 +98,8 @@ class _Upload:
     @property
     def can_copy(self) -> bool:
         """Whether the next of its `chunks` can be copied now."""
-        return self.chunks is not None and self.incoming is not None and not self.incoming.is_writing
+        writer = self.incoming
+        return self.chunks is not None and isinstance(writer, SegmentWriter) and not writer.is_writing
 
 
 class BlockPuts:
@@ -140,7 +142,7 @@ class BlockPuts:
         incoming = upload.incoming
         if upload.is_syncing or upload.chunks is not None:
             self._answer(client, put.upload, upload.size, now)
-        elif incoming is not None:
+        elif isinstance(incoming, SegmentWriter):
             self._receive(put, upload, incoming, now)
         else:
             self._spare_slow_holders(upload, now)
@@ -176,21 +178,20 @@ class BlockPuts:
             return
         with suppress(StoreFull, DamagedSegment, OSError):
             upload = self._begin_upload(replace(put, origin=message.origin), None, now)
-            if upload.chunks is None:
+            if upload.offer is None:
                 _abort(self._uploads.pop(name))
 
     def _begin_upload(self, put: f.PutBlock, client: _Client, now: float) -> _Upload:
         parsed = parse_header(put.header)
-        incoming = self._store.receive(put.header, parsed=parsed)
-        file, stage, covers = incoming.place
-        if not is_file_id(file) or stage != FILE_STAGE or len(covers.attempts) != 1:
-            incoming.abort()
+        if not is_file_id(parsed.job) or parsed.stage != FILE_STAGE or len(parsed.covers.attempts) != 1:
             raise DamagedSegment("it is not a block of a file")
-        block = block_of(covers.attempts[0])
+        block = block_of(parsed.covers.attempts[0])
         if block >= put.blocks:
-            incoming.abort()
             raise DamagedSegment(f"it is block {block} of a file of {put.blocks}")
-        upload = _Upload(file, block, put.blocks, put.copies, incoming.size, client, now, incoming)
+        upload = _Upload(parsed.job, block, put.blocks, put.copies, parsed.size, client, now, None)
+        is_held = self._keeper.holds(upload.file, block)  # a retry by a client that missed our reply
+        if not is_held:
+            self._begin_storing(upload, put, parsed)
         while len(self._uploads) >= MAX_UPLOADS:
             # Evict a stored upload, which its block identifies; otherwise the one idle longest.
             over = next(
@@ -199,17 +200,26 @@ class BlockPuts:
             _abort(self._uploads.pop(over or next(iter(self._uploads))))
         self._uploads[put.upload] = upload
         self._unstored.append(upload)
-        if self._keeper.holds(file, block):  # a retry by a client that missed our reply
-            incoming.abort()
-            upload.incoming = None
+        if is_held:
             self._stored(put.upload, upload, now)
-        elif not put.data and not put.packed:
-            ranges, related = self._equal_bytes(upload, parsed, put.origin)
-            if ranges and sum(one.length for one in ranges) == parsed.size:
-                upload.chunks = read_ranges(ranges, COPY_BYTES)
-                upload.offer = f.CopyEqual(header=put.header, origin=put.origin)
-                upload.related = related
         return upload
+
+    def _begin_storing(self, upload: _Upload, put: f.PutBlock, header: Header) -> None:
+        """Link a block, or else open its segment. A link needs no room."""
+        comes_alone = not put.data and not put.packed
+        if comes_alone and put.origin is not None:
+            upload.incoming = link_to_part(self._store, self._context.view, header, put.origin)
+        if upload.incoming is None:
+            upload.incoming = self._store.receive(put.header, parsed=header)
+        else:
+            upload.is_syncing = True
+        if not comes_alone:
+            return
+        ranges, related = self._equal_bytes(upload, header, put.origin)
+        if ranges and sum(one.length for one in ranges) == header.size:
+            upload.chunks = None if upload.is_syncing else read_ranges(ranges, COPY_BYTES)
+            upload.offer = f.CopyEqual(header=put.header, origin=put.origin)
+            upload.related = related
 
     def _equal_bytes(
         self, upload: _Upload, header: Header, origin: f.BlockOrigin | None
@@ -256,7 +266,7 @@ class BlockPuts:
 
     def _copy_some(self, name: str, upload: _Upload) -> None:
         incoming = upload.incoming
-        assert incoming is not None
+        assert isinstance(incoming, SegmentWriter)
         assert upload.chunks is not None
         upload.has_moved = True
         try:

@@ -211,13 +211,17 @@ class PlacesAre(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class BlockOrigin(Struct, frozen=True, kw_only=True, array_like=True):
-    """The part of a result in which a block's body lies, as (offset, length) of its three entries."""
+    """The part of a result that has a block's body, as (offset, length) of its three entries.
+
+    `digest` is the part's. A client that states it has made the block's header from bytes with that digest.
+    """
 
     job: Hex
     stage: AnyStage
     attempt: UInt
     ranges: tuple[tuple[UInt, UInt], tuple[UInt, UInt], tuple[UInt, UInt]]
     holders: Addresses
+    digest: State = b""
 
 
 class PutBlock(Struct, frozen=True, kw_only=True, array_like=True):

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import cache
 
 from mapreduce.records.inputs.partial_files import Piece
 from p2p.blocks import AFTER, BEFORE, RingPath, attempt_of, block_count
-from p2p.storage.segments import FILE_STAGE, WHOLE, DamagedSegment, Header, read_header
+from p2p.storage.segments import FILE_STAGE, WHOLE
 from p2p.storage.store import Store
 
 __all__ = ["pieces_here", "pieces_of_blocks"]
@@ -28,19 +27,17 @@ def pieces_here(store: Store, path: RingPath, start: int, end: int) -> list[Piec
 def pieces_of_blocks(store: Store, path: RingPath, blocks: Iterable[int]) -> list[Piece]:
     """Return the pieces of those blocks that are stored here. Raises like `pieces_here`."""
     found: list[Piece] = []
-    header_of = cache(_header_of)  # a block's entries share one
     for block in blocks:
         attempt = attempt_of(block)
+        if store.find_own(path.file, FILE_STAGE, attempt) is None:
+            continue
         at = block * path.block_bytes
         for partition in (WHOLE, BEFORE, AFTER):
             located = store.find(path.file, FILE_STAGE, attempt, partition)
             if located is None or not located.length:
                 continue
-            try:
-                header = header_of(located.path)
-            except (DamagedSegment, FileNotFoundError):
-                store.remove_segment(located.path)
-                break
+            header = store.header(located.path)
+            assert header is not None
             length = min(path.block_bytes, path.size_bytes - at)
             first = {WHOLE: at, BEFORE: at - located.length, AFTER: at + length}[partition]
             found.append(
@@ -56,11 +53,6 @@ def pieces_of_blocks(store: Store, path: RingPath, blocks: Iterable[int]) -> lis
             )
     clipped = (_clipped(piece, path) for piece in found)
     return [piece for piece in clipped if piece.length > 0]
-
-
-def _header_of(path: str) -> Header:
-    with open(path, "rb") as file:
-        return read_header(file)
 
 
 def _clipped(piece: Piece, path: RingPath) -> Piece:

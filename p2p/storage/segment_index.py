@@ -12,6 +12,9 @@ segment, since it may already be in use, and switch to the next when it is remov
 A stage may have millions of runs, so the only per-run data is what `p2p.storage.entries` packs. Segments that
 cover the same partitions share one set object.
 
+A part and its linked blocks are one file (`p2p.storage.linked_blocks`). Only the latest of them counts its
+bytes, so a result whose output has taken over its parts is not expected to free them.
+
 This module is pure; `p2p.storage.store` extends it with the files.
 
 Pure: no clock, socket, file or process.
@@ -81,6 +84,8 @@ class SegmentIndex:
         self._jobs: dict[str, dict[int, _Stage]] = {}
         # Where each segment belongs.
         self._places: dict[str, tuple[str, int]] = {}
+        self._inodes: dict[str, int] = {}  # of the segments that may share their file
+        self._sharers: dict[int, dict[str, Header]] = {}  # by inode and path; the last one is counted
 
     # -- questions -------------------------------------------------------------------------------------
 
@@ -124,7 +129,7 @@ class SegmentIndex:
         return sum(segment.header.file_bytes for here in stages for segment in here.segments.values())
 
     def job_bytes(self, job: str) -> int:
-        """Return the size of all segments of a job or a file."""
+        """Return the size of all segments of a job or a file, but for those that another has taken over."""
         return self._job_bytes.get(job, 0)
 
     def is_empty(self, job: str) -> bool:
@@ -139,10 +144,15 @@ class SegmentIndex:
         """Tell whether this is the path of a segment."""
         return path in self._places
 
+    def header(self, path: str) -> Header | None:
+        """Return a segment's header, None if there is no such segment."""
+        place = self._places.get(path)
+        return None if place is None else self._jobs[place[0]][place[1]].segments[path].header
+
     def checksum(self, path: str) -> bytes | None:
         """Return the checksum of a segment's header, None if there is no such segment."""
-        place = self._places.get(path)
-        return None if place is None else self._jobs[place[0]][place[1]].segments[path].header.checksum
+        header = self.header(path)
+        return None if header is None else header.checksum
 
     def body_digest(self, sources: Iterable[EntrySource]) -> bytes:
         """Return the digest if the sources make up exactly one segment's body; otherwise b""."""
@@ -193,6 +203,8 @@ class SegmentIndex:
             for partition in wanted or sorted(_partitions_of(segments, attempt)):
                 for located in self.find_all(job, stage, attempt, partition):
                     found.append(EntrySource(entry=located.entry, path=located.path, offset=located.offset))
+        if stage == FILE_STAGE:  # in its stored order, a block is one range whose digest is known
+            found.sort(key=lambda source: (source.entry.attempt, source.offset, source.entry.length))
         return found
 
     # -- coming and going ------------------------------------------------------------------------------
@@ -214,6 +226,17 @@ class SegmentIndex:
         self._places[path] = header.job, header.stage
         self._count(header, 1)
 
+    def share(self, path: str, inode: int) -> None:
+        """Note which file a segment is, so that all segments with that file count it once."""
+        header = self.header(path)
+        if header is None or path in self._inodes:
+            return
+        self._inodes[path] = inode
+        sharers = self._sharers.setdefault(inode, {})
+        if sharers:
+            self._count(next(reversed(sharers.values())), -1)
+        sharers[path] = header
+
     def remove(self, path: str) -> list[Gone]:
         """Remove a segment; return the outputs that it covered."""
         place = self._places.pop(path, None)
@@ -222,7 +245,7 @@ class SegmentIndex:
         job, stage = place
         here = self._jobs[job][stage]
         segment = here.segments.pop(path)
-        self._count(segment.header, -1)
+        self._uncount(segment)
         for attempt in segment.header.covers.attempts:
             others = here.by_attempt[attempt]
             others.remove(segment)
@@ -238,8 +261,21 @@ class SegmentIndex:
             return []
         for path, segment in here.segments.items():
             del self._places[path]
-            self._count(segment.header, -1)
+            self._uncount(segment)
         return sorted(here.segments)
+
+    def _uncount(self, segment: _Segment) -> None:
+        inode = self._inodes.pop(segment.path, None)
+        if inode is None:
+            self._count(segment.header, -1)
+            return
+        sharers = self._sharers[inode]
+        self._count(next(reversed(sharers.values())), -1)
+        del sharers[segment.path]
+        if sharers:
+            self._count(next(reversed(sharers.values())), 1)
+        else:
+            del self._sharers[inode]
 
     def _count(self, header: Header, sign: int) -> None:
         size_bytes = sign * header.file_bytes

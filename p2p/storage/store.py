@@ -5,7 +5,7 @@ Theory
 The directory is the only source of truth: each file is a segment that lists its contents
 (`p2p.storage.segments`). The in-memory index (`p2p.storage.segment_index`) is built from the headers at
 start. A segment is added when it is complete (`p2p.storage.segment_writer`), and removed when its job is
-dropped, it expires or it is found damaged.
+dropped, it expires or it is found damaged. A block may be a link to a part (`p2p.storage.linked_blocks`).
 
 Changes are recorded for other components: `touched` for the replication of blocks and parts, `rotted` for the
 leaders whose outputs are damaged. `p2p.storage.disk` tracks free space and write failures.
@@ -33,7 +33,7 @@ import errno
 import os
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from typing import Final
+from typing import BinaryIO, Final
 
 from p2p.blobs import CACHE_BYTES, is_blob
 from p2p.blocks import is_file_id
@@ -42,6 +42,7 @@ from p2p.storage.body_checks import checking_body, checking_sources
 from p2p.storage.disk import LOW_FREE_BYTES, Disk, is_want_of_ours
 from p2p.storage.file_ranges import read_ranges
 from p2p.storage.io_threads import NO_THREADS, IoThreads
+from p2p.storage.linked_blocks import LinkedBlocks, is_linked
 from p2p.storage.removals import IN_PLACE, Removals
 from p2p.storage.segment_index import Gone, SegmentIndex
 from p2p.storage.segment_writer import SegmentWriter
@@ -152,6 +153,7 @@ class Store(SegmentIndex):
         self.refusals = 0
         """How many segments were refused for lack of room."""
         self._refused_bytes = 0  # the size of the last one
+        self.links = LinkedBlocks(directory, self, syncs, self._admit, self._remove_file)
         if unknown := self._scan():
             first, why = unknown[0]
             more = f" and {len(unknown) - 1:,} more segments" if len(unknown) > 1 else ""
@@ -258,7 +260,7 @@ class Store(SegmentIndex):
             DamagedOutput: what an attempt wrote is damaged.
         """
         yield from self._checking_segments(sources)
-        written = [source for source in sources if not source.path.endswith(".seg")]
+        written = [source for source in sources if not source.path.endswith((".seg", ".block"))]
         if are_digested(written):
             for source in written:
                 yield from checking_sources([source], source.entry.digest)
@@ -429,10 +431,7 @@ class Store(SegmentIndex):
         """
         try:
             with open(path, "rb") as file:
-                header = read_header(file)
-                if header.checksum != (self.checksum(path) or header.checksum):
-                    raise DamagedSegment(f"{path} is another one")
-                for _ in checking_body(file, header):
+                for _ in checking_body(file, self._header_of(file, path)):
                     yield True
         except (DamagedSegment, OSError) as error:
             if is_want_of_ours(error):
@@ -440,16 +439,28 @@ class Store(SegmentIndex):
             self.remove_segment(path)
             yield False
 
+    def _header_of(self, file: BinaryIO, path: str) -> Header:
+        """Return a segment's header, and leave its file positioned at the body."""
+        indexed = self.header(path)
+        if indexed is not None and is_linked(path):
+            file.seek(indexed.bytes_before)
+            return indexed
+        header = read_header(file)
+        if indexed is not None and header.checksum != indexed.checksum:
+            raise DamagedSegment(f"{path} is another one")
+        return header
+
     def is_own(self, path: str) -> bool:
         """Return whether a file still has the header checksum that was indexed. The body is not read.
 
         Readers verify the bytes they read, but cannot detect intact bytes that belong to another segment.
+        Those of a linked block can, since its digest is not in its file.
 
         Raises:
             OSError: this process lacks descriptors or memory, so that nothing is known of the file.
         """
         try:
-            return read_checksum(path) == self.checksum(path)
+            return read_checksum(path) == self.checksum(path) or is_linked(path)
         except OSError as error:
             if is_want_of_ours(error):
                 raise
@@ -481,7 +492,7 @@ class Store(SegmentIndex):
             self.damaged += 1
             self.rotted += gone
         # A file that we may not read could be intact; the next start looks at it again.
-        if not keeps_file and (not is_damaged or os.access(path, os.R_OK)):
+        if not keeps_file and (not is_damaged or os.access(path, os.R_OK) or not os.path.exists(path)):
             self._unlink(path)
         for job in jobs:
             self._leave_if_empty(job)
@@ -596,6 +607,7 @@ class Store(SegmentIndex):
         self.removals.wait()
         for header, path in found.segments:
             self._admit(header, path)
+        self.links.scan(found)
         self.damaged += len(found.damaged)
         self._number = found.number
         return found.unknown
@@ -620,6 +632,12 @@ class Store(SegmentIndex):
                 os.rmdir(os.path.join(self._directory, job))
 
     def _unlink(self, path: str) -> None:
+        if is_linked(path):
+            self.links.remove(path)
+        else:
+            self._remove_file(path)
+
+    def _remove_file(self, path: str) -> None:
         try:
             self.removals.remove_file(path)
         except FileNotFoundError:

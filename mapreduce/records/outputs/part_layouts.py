@@ -10,9 +10,9 @@ from typing import BinaryIO
 
 from xxhash import xxh3_128_digest
 
-from mapreduce.records.outputs.styles import PARQUET, style_of
+from mapreduce.records.outputs.styles import PARQUET, Style, style_of
 
-__all__ = ["PLACEHOLDER_FIELD", "UNFINISHED", "layout_of"]
+__all__ = ["PLACEHOLDER_FIELD", "UNFINISHED", "layout_in", "layout_of"]
 
 # Parquet has no struct without fields. A task that has seen only {} adds this one, and publishing removes it.
 PLACEHOLDER_FIELD = b"#ringreduce.none"
@@ -27,12 +27,19 @@ def layout_of(path: str, out_format: str) -> bytes:
     if not (style.format == PARQUET or style.dialect) or not os.path.getsize(path):
         return b""
     with open(path, "rb") as file:
-        if style.format == PARQUET:
-            layout = _final_schema(file)
-        else:
-            from mapreduce.records.columns.csv_drafts import final_header
+        return layout_in(file, style)
 
-            layout = final_header(style, file)
+
+def layout_in(file: BinaryIO, style: Style) -> bytes:
+    """Like `layout_of`, for an open part that is not empty."""
+    if style.format == PARQUET:
+        layout = _final_schema(file)
+    elif style.dialect:
+        from mapreduce.records.columns.csv_drafts import final_header
+
+        layout = final_header(style, file)
+    else:
+        return b""
     return UNFINISHED if layout is None else xxh3_128_digest(layout)
 
 

@@ -103,7 +103,7 @@ class BlockSender(Client):
                     if block.is_skipped:
                         yield under_way.pop(block.upload), 0
                 while (first := lanes.next_block(under_way.values(), time.monotonic())) is not None:
-                    if not _load(first):
+                    if not first.header and not _load(first):
                         yield first, 0
                         continue
                     first.upload = os.urandom(20).hex()

@@ -55,6 +55,7 @@ class Block:
 
     Attributes:
         read: returns the header and the body of its segment; None if it is to be skipped.
+        header, size_bytes: If they are known beforehand, the block is read only when its bytes are needed.
     """
 
     number: int

@@ -7,12 +7,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
-from p2p.blocks import AFTER_BYTES
+from p2p.blocks import AFTER_BYTES, BLOCK_BYTES, block_bytes_for
 from p2p.messages.files import BlockOrigin
 from p2p.messages.jobs import PartRow
 
-__all__ = ["Nearby"]
+__all__ = ["BlockDigests", "Nearby"]
+
+
+class BlockDigests(NamedTuple):
+    """The digests of a block alone, for the file's entry, and with the bytes around it, for its segment."""
+
+    alone: bytes
+    body: bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,12 +31,22 @@ class Nearby:
         address: of a peer on this machine. It gets the first copy of a block that no peer has.
         job, parts: the stored parts whose bytes, in order, are the file's; none if it was converted.
         output_bytes: of all files of its output. One entry lists all their blocks, so they decide the length.
+        digests: If these are given for each block, the file is read only for a peer that lacks the part.
+        is_doubted: A copy of the part is damaged, so its holders must verify the bytes that they take.
     """
 
     address: str
     job: str = ""
     parts: Sequence[PartRow] = ()
     output_bytes: int = 0
+    digests: Sequence[BlockDigests] = ()
+    is_doubted: bool = False
+
+    def block_bytes(self, size_bytes: int) -> int:
+        """Return the file's block length. A part is one block if it can be, since its digest is known."""
+        if len(self.parts) == 1 and self.parts[0].digest and size_bytes <= BLOCK_BYTES:
+            return BLOCK_BYTES
+        return block_bytes_for(max(size_bytes, self.output_bytes))
 
     def origin(self, start: int, end: int) -> BlockOrigin | None:
         """Return the part that has a block with the bytes around it; None if no single one has."""
@@ -42,8 +60,9 @@ class Nearby:
                     job=part.job or self.job,
                     stage=part.stage,
                     attempt=part.attempt,
-                    ranges=((start - at, end - start), (first - at, start - first), (end - at, last - end)),
+                    ranges=((first - at, start - first), (start - at, end - start), (end - at, last - end)),
                     holders=tuple(sorted(part.holders, key=lambda holder: holder != self.address)),
+                    digest=b"" if self.is_doubted else part.digest,
                 )
             at += part.size_bytes
         return None

@@ -8,13 +8,19 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from ringreduce import Job, LocalSwarm
+from xxhash import xxh3_128_digest
 
+from mapreduce.records.inputs.partial_files import BlockDamaged, Piece
 from p2p.blocks import AFTER_BYTES, BLOCK_BYTES, PART_MARK
 from p2p.client.files import FileClient
+from p2p.client.storing.part_digests import block_digests
 from p2p.client.storing.part_origins import Nearby
 from p2p.messages.entries import Entry
-from p2p.messages.jobs import PartRow
+from p2p.messages.jobs import FindPart, PartFound, PartRow
+from p2p.storage.linked_blocks import is_linked
+from p2p.storage.segments import FILE_STAGE
 from tests.p2p.files.blobs.sending import CountingClient, sent_between_peers
 from tests.p2p.memory_swarm import MemorySwarm
 from tests.p2p.ring_puts import holders
@@ -40,6 +46,29 @@ def put_at_b(ring: MemorySwarm, client: CountingClient, *parts: PartRow) -> Entr
     return entry
 
 
+def piece_at_b(ring: MemorySwarm) -> Piece:
+    found = ring.nodes["b"].engine.parts.store.find(JOB, 1, 1)
+    return Piece(0, len(DATA), found.path, found.offset, found.offset, len(DATA), xxh3_128_digest(DATA))
+
+
+class Unread(io.BytesIO):
+    def read(self, _size: int | None = -1, /) -> bytes:
+        raise AssertionError("the part is read")
+
+
+def take_over(ring: MemorySwarm, client: CountingClient, part: PartRow) -> Entry:
+    parts = [replace(part, digest=xxh3_128_digest(DATA))]
+    address = ring.nodes["b"].end.address
+    digests = block_digests(piece_at_b(ring), Nearby(address, JOB, parts).block_bytes(len(DATA)))
+    entry, copies = client.put(Unread(DATA), "part", nearby=Nearby(address, JOB, parts, digests=digests))
+    assert copies == 2
+    return entry
+
+
+def links_of(ring: MemorySwarm) -> list[int]:
+    return [sum(map(is_linked, node.engine.parts.store.segments())) for node in ring.nodes.values()]
+
+
 def rows_of(ring: MemorySwarm, entry: Entry) -> list[str]:
     return ["".join(sorted(holders(ring, block, entry.file))) for block in range(entry.blocks)]
 
@@ -52,6 +81,47 @@ def test_no_byte_travels_and_the_blocks_stay(ring: MemorySwarm, client: Counting
     assert rows_of(ring, entry) == ["bc"] * 9
     ring.crash("c", wipe=True)
     assert ring.run(60, lambda: rows_of(ring, entry) == ["ab"] * 9)
+
+
+@pytest.mark.parametrize("blocks", [1, 9])
+def test_holders_take_a_part_over_and_repair_it_after_its_job_is_gone(
+    ring: MemorySwarm, client: CountingClient, monkeypatch: pytest.MonkeyPatch, blocks: int
+) -> None:
+    if blocks > 1:
+        monkeypatch.setattr("p2p.client.storing.part_origins.BLOCK_BYTES", BLOCK)
+    entry = take_over(ring, client, stored_part(ring, 1, DATA, "bc"))
+    assert (links_of(ring), sent_between_peers(ring)) == ([0, blocks, blocks], 0)
+    ring.nodes["b"].engine.parts.store.drop_job(JOB)
+    ring.crash("c", wipe=True)
+    assert ring.run(60, lambda: rows_of(ring, entry) == ["ab"] * blocks)
+    assert client.read("part") == DATA
+
+
+def test_another_output_with_the_same_attempt_is_not_linked(
+    ring: MemorySwarm, client: CountingClient
+) -> None:
+    part = stored_part(ring, 1, DATA, "bc")
+    ring.nodes["c"].engine.parts.store.drop_job(JOB)
+    stored_part(ring, 1, bytes(len(DATA)), "c")
+    take_over(ring, client, part)
+    assert links_of(ring) == [0, 1, 0]
+    ring.crash("b", wipe=True)
+    assert client.read("part") == DATA
+
+
+def test_nothing_is_linked_during_an_upgrade(
+    ring: MemorySwarm, client: CountingClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("p2p.files.part_blocks.level_of", lambda _member: 28)
+    take_over(ring, client, stored_part(ring, 1, DATA, "bc"))
+    assert (links_of(ring), sent_between_peers(ring), client.read("part")) == ([0, 0, 0], 0, DATA)
+
+
+def test_damaged_bytes_get_no_fresh_digests(tmp_path: Path) -> None:
+    (tmp_path / "part").write_bytes(DATA[:-1] + b"?")
+    piece = Piece(0, len(DATA), str(tmp_path / "part"), 0, 0, len(DATA), xxh3_128_digest(DATA))
+    with pytest.raises(BlockDamaged):
+        block_digests(piece, BLOCK)
 
 
 @pytest.mark.slow
@@ -100,6 +170,9 @@ def test_a_jobs_output_lies_where_its_parts_do(tmp_path: Path) -> None:
             entry = files.file(f"out/part-{row.part:05d}")
             assert entry.file.startswith(PART_MARK)
             assert set(files._holders(entry.file, 0, everybody=False)) <= set(row.holders)
+            ask = FindPart(number=0, job=entry.file, stage=FILE_STAGE, attempt=1)
+            holding = files._holders(entry.file, 0, everybody=False)
+            assert all(is_linked(files._ask_one(one, ask, PartFound).path) for one in holding)
             lines += files.read(entry.name).splitlines()
         assert sorted(lines) == sorted(b"%d\t1" % number for number in range(2_000))
 

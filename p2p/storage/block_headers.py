@@ -1,0 +1,25 @@
+"""Describes the segment of a block whose bytes stand as in its file (`p2p.blocks`).
+
+Pure: no clock, socket, file or process.
+"""
+
+from __future__ import annotations
+
+from p2p.blocks import AFTER, BEFORE, attempt_of
+from p2p.storage.segments import FILE_STAGE, WHOLE, Covers, pack_header
+
+__all__ = ["header_in_order"]
+
+
+def header_in_order(file: str, block: int, before: int, length: int, after: int, digest: bytes) -> bytes:
+    """Return the header of a block whose body is one range of its file. Only such a block can be linked.
+
+    Args:
+        before, length, after: These count the bytes before the block, in it, and after it.
+        digest: It covers all three.
+    """
+    attempt = attempt_of(block)
+    entries = [(BEFORE, 0, before), (WHOLE, before, length), (AFTER, before + length, after)]
+    rows = [(block, attempt, *entry, 0, 0, 0) for entry in entries]
+    covers = Covers(partitions=(), tasks=(block,), attempts=(attempt,))
+    return pack_header(file, FILE_STAGE, before + length + after, digest, rows, covers)

@@ -1,0 +1,171 @@
+"""The claims of `p2p.storage.linked_blocks`."""
+
+from __future__ import annotations
+
+import errno
+import os
+import random
+import shutil
+from itertools import permutations
+from pathlib import Path
+
+import pytest
+from xxhash import xxh3_128_digest
+
+from mapreduce.records.inputs.partial_files import BlockDamaged, Pieces, pieces_path
+from p2p.blocks import RingPath, attempt_of
+from p2p.storage.block_headers import header_in_order
+from p2p.storage.linked_blocks import Linking
+from p2p.storage.pieces import pieces_here
+from p2p.storage.segments import FILE_STAGE, describing, is_job, parse_header
+from p2p.storage.store import Store
+from p2p.storage.usage import space_counters
+
+JOB = "c" * 16
+FILE = "f" * 40
+OTHER = "e" * 40
+DATA = random.Random(0).randbytes(2_000)
+
+
+def header_of(block: int, file: str = FILE) -> bytes:
+    before, after, body = (1, 0, DATA[999:]) if block else (0, 10, DATA[:1_010])
+    return header_in_order(file, block, before, 1_000, after, xxh3_128_digest(body))
+
+
+def begin(store: Store, block: int, file: str = FILE) -> Linking | None:
+    part = store.find(JOB, 1, 1)
+    return store.links.begin(parse_header(header_of(block, file)), part.path, part.offset + 999 * block)
+
+
+def with_part(directory: Path) -> Store:
+    store = Store(str(directory))
+    store.put(JOB, 1, 0, 1, DATA)
+    return store
+
+
+def linked(directory: Path, *more: str) -> Store:
+    store = with_part(directory)
+    assert all(begin(store, block, file).is_stored() for file in (FILE, *more) for block in (0, 1))
+    return store
+
+
+def read(store: Store, file: str = FILE) -> bytes:
+    path = RingPath(file=file, block_bytes=1_000, size_bytes=len(DATA), name="")
+    with Pieces(pieces_path(pieces_here(store, path, 0, -1), len(DATA), "")) as source:
+        return source.read()
+
+
+def path_of(store: Store, block: int) -> Path:
+    return Path(store.find(FILE, FILE_STAGE, attempt_of(block)).path)
+
+
+def disk_bytes(directory: Path) -> int:
+    return sum({path.stat().st_ino: path.stat().st_size for path in directory.glob("*/*")}.values())
+
+
+def refuse(*_: object) -> None:
+    raise OSError(errno.EPERM, "refused")
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    "order", list(permutations([JOB, FILE, OTHER])), ids=lambda ids: ids[0][0] + ids[1][0]
+)
+def test_the_bytes_stay_and_count_once_until_their_last_name_goes(
+    tmp_path: Path, order, restarts: bool
+) -> None:
+    store = linked(tmp_path, OTHER)
+    for job in order:
+        store = Store(str(tmp_path)) if restarts else store
+        assert store.bytes_held == sum(map(store.job_bytes, order)) == disk_bytes(tmp_path) < 2 * len(DATA)
+        assert (store.read(store.find(JOB, 1, 1)) if job == JOB else read(store, job)) == DATA
+        store.drop_job(job)
+    assert (store.bytes_held, store.file_bytes_held, store.damaged, os.listdir(tmp_path)) == (0, 0, 0, [])
+
+
+def test_a_result_promises_no_room_while_its_output_stands(tmp_path: Path) -> None:
+    store = linked(tmp_path)
+    store.spares.add(JOB, lambda: None)
+    assert (store.spare_bytes(), space_counters(store)["files_bytes"]) == (0, store.bytes_held)
+    store.drop_job(FILE)
+    assert (store.spare_bytes(), space_counters(store)["files_bytes"]) == (store.bytes_held, 0)
+
+
+def test_a_part_may_expire_during_the_sync(tmp_path: Path) -> None:
+    store = with_part(tmp_path)
+    begun = [begin(store, block) for block in (0, 1)]
+    store.drop_job(JOB)
+    assert store.is_empty(FILE)
+    assert all(one.is_stored() for one in begun)
+    assert (read(store), store.bytes_held) == (DATA, disk_bytes(tmp_path))
+
+
+@pytest.mark.parametrize("lost", ["*.part", "*.block"])
+def test_half_a_link_is_removed_at_the_start(tmp_path: Path, lost: str) -> None:
+    linked(tmp_path)
+    for path in list(tmp_path.glob(f"*/{lost}")):
+        path.unlink()
+    assert Store(str(tmp_path)).jobs == tuple(os.listdir(tmp_path)) == (JOB,)
+
+
+def test_a_block_is_not_stored_unless_its_folder_is_synced(tmp_path: Path, monkeypatch) -> None:
+    store = with_part(tmp_path)
+    monkeypatch.setattr("p2p.storage.syncing.sync_directory", refuse)
+    with pytest.raises(OSError, match="refused"):
+        begin(store, 0).is_stored()
+    assert store.jobs == tuple(os.listdir(tmp_path)) == (JOB,)
+
+
+@pytest.mark.parametrize("call", ["link", "symlink"])
+def test_a_disk_without_links_is_left_as_it_was(tmp_path: Path, monkeypatch, call: str) -> None:
+    store = with_part(tmp_path)
+    monkeypatch.setattr(os, call, refuse)
+    assert begin(store, 0) is None
+    assert os.listdir(tmp_path) == [JOB]
+
+
+def test_damage_is_never_read_and_costs_only_its_block(tmp_path: Path) -> None:
+    store = linked(tmp_path)
+    with path_of(store, 1).open("r+b") as file:
+        file.seek(-6, os.SEEK_END)
+        file.write(b"rotten")
+    with pytest.raises(BlockDamaged):
+        read(store)
+    intact = str(path_of(store, 0))
+    assert list(filter(store.verify, store.segments())) == Store(str(tmp_path)).segments() == [intact]
+    assert store.bytes_held == disk_bytes(tmp_path)
+
+
+def test_a_damaged_name_does_not_pass_for_another_block(tmp_path: Path) -> None:
+    path = path_of(linked(tmp_path), 1)
+    path.rename(path.with_name("3" + path.name[1:]))
+    store = Store(str(tmp_path))
+    assert ([covers.tasks for _, covers in store.held(FILE)], store.damaged) == ([(0,)], 1)
+
+
+@pytest.mark.parametrize("block", [0, 1])
+def test_a_repair_sends_the_same_header_without_reading(tmp_path: Path, block: int) -> None:
+    store = linked(tmp_path)
+    sources = store.sources(FILE, FILE_STAGE, [attempt_of(block)], ())
+    with pytest.raises(StopIteration) as ended:
+        next(describing(FILE, FILE_STAGE, sources, known=store.body_digest(sources)))
+    assert ended.value.value[0] == header_of(block)
+
+
+@pytest.mark.parametrize("symlinks", [False, True])
+def test_a_backup_without_hard_links_opens(tmp_path: Path, symlinks: bool) -> None:
+    linked(tmp_path / "old")
+    new = shutil.copytree(tmp_path / "old", tmp_path / "new", symlinks=symlinks)
+    shutil.rmtree(tmp_path / "old")
+    store = Store(str(new))
+    assert (read(store), store.bytes_held) == (DATA, disk_bytes(new))
+    store.drop_job(FILE)
+    assert os.listdir(new) == [JOB]
+
+
+def test_no_release_deletes_links_that_it_does_not_understand(tmp_path: Path) -> None:
+    path = path_of(linked(tmp_path), 1)
+    assert not is_job(path.parent.name)
+    later = path.rename(path.with_suffix(".later"))
+    Store(str(tmp_path)).drop_job(FILE)
+    assert later.read_bytes().endswith(DATA)
