@@ -194,7 +194,7 @@ class SubmitOptions(JobOptions, total=False):
         0, least=-10, most=10)]
     ttl_s: Annotated[float | None, Option(
         "seconds", "--ttl", "For how many seconds the ring keeps the result.  [default: 30 days, or an "
-        "hour once it is fetched; less if the ring needs the room]", None,
+        "hour once it is fetched or with a chosen id; less if the ring needs the room]", None,
         least=1, most=30 * 24 * 3600)]
     url_only: Annotated[bool, Option(
         "flag", "--url-only", "Keep no copy of an output at a URL on the peers, so that it need not fit "

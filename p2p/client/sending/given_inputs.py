@@ -45,7 +45,7 @@ from p2p.client.resubmitting.draft import Draft, PackedParams
 from p2p.client.sending.in_place import InPlace
 from p2p.client.sending.submit_client import InputsNotThere, SubmitClient
 from p2p.client.sending.unfit_peers import Unfit, submitted_to_fit_peers
-from p2p.client.sending.yielding import may_yield
+from p2p.client.sending.yielding import awaits_reader, may_yield
 from p2p.messages import jobs as q
 from p2p.messages.specs import MAX_SPEC_BYTES, pack_spec
 
@@ -269,8 +269,8 @@ class GivenInputs:
         if self.peers is not None:
             sources = self.peers.planned(sources)
         spec = spec_of(job, code, sources, self._options, self.side_inputs)
-        awaits_reader = self._options["ttl_s"] is None and not spec.plan.is_carrier
-        plan = replace(spec.plan, may_yield=may_yield(job, self._options), awaits_reader=awaits_reader)
+        awaits = awaits_reader(self._options) and not spec.plan.is_carrier
+        plan = replace(spec.plan, may_yield=may_yield(job, self._options), awaits_reader=awaits)
         spec = replace(spec, plan=plan)
         if self.ring is not None:
             spec = self.ring.anchored(spec)

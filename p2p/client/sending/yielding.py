@@ -1,4 +1,4 @@
-"""Decides at a job's submission whether its result becomes spare once a client has fetched it.
+"""Decides at a job's submission whether its result waits for a reader, and may go once it is fetched.
 
 The plan records the answer, since `ringreduce result` may fetch it on another machine.
 """
@@ -12,7 +12,13 @@ from mapreduce.job import Job
 from mapreduce.packing.specs.options import SubmitOptions
 from p2p.client.resubmitting.rules import why_only_once
 
-__all__ = ["may_yield"]
+__all__ = ["awaits_reader", "may_yield"]
+
+
+def awaits_reader(options: SubmitOptions) -> bool:
+    """Return whether the result outlasts its hour until somebody fetches it."""
+    # A nightly script may always choose the same id, and would start no job while the last one is listed.
+    return options["ttl_s"] is None and not options["job_id"]
 
 
 def may_yield(job: Job, options: SubmitOptions) -> bool:

@@ -15,7 +15,7 @@ from mapreduce.packing.specs.options import with_defaults
 from mapreduce.packing.specs.spec import JobPlan, Reuse
 from p2p.answers.releases import REMEMBERED_BYTES, JobReleases
 from p2p.client.results import SwarmResult
-from p2p.client.sending.yielding import may_yield
+from p2p.client.sending.yielding import awaits_reader, may_yield
 from p2p.jobs.results.leases import Leases
 from p2p.messages.results import Released
 from p2p.storage.store import Store
@@ -91,6 +91,11 @@ def test_a_result_may_yield_unless_its_user_wants_it_kept(
 ) -> None:
     monkeypatch.setenv("RINGREDUCE_KEEP_RESULTS", variable)
     assert may_yield(Job(lambda line: [(line, 1)]), with_defaults(options)) is expected
+
+
+def test_a_chosen_id_is_free_again_after_an_hour_even_if_nobody_fetches() -> None:
+    assert awaits_reader(with_defaults({}))
+    assert not awaits_reader(with_defaults({"job_id": JOB}))
 
 
 @pytest.mark.parametrize("is_allowed", [False, True])
