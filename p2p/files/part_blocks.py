@@ -9,6 +9,7 @@ the holder                               the block is
 =======================================  ==============================================================
 has the part with the origin's digest    linked to it, unread (`p2p.storage.linked_blocks`)
 has it otherwise, or cannot link         copied, and verified against the header's digest
+has restarted since it stored the part   the same
 lacks it, or its copy fails that check   sent by the publisher, or by the first holder
 =======================================  ==============================================================
 

@@ -22,8 +22,9 @@ Blocks are no hard links themselves, since a backup that ignores those would hol
 
 Why it is safe
 --------------
-*Crashes.* The part was synced before it was indexed, and is never written again. A name appears whole or not
-at all. So a block that has its anchor is complete, and nobody relies on it before step 3.
+*Crashes.* Only a part that this process has stored is linked. One that it found at its start may be torn,
+since a task's file gets its name before its sync. A part is never written again, and a name appears whole or
+not at all. So a block that has its anchor is complete, and nobody relies on it before step 3.
 
 *Expiry.* The result and the file each remove only their own names. The bytes stay while either has one.
 
@@ -138,12 +139,16 @@ class LinkedBlocks:
         self._anchors: dict[str, str] = {}  # of each block on the disk, indexed or not
         self._users: Counter[str] = Counter()  # of each anchor
         self._number = 0
+        self._parts_at_start: set[str] = set()
 
     def begin(self, header: Header, part: str, offset: int) -> Linking | None:
         """Link a block whose body begins at `offset` of a segment's file; None if it must be copied.
 
-        That is so for a header that is not `header_in_order`, and on a file system without links.
+        That is so for a header that is not `header_in_order`, for a part from before this process, and on a
+        file system without links.
         """
+        if part in self._parts_at_start:
+            return None
         self._number += 1
         folder = os.path.join(self._directory, header.job + _FOLDER)
         path = os.path.join(folder, _name_of(header, offset, self._number))
@@ -184,6 +189,9 @@ class LinkedBlocks:
 
     def scan(self, found: Found) -> None:
         """Index the linked blocks at a start, after the parts. Add all others to `found`."""
+        self._parts_at_start = {
+            path for header, path in found.segments if header.stage >= 0 and not header.covers.partitions
+        }
         for name in sorted(os.listdir(self._directory)):
             folder = os.path.join(self._directory, name)
             if name.endswith(_FOLDER) and is_file_id(name.removesuffix(_FOLDER)) and os.path.isdir(folder):

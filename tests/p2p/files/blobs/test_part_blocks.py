@@ -109,6 +109,21 @@ def test_another_output_with_the_same_attempt_is_not_linked(
     assert client.read("part") == DATA
 
 
+def test_a_part_that_a_power_cut_has_torn_does_not_count_as_a_copy(
+    ring: MemorySwarm, client: CountingClient
+) -> None:
+    part = stored_part(ring, 1, DATA, "bc")
+    torn = Path(ring.nodes["c"].engine.parts.store.find(JOB, 1, 1).path)
+    ring.crash("c")
+    torn.write_bytes(torn.read_bytes().replace(DATA[4_096:8_192], bytes(4_096)))
+    address = ring.add("c", join=part.holders[:1]).end.address
+    assert ring.run(30, ring.agreed)
+    ring.run(2)  # in which it reports its blocks
+    entry = take_over(ring, client, replace(part, holders=(part.holders[0], address)))
+    store = ring.nodes["c"].engine.parts.store
+    assert store.read(store.find(entry.file, FILE_STAGE, 1)) == DATA
+
+
 def test_nothing_is_linked_during_an_upgrade(
     ring: MemorySwarm, client: CountingClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
