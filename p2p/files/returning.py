@@ -20,7 +20,8 @@ drained; an operator forgets the absent
 Every wait ends: it starts anew only for absences that began within its first term, and once for each.
 
 The voters drop an absent peer within seconds, so a peer that restarts during a wait knows it only as a
-*former* member. Such a member counts only for the jobs that began before it was dropped.
+*former* member. Such a member counts only for the jobs that began before it was dropped, and only if the
+roster (`p2p.files.roster`) has not forgotten it.
 
 Pure: no clock, socket, file or process.
 """
@@ -87,9 +88,9 @@ class Returning:
             if node not in answering:
                 absent.wait_begins_at = -inf
 
-    def forget(self, answering: Collection[NodeId]) -> None:
-        """No other peer will return."""
-        self._absent = {node: absent for node, absent in self._absent.items() if node in answering}
+    def forget(self, others_than: Collection[NodeId]) -> None:
+        """Forget the peers that will not return."""
+        self._absent = {node: absent for node, absent in self._absent.items() if node in others_than}
 
     @property
     def ends(self) -> dict[NodeId, float]:

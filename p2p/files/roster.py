@@ -2,7 +2,8 @@
 
 Membership starts empty after a restart, and the list of voters drops a peer as soon as a majority misses it.
 The roster keeps a peer that asks to be awaited until it is drained, a new peer has its address, or an
-operator forgets it. Only messages rely on the roster, so a file that cannot be read is ignored.
+operator forgets it. After a restart, jobs await only those former voters that it lists. A file that cannot be
+read is ignored, and they await all.
 
 This module reads, writes and syncs a file.
 """

@@ -139,7 +139,9 @@ class RingFiles(JobPart):
         self._inputs = JobInputs(context, table, store, self.catalogue, is_over)
         keeps_unnamed = names is not None and bool(names.unknown)
         voters = self.confirming.voters
+        roster = Roster(None if names is None else names.directory)
         absences = Absences(context.swim.me, voters.own.nodes, voters.partings, now)
+        absences.returning.forget(others_than={*voters.own.nodes, *(roster.peers or voters.partings)})
         self.blocks = BlockKeeper(
             context, self._inputs, store, transfers, self.catalogue, absences, now, keeps_unnamed
         )
@@ -150,7 +152,6 @@ class RingFiles(JobPart):
         )
         self._namings = Namings(rng, context.fresh_number, self.blocks.lacking)
         self._answers = NameAnswers(context, self.catalogue, self.blocks, self.confirming)
-        roster = Roster(None if names is None else names.directory)
         self.shortfalls = Shortfalls(
             context, self.catalogue, self.blocks, self.confirming, roster, counted_dead
         )

@@ -55,6 +55,10 @@ def absent(swarm: MemorySwarm, name: str = "a") -> dict[str, str]:
     return {peer.node: peer.address for peer in report(swarm, name).shortfall.absent}
 
 
+def awaited_by_old_jobs(swarm: MemorySwarm) -> set[NodeId]:
+    return set(swarm.nodes["a"].engine.parts.ring_files.blocks.absences.returning.gone_after(0.0, 0.0))
+
+
 def power_cut(swarm: MemorySwarm, returning: str) -> None:
     for name in list(swarm.nodes):
         swarm.crash(name)
@@ -65,17 +69,19 @@ def power_cut(swarm: MemorySwarm, returning: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.gate
-def test_absent_peers_are_named_across_restarts_until_they_are_forgotten(swarm: MemorySwarm) -> None:
+def test_absent_peers_are_named_and_awaited_across_restarts_until_forgotten(swarm: MemorySwarm) -> None:
     assert ring_warnings(report(swarm)) == []
     addresses = {name: swarm.nodes[name].end.address for name in "de"}
     for _ in range(2):  # the second time, they are no longer voters
         power_cut(swarm, "abc")
         assert absent(swarm) == addresses
+        assert awaited_by_old_jobs(swarm) == {"d", "e"}
         assert not report(swarm).shortfall.lacks_majority
     assert Operator(swarm).ask(swarm.nodes["b"], ForgetAbsent(number=1)).nodes == ("d", "e")
     swarm.run(1)
     power_cut(swarm, "abc")
     assert [absent(swarm, name) for name in "abc"] == [{}] * 3
+    assert not awaited_by_old_jobs(swarm)
 
 
 @pytest.mark.slow
