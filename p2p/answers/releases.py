@@ -10,6 +10,7 @@ spare        the store needs room       delete our parts, and send `Released` to
                                         kept, if neither its record nor a part is here
 kept, spare  `Released`                 it expires early (`p2p.jobs.results.lifetimes`)
 spare        this peer restarts         spare, if it has `REMEMBERED_BYTES` here; else kept
+released     a peer checks the result   repeat the `Released` to that peer, which has missed it
 ===========  =========================  =====================================================================
 
 Others may still read the parts of a job that keeps steps, or whose ring output is not written yet. The first
@@ -17,6 +18,11 @@ kind goes only by a forced release, the second only if the user gives up the out
 
 Dropping a spare result is only a postponed release, so it is as safe as one. All peers drop it together, or
 the others would restore the missing copies. A lost message or a crash only keeps a result for longer.
+
+A peer checks its results when it returns (`p2p.jobs.results.result_keeper`). A repeated release is only a
+late message, so it is safe too. That a peer has forgotten a job would prove less: its clock may be wrong.
+Nothing is repeated for a result that expires later than the released one: it has a newer lease, or belongs to
+another job with the same id. A peer remembers its last `MAX_GONE` releases until it restarts.
 """
 
 from __future__ import annotations
@@ -27,19 +33,22 @@ from functools import partial
 from math import inf
 
 from mapreduce.engines.protocol.stages import StageGraph
+from membership.view import NodeId
+from p2p.bounds import Recent
 from p2p.core.context import Context
 from p2p.core.part import JobPart
-from p2p.core.table import JobTable
+from p2p.core.table import MAX_GONE, JobTable
 from p2p.jobs.results.lifetimes import JobLifetimes
 from p2p.jobs.results.result_outputs import ResultOutputs
 from p2p.jobs.results.result_records import ResultRecords
-from p2p.messages.results import Released
+from p2p.messages.results import AskResultCopies, Released
 from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
 
 __all__ = ["JobReleases"]
 
 MAX_ANNOUNCED = 64  # in one tick
+SAME_EXPIRY_S = 30.0  # allows for the delay of a message and the error of ring time
 REMEMBERED_BYTES = 256 << 10  # a loop of small jobs should not write another file for each
 
 
@@ -57,6 +66,7 @@ class JobReleases(JobPart):
     def __post_init__(self) -> None:
         self.on_released: Callable[[Released, float], None] = lambda _message, _now: None
         self._dropped: list[str] = []  # not announced yet
+        self._applied = Recent[str, tuple[Released, float]](MAX_GONE)  # with the former expiry, in ring time
         waived = filter(self._lifetimes.leases.is_waived, self._store.jobs)
         for job in sorted(waived, key=self._store.last_use_s):
             self._store.spares.add(job, partial(self._drop, job))
@@ -92,7 +102,21 @@ class JobReleases(JobPart):
             self._store.spares.add(job, partial(self._drop, job))
         elif message.gives_up_output or not self._outputs.is_unwritten(job):
             self.forget_job(job)
+            self._remember(message)
             self._lifetimes.release(job, now)
+
+    def _remember(self, message: Released) -> None:
+        end = self._lifetimes.own_end(message.job)
+        if end is not None and message.job not in self._applied:  # the first release deletes the lease
+            self._applied[message.job] = message, self._context.clock.at(end)
+
+    def repeat(self, ask: AskResultCopies, sender: NodeId, now: float) -> None:
+        """Send a release again to a peer that still maintains the result."""
+        if ask.job not in self._applied:
+            return
+        message, end_s = self._applied[ask.job]
+        if self._context.clock.at(now) + ask.left_s <= end_s + SAME_EXPIRY_S:
+            self._context.send(sender, message)
 
     def _drop(self, job: str) -> None:
         if self._outputs.is_unwritten(job):

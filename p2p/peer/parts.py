@@ -331,6 +331,7 @@ class EngineParts:
         unfetched = UnfetchedResults(
             context, store, records, self.lifetimes, table, self.outputs, self.traces.note_eviction
         )
+        self.results.on_check = self.releases.repeat
         self.releases.on_released = unfetched.on_released
         self.listings = Listings(self.me)
         kept_search = KeptSearch(self.ring_files.catalogue, store)

@@ -45,8 +45,8 @@ has ended                                       its parts go at once, and it exp
 is not known to have ended                      it expires after `REMOVAL_S` if its end is known by then
 ==============================================  ==============================================================
 
-So a release is only an earlier expiry of an ended job, and the arguments above hold for it. It is neither
-stored nor repeated: a peer that misses it keeps the job for its time to live. The list of forgotten jobs is
+So a release is only an earlier expiry of an ended job, and the arguments above hold for it. It is not
+stored: a peer that misses it and all repeats keeps the job until it expires. The list of forgotten jobs is
 bounded by count, so a keeper that missed the end and returns after `MAX_GONE` later jobs may run it again,
 unread. So clients release no job that uses locks or must not run twice (`p2p.client.resubmitting.rules`).
 Only `ringreduce rm` releases such a job.
@@ -164,6 +164,10 @@ class JobLifetimes:
             self._queue.guard(key, partial(self._restore_vote, key), now)
 
     def _restore_job(self, job: str, now: float) -> None:
+        if self._table.is_gone(job):  # deletions are not synced, so a power cut can undo them
+            self._over.add(job)
+            self._forget(job, now)
+            return
         stages = {stage for stage, _ in self._store.held(job)}
         self._expiry[job] = now + (BARE_SPEC_S if stages == {SPEC_STAGE} else ORPHAN_S)
         self._records.load(job)

@@ -118,6 +118,7 @@ class ResultKeeper(JobPart):
 
     Attributes:
         on_result: told (job, this peer's stagger in seconds, now) when a final record may have come.
+        on_check: told (request, sender, now) when a peer checks a result.
         is_output_pending: tells for (job, now) whether its ring output is yet to be written.
     """
 
@@ -134,6 +135,7 @@ class ResultKeeper(JobPart):
     def __post_init__(self) -> None:
         self._records = self._finals.records
         self.on_result: Callable[[str, float, float], None] = lambda _job, _stagger_s, _now: None
+        self.on_check: Callable[[r.AskResultCopies, NodeId, float], None] = lambda _ask, _sender, _now: None
         self.is_output_pending: Callable[[str, float], bool] = lambda _job, _now: False
         self._results: dict[str, ResultState] = {}
         self._scheduled = Deadlines()
@@ -264,6 +266,7 @@ class ResultKeeper(JobPart):
         """Handle a message of a type in `handles`."""
         match message:
             case r.AskResultCopies(job=job):
+                self.on_check(message, sender, now)
                 if not self._table.is_gone(job):  # without a reply, nothing is sent here
                     self._answer(message, sender, now)
             case r.ResultCopiesAre(job=job, number=number):

@@ -145,6 +145,13 @@ def test_what_lies_here_of_jobs_is_asked_about_and_goes_after_a_while_and_files_
     assert not house.is_kept_at(NOW + ORPHAN_S)
 
 
+def test_a_deletion_that_a_power_cut_has_undone_is_repeated_at_start() -> None:
+    house = with_plan(JOB)
+    house.table.are_gone([JOB])
+    house.lifetimes.start(NOW)
+    assert ("store", JOB) in house.told
+
+
 def test_a_vote_on_locks_is_kept_for_a_while_unless_more_is_known_of_its_job() -> None:
     house = with_plan()
     house.votes[LOCK_KEY + JOB] = Vote(
