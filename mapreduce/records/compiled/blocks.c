@@ -84,6 +84,7 @@ static inline PyObject *key_of(SortedBlocks *sorted, const Record *record) {
 static Outcome find_own_images(const SortedBlocks *sorted, Span *images) {
     Head head, first = {NIL, 0};
     for (size_t i = 0; i < sorted->record_count; i++) {
+        if (i + 4 * AHEAD < sorted->record_count) __builtin_prefetch(sorted->records[i + 4 * AHEAD] + 1);
         Cursor in = at_key(sorted, sorted->records[i]);
         TRY(read_head(&in, &head));
         if (i == 0) first = head;

@@ -258,7 +258,10 @@ Outcome sort_spans(const Span *images, size_t count, uint32_t *order) {
         PyErr_NoMemory();
         return FAILED;
     }
-    for (size_t i = 0; i < count; i++) items[i] = (Item){.head = head_of(images[i], 0), .index = i};
+    for (size_t i = 0; i < count; i++) {
+        if (i + 4 * AHEAD < count) __builtin_prefetch(images[i + 4 * AHEAD].data);
+        items[i] = (Item){.head = head_of(images[i], 0), .index = i};
+    }
     radix_sort(items, items + count, count, (Images){.spans = images}, 0);
     for (size_t i = 0; i < count; i++) order[i] = items[i].index;
     PyMem_Free(items);

@@ -22,7 +22,7 @@ from mapreduce.records.shuffle.merging import fan_in_for, merge_runs
 from mapreduce.records.shuffle.open_runs import OpenRuns
 from mapreduce.records.shuffle.partitioner import split_by_borders
 from mapreduce.records.shuffle.run_format import decode_block, decode_keys
-from mapreduce.records.shuffle.run_ranges import OpenFiles, RunRange, memory_for, memory_needed
+from mapreduce.records.shuffle.run_ranges import OpenFiles, RunRange, memory_needed
 from mapreduce.records.values.keys import order_key
 from mapreduce.records.values.memory_sizes import large_bytes
 from mapreduce.records.values.value_order import ValueOrder
@@ -32,8 +32,12 @@ __all__ = ["KeyRange", "key_ranges", "streamed_group"]
 # More would make the blocks of each range small. Ranges that stay too large are cut again.
 MAX_BORDERS = 255
 SAMPLES_PER_RANGE = 32
+# So many keys are drawn from one block, so that most blocks need not be decoded.
+SAMPLES_AT_ONCE = 8
 # A range is meant to take one of so many shares of the memory: the sample and the estimate are rough.
 SHARES = 4
+# About the header and footer of a run, which are most of a tiny one.
+FRAME_BYTES = 128
 
 
 class KeyRange(NamedTuple):
@@ -47,8 +51,17 @@ def key_ranges(runs: Sequence[RunRange], files: OpenFiles, memory_bytes: int) ->
     """Yield the ranges of a partition in key order. Each can be read until the next one is asked for."""
     if memory_needed(runs) <= memory_bytes:
         yield KeyRange(runs, fits=True)
-    else:
-        yield from _cut(runs, files, max(1, memory_bytes // SHARES))
+        return
+    borders = _borders(runs, files, max(1, memory_bytes // SHARES))
+    path, ranges = _dealt(runs, files, borders, memory_bytes // 2)
+    for index, some in enumerate(ranges):
+        if not some:
+            continue
+        if index % 2 == 1:  # it has one key
+            yield KeyRange(some, fits=memory_needed(some) <= memory_bytes)
+        else:
+            yield from key_ranges(some, files, memory_bytes)
+    files.remove(path)
 
 
 def streamed_group(
@@ -62,16 +75,12 @@ def streamed_group(
     yield key, chain.from_iterable(decode_block(*block)[2] for block in payloads_of(runs, files))
 
 
-def _cut(runs: Sequence[RunRange], files: OpenFiles, share_bytes: int) -> Iterator[KeyRange]:
-    path, ranges = _dealt(runs, files, _borders(runs, files, share_bytes), share_bytes)
-    for index, some in enumerate(ranges):
-        fits = memory_needed(some) <= 2 * share_bytes
-        has_one_key = index % 2 == 1
-        if not (fits or has_one_key):
-            yield from _cut(some, files, share_bytes)
-        elif some:
-            yield KeyRange(some, fits)
-    files.remove(path)
+def _weighed_blocks(runs: Sequence[RunRange], files: OpenFiles) -> Iterator[tuple[int, bytes, float]]:
+    """Yield each block's codec, its payload, and its part of `memory_needed`."""
+    for run in runs:
+        needed_bytes = memory_needed([run])
+        for codec, payload in payloads_of([run], files):
+            yield codec, payload, needed_bytes * min(1, (len(payload) + FRAME_BYTES) / run.plain_bytes)
 
 
 def _borders(runs: Sequence[RunRange], files: OpenFiles, share_bytes: int) -> list[Any]:
@@ -88,13 +97,15 @@ def _sample(runs: Sequence[RunRange], files: OpenFiles, step_bytes: float, most_
     """Draw a key for each `step_bytes` of memory, and at least one; fewer if they exceed `most_bytes`."""
     rng = Random(0)
     sample: list[Any] = []
-    due = 1.0
+    due: float = SAMPLES_AT_ONCE
     held_bytes = 0
-    for codec, payload in payloads_of(runs, files):
+    for codec, payload, weight_bytes in _weighed_blocks(runs, files):
+        due += weight_bytes / step_bytes
+        if due < SAMPLES_AT_ONCE:
+            continue
         keys, counts = decode_keys(codec, payload)
         if not keys:
             continue
-        due += memory_for(len(keys), sum(counts) if counts else len(keys), len(payload)) / step_bytes
         drawn = rng.choices(keys, cum_weights=counts and list(accumulate(counts)), k=int(due))
         due -= len(drawn)
         sample += drawn
@@ -107,9 +118,9 @@ def _sample(runs: Sequence[RunRange], files: OpenFiles, step_bytes: float, most_
 
 
 def _dealt(
-    runs: Sequence[RunRange], files: OpenFiles, borders: list[Any], share_bytes: int
+    runs: Sequence[RunRange], files: OpenFiles, borders: list[Any], batch_bytes: int
 ) -> tuple[str, list[list[RunRange]]]:
-    """Write the ranges into a new file, a share of memory at a time; return it, and each range's runs."""
+    """Write the ranges into a new file, a batch at a time; return it, and each range's runs."""
     ranges: list[list[RunRange]] = [[] for _ in range(2 * len(borders) + 1)]
     held = OpenRuns(len(ranges), split_by_borders(borders, len(ranges), isolates=True), "range")
     path, file = files.create()
@@ -121,13 +132,11 @@ def _dealt(
 
     with file:
         held_bytes = 0.0
-        for run in runs:
-            memory_per_byte = memory_needed([run]) / run.plain_bytes
-            for codec, payload in payloads_of([run], files):
-                held.add_block(codec, payload)
-                held_bytes += len(payload) * memory_per_byte
-                if held_bytes >= share_bytes:
-                    write_held()
-                    held_bytes = 0
+        for codec, payload, weight_bytes in _weighed_blocks(runs, files):
+            held.add_block(codec, payload)
+            held_bytes += weight_bytes
+            if held_bytes >= batch_bytes:
+                write_held()
+                held_bytes = 0
         write_held()
     return path, ranges

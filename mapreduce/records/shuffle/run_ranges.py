@@ -26,7 +26,6 @@ __all__ = [
     "Spills",
     "encoding_runs",
     "finished",
-    "memory_for",
     "memory_needed",
     "range_of",
     "shuffle_writer",
@@ -156,12 +155,10 @@ def range_of(writer: RunWriter, path: str, offset: int, *, is_sorted: bool = Fal
 
 def memory_needed(runs: Iterable[RunRange]) -> int:
     """Return about how many bytes it takes to hold all groups of some runs in memory."""
-    return sum(memory_for(run.keys, run.values, run.plain_bytes) for run in runs)
-
-
-def memory_for(keys: int, values: int, size_bytes: int) -> int:
-    """Return `memory_needed` for so many keys and values, which have this size when they are encoded."""
-    return keys * KEY_OVERHEAD_BYTES + values * VALUE_OVERHEAD_BYTES + 2 * size_bytes
+    return sum(
+        run.keys * KEY_OVERHEAD_BYTES + run.values * VALUE_OVERHEAD_BYTES + 2 * run.plain_bytes
+        for run in runs
+    )
 
 
 def write_copies(

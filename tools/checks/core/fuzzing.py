@@ -227,8 +227,8 @@ def _direct_calls(pairs: list[Any]) -> list[Callable[[], Any]]:
 
     return [
         lambda: (table().keys(), table().counts()),
-        lambda: [list(core.RowStage(verb, iter(keys), id, slice, slice, (True,))) for verb in "mfkgp"],
-        lambda: list(core.RowStage("g", iter(pairs), None, slice, slice, (True, False))),
+        lambda: [list(core.RowStage(verb, iter(keys), id, None, slice, (True,))) for verb in "mfkgp"],
+        lambda: list(core.RowStage("g", iter(pairs), None, None, slice, (True, False))),
         lambda: [core.next_lines(iter(pairs), layout, 500) for layout in range(4)],
         lambda: table().take(),
         lambda: table().take_to_combine(repeat),

@@ -67,7 +67,7 @@ def test_a_range_that_is_still_too_large_is_cut_again_and_no_file_stays(
     runs = runs_of(task, pairs)
     assert seen(groups_of(task, runs)) == expected(pairs)
     temporary = list(task.files.made.values())[len(runs) :]
-    assert len(temporary) > 3
+    assert len(temporary) >= 3  # the whole, and both halves
     assert not any(file.kept for file in temporary)
 
 
