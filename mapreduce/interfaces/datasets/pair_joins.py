@@ -1,6 +1,8 @@
 """Runs the functions before and after a join of pairs in the compiled core.
 
 `JoinSide` and `joined_pair` define the rows, and still get those that are not plain.
+
+Shell: calls the functions of tasks.
 """
 
 from __future__ import annotations

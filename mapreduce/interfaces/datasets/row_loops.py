@@ -15,6 +15,7 @@ from types import FunctionType, MethodType
 from typing import Any, NoReturn
 
 from mapreduce.errors import BadKey
+from mapreduce.instances import instance_of
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.records import compiled
 from mapreduce.records.values.keys import Pair, normal_key
@@ -36,7 +37,9 @@ def fail_in(call: Call, error: Exception) -> NoReturn:
 
 
 def mapped_rows(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
-    """Return the function's result for each row. Errors name the call."""
+    """Return the result of `function`, the prepared call, for each row. Errors name the call."""
+    if call.arguments == 2:
+        return _mapped_pairs(call, function, rows)
     if compiled.core and suits_core(function):
         return compiled.core.RowStage("m", iter(rows), function, partial(fail_in, call))
     return _mapped(call, function, rows)
@@ -62,6 +65,17 @@ def _mapped(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> 
             yield function(row)
         except Exception as error:
             error.add_note(f"in {call.place}")  # a builtin leaves no frame of the user's
+            raise
+
+
+def _mapped_pairs(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
+    """Like `_mapped`, for a function of two arguments, to which a plain pair goes directly."""
+    of_two = instance_of(call.function)
+    for row in rows:
+        try:
+            yield of_two(row[0], row[1]) if type(row) is tuple and len(row) == 2 else function(row)
+        except Exception as error:
+            error.add_note(f"in {call.place}")
             raise
 
 

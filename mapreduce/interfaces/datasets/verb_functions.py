@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import reduce
 from itertools import count, islice, repeat
+from operator import itemgetter
 from typing import Any, ClassVar, TypeVar
 
 from xxhash import xxh3_64_intdigest
@@ -29,6 +30,7 @@ from mapreduce.stored_by_name import stored_by_name
 
 F = TypeVar("F", bound=Callable[..., object])
 PACKED = "#table"
+_value_of = itemgetter(1)
 # The counters of the running attempt, which identify it, and the numbers for its rows.
 _numbering: list[Any] = [None, None]
 
@@ -74,7 +76,7 @@ def first_pair(key: Any, values: Iterator[Any]) -> list[Pair]:
 def listed(_: Any, values: Iterator[Pair]) -> list[Pair]:
     """A reducer of (key, row) that gives (the first key, all rows)."""
     key, first = next(values)
-    return [(None, (key, [first, *(row for _, row in values)]))]
+    return [(None, (key, [first, *map(_value_of, values)]))]
 
 
 @stored_by_name()
@@ -201,7 +203,7 @@ class Reducing:
         if type(key) is not bytes:
             return [(key, reduce(self.function, values))]
         original, first = next(values)
-        return [(key, (original, reduce(self.function, (value for _, value in values), first)))]
+        return [(key, (original, reduce(self.function, map(_value_of, values), first)))]
 
     @takes_encoded_keys
     def reducer(self, key: Any, values: Iterator[Any]) -> list[Pair]:

@@ -222,6 +222,10 @@ static inline Outcome pack_int(Buffer *buffer, int64_t number) {
 
 Outcome wrap_in_extension(Buffer *buffer, size_t start, int code); /* packing.c */
 Outcome pack_marked(Buffer *buffer, PyObject *value);              /* as an item of a marked column */
+Outcome pack_for_hash(Buffer *buffer, PyObject *key);
+
+typedef uint64_t Digest(const void *data, size_t size);
+Digest *exported_digest(const char *path);
 
 /* atoms.c.  Each atom's number is the code of its extension, as in values/kinds.py. */
 typedef enum { NO_ATOM = 0, DATETIME = 20, DATE, TIME, TIMEDELTA, DECIMAL, UUID } Atom;
@@ -341,6 +345,7 @@ extern PyType_Spec index_spec;                                                 /
 extern PyType_Spec scatter_spec;                                               /* scattering.c */
 extern PyType_Spec stage_spec;                                                 /* stages.c */
 extern PyType_Spec table_spec;                                                 /* table.c */
+extern PyType_Spec values_spec;                                                /* watching.c */
 
 #pragma GCC visibility pop
 #endif

@@ -81,6 +81,10 @@ class Scatter(Protocol):
     def between(cls, borders: tuple[Any, ...], isolates: bool, built: Built, /) -> Scatter | None:
         """Number the ranges between plain keys as `split_by_borders` does."""
 
+    @classmethod
+    def by_hash(cls, count: int, has_rows: bool, library: bytes, built: Built, /) -> Scatter | None:
+        """Number partitions as `Splitter.hashes` says; None unless the library exports XXH3."""
+
     def add_pairs(
         self, pairs: Iterator[Any], count: int, size_bytes: int, keys: Column, /
     ) -> tuple[Any, ...]:
@@ -118,6 +122,7 @@ class Core(Protocol):
 
     Table: Callable[[], Table]
     Scatter: type[Scatter]
+    Values: Callable[[Iterable[Any], Callable[[Any, bool], None]], Iterator[Any]]  # `dataset_rows._Values`
     SortedBlocks: type[SortedBlocks]
     Index: Callable[[int], Index]
     """Takes the number of words in a key, 1 to 8, or 0 for strings."""

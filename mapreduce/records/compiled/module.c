@@ -37,6 +37,7 @@ __asm__(".pushsection " READ_ONLY_SECTION "\n" LABEL("ringreduce_sources")
         EMBED("text.c")
         EMBED("unpacking.c")
         EMBED("unpacking.h")
+        EMBED("watching.c")
         ".byte 0\n.popsection\n");
 extern const char sources[] __asm__("ringreduce_sources") __attribute__((visibility("hidden")));
 
@@ -104,6 +105,7 @@ static int add_types(PyObject *module) {
     if (add_type(module, "SortedBlocks", &blocks_spec) < 0) return -1;
     if (add_type(module, "Scatter", &scatter_spec) < 0) return -1;
     if (add_type(module, "RowStage", &stage_spec) < 0) return -1;
+    if (add_type(module, "Values", &values_spec) < 0) return -1;
     return add_type(module, "Chunk", &chunk_spec);
 }
 

@@ -113,10 +113,10 @@ static Outcome call_digest(PyObject *digest, Span key, uint64_t *hash) {
 
 #define BATCH_ROWS 64
 
-typedef uint64_t Digest(const void *data, size_t size);
+Outcome pack_for_hash(Buffer *buffer, PyObject *key) { return pack(buffer, key, AS_KEY, 0); }
 
 /* Return XXH3 of a library that is loaded already, if it exports that: a call through Python takes far longer. */
-static Digest *exported_digest(const char *path) {
+Digest *exported_digest(const char *path) {
     void *library = dlopen(path, RTLD_LAZY | RTLD_NOLOAD);
     if (library == NULL) return NULL;
     Digest *digest = (Digest *)dlsym(library, "XXH3_64bits");

@@ -1,6 +1,7 @@
-/* Pairs and blocks, dealt to ranges of keys as encoded blocks: the compiled form of shuffle/open_runs.py.
+/* Pairs and blocks, dealt to partitions as encoded blocks: the compiled form of shuffle/open_runs.py.
  *
- * Each range has a *bucket* with the three columns of its next block.  A mapper's pair is encoded into its bucket
+ * A partition is a range of keys, or the keys of one hash.
+ * Each has a *bucket* with the three columns of its next block.  A mapper's pair is encoded into its bucket
  * as it comes, so it is neither copied nor kept as an object.  The entries of a block are moved as bytes.
  * A full bucket is *sealed*: it becomes a payload, which waits for `take`.
  */
@@ -31,6 +32,8 @@ typedef struct {
     Kind own_kind;        /* STR or BIN if all borders are that, else NIL */
     size_t border_count, bucket_count;
     int isolates; /* a key that equals a border has a bucket of its own */
+    Digest *digest; /* NULL if there are borders */
+    int has_rows;   /* keys are the key columns of rows, and a single column is hashed by itself */
     Bucket *buckets;
     int key_form, value_form; /* of all buckets */
     Buffer constant;          /* their one value, if the form says so */
@@ -85,7 +88,17 @@ static inline size_t search(const Scatter *scatter, const Borders *borders, Span
     return low << scatter->isolates;
 }
 
+static inline Outcome find_bucket_by_hash(Scatter *scatter, PyObject *key, size_t *index) {
+    if (!is_plain_key(key, 0) || (scatter->has_rows && !PyTuple_CheckExact(key))) return DECLINED;
+    if (scatter->has_rows && PyTuple_GET_SIZE(key) == 1) key = PyTuple_GET_ITEM(key, 0);
+    scatter->image.size = 0;
+    TRY(pack_for_hash(&scatter->image, key));
+    *index = scatter->digest(scatter->image.data, scatter->image.size) % scatter->bucket_count;
+    return DONE;
+}
+
 static inline Outcome find_bucket(Scatter *scatter, PyObject *key, size_t *index) {
+    if (scatter->digest != NULL) return find_bucket_by_hash(scatter, key, index);
     Kind kind = PyBytes_CheckExact(key) ? BIN : is_str(key) && PyUnicode_IS_ASCII(key) ? STR : OTHER;
     if (kind == scatter->own_kind) {
         *index = search(scatter, &scatter->own, span_of(key));
@@ -291,6 +304,12 @@ static PyObject *scatter_held_bytes(PyObject *self, PyObject *Py_UNUSED(args)) {
     return PyLong_FromSize_t(total);
 }
 
+static Outcome make_buckets(Scatter *scatter, size_t count) {
+    if ((scatter->buckets = PyMem_Calloc(count, sizeof(Bucket))) == NULL) return out_of_memory();
+    scatter->bucket_count = count;
+    return (scatter->sealed = PyList_New(0)) != NULL ? DONE : FAILED;
+}
+
 static Outcome prepare_scatter(Scatter *scatter, PyObject *borders) {
     size_t count = scatter->border_count = PyTuple_GET_SIZE(borders), strings = 0, bytes = 0;
     for (size_t i = 0; i < count; i++) {
@@ -301,10 +320,7 @@ static Outcome prepare_scatter(Scatter *scatter, PyObject *borders) {
     scatter->own_kind = bytes == count ? BIN : strings == count ? STR : NIL;
     TRY(fill_borders(&scatter->general, borders, put_image));
     if (scatter->own_kind != NIL) TRY(fill_borders(&scatter->own, borders, put_own_image));
-    size_t buckets = (count << scatter->isolates) + 1;
-    if ((scatter->buckets = PyMem_Calloc(buckets, sizeof(Bucket))) == NULL) return out_of_memory();
-    scatter->bucket_count = buckets;
-    return (scatter->sealed = PyList_New(0)) != NULL ? DONE : FAILED;
+    return make_buckets(scatter, (count << scatter->isolates) + 1);
 }
 
 static PyObject *scatter_between(PyObject *type, PyObject *args) {
@@ -319,6 +335,24 @@ static PyObject *scatter_between(PyObject *type, PyObject *args) {
     if (outcome == DONE) return (PyObject *)scatter;
     Py_DECREF(scatter);
     return none_unless_failed(outcome);
+}
+
+static PyObject *scatter_by_hash(PyObject *type, PyObject *args) {
+    Py_ssize_t count;
+    int has_rows;
+    const char *library;
+    PyObject *built;
+    if (!PyArg_ParseTuple(args, "npyO", &count, &has_rows, &library, &built)) return NULL;
+    Digest *digest = exported_digest(library);
+    if (digest == NULL || count < 1) Py_RETURN_NONE;
+    Scatter *scatter = (Scatter *)PyType_GenericAlloc((PyTypeObject *)type, 0);
+    if (scatter == NULL) return NULL;
+    scatter->builder.built = Py_NewRef(built);
+    scatter->own_kind = NIL;
+    scatter->digest = digest;
+    scatter->has_rows = has_rows;
+    if (make_buckets(scatter, count) != DONE) Py_CLEAR(scatter);
+    return (PyObject *)scatter;
 }
 
 static void free_borders(Borders *borders) {
@@ -344,6 +378,7 @@ static void scatter_dealloc(PyObject *self) {
 
 static PyMethodDef scatter_methods[] = {
     {"between", scatter_between, METH_VARARGS | METH_CLASS, NULL},
+    {"by_hash", scatter_by_hash, METH_VARARGS | METH_CLASS, NULL},
     {"add_pairs", scatter_add_pairs, METH_VARARGS, NULL},
     {"add_block", scatter_add_block, METH_O, NULL},
     {"take", scatter_take, METH_O, NULL},

@@ -11,7 +11,7 @@ other once, at the end.
 
 *Encoding early.*  Piled pairs are partitioned and encoded as they come
 (`mapreduce.records.shuffle.open_runs`).  Those of a total order are not even piled, up to the first that is
-large or not plain.
+large or not plain.  Nor are hashed pairs with long values, once their first keys have hardly repeated.
 
 *Spilling.*  What is grouped so far may at any moment (round boundary, with a combiner) go to disk as a sorted
 run for each partition (`mapreduce.records.shuffle.partitioner`).  Spills are merged or copied in the order
@@ -43,7 +43,7 @@ from mapreduce.records.shuffle.run_ranges import (
     write_merged,
     write_rows,
 )
-from mapreduce.records.values.columns import encoded_size
+from mapreduce.records.values.columns import encoded_size, is_constant
 from mapreduce.records.values.keys import Pair, in_key_order
 from mapreduce.records.values.memory_sizes import large_bytes, next_chunk, weight_of
 from mapreduce.records.values.value_order import ValueOrder, sort_values
@@ -68,6 +68,8 @@ EARLY_PAIRS = 512
 # So the largest run counts as objects. That is an estimate from samples: once a run has this fraction of
 # `spill_bytes`, pairs stay objects, whose real size can be seen.
 EARLY_ROOM = 32
+# A pair that is encoded by itself takes three bytes more for each tuple, which shorter values would feel.
+LONG_VALUE_BYTES = 32
 
 
 class MapOutput:
@@ -132,7 +134,9 @@ class MapOutput:
         self._early_pairs = None if splitter.sorts else early_pairs
         self._encoded = OpenRuns(partitions, splitter, label)
         self._copies_spills = not sorts_large_runs and combine is None
-        self._encodes_at_once = not (sorts_large_runs or grouped) and self._encoded.takes_pairs
+        takes_pairs = not sorts_large_runs and self._encoded.takes_pairs
+        self._encodes_at_once = takes_pairs and splitter.sorts and not grouped
+        self._may_skip_pile = takes_pairs and self._early_pairs is not None
         self._decoded_bytes = 0  # what the encoded pairs would take as objects
         self._combined = Groups()
         self._rounds = self._pairs = self._last_size = 0
@@ -156,12 +160,29 @@ class MapOutput:
             # A large pair is counted already, and says nothing about the small ones.
             key, value = (None, None) if first_bytes else first
             self._after_chunk(key, value, 1 + rest.count if rest.large_bytes else self._chunk_pairs)
+            if self._may_skip_pile and isinstance(groups, GroupsOrPile) and groups.is_piling:
+                self._decide_on_pile(groups, value)
+                self.add(pairs, check_first)
+                return
+
+    def _decide_on_pile(self, fresh: GroupsOrPile, value: Any) -> None:
+        """Decide whether pairs like the first ones, of which this is a value, are encoded at once."""
+        self._may_skip_pile = False
+        if self._large_bytes > SMALL_BYTES or encoded_size(value) < LONG_VALUE_BYTES:
+            return
+        self._show_fresh()
+        rows = fresh.take_so_far()
+        values = rows.rows if rows.is_single else list(chain.from_iterable(rows.rows))
+        self._encodes_at_once = not is_constant(values)  # a constant column holds its value only once
+        self._encoded.add(rows)
+        self._value_bytes = self._large_bytes = 0
 
     def add_items(self, keys: list[Any], values: list[Any]) -> None:
         """Collect the items of one dict, whose keys need not be compared with each other."""
         if self._encodes_at_once:
             self.add(zip(keys, values, strict=True), lambda _: None)
         elif keys:
+            self._may_skip_pile = False
             self._fresh.add_items(keys, values)
             self._large_bytes += large_bytes(keys) + large_bytes(values)
             key, value = (None, None) if large_bytes([keys[0], values[0]]) else (keys[0], values[0])
@@ -176,7 +197,11 @@ class MapOutput:
                 self._observe(keys, None)
             if self._must_spill(2 * self._encoded.size_bytes):  # open blocks are copied when they are closed
                 self.spills.add(self._encoded.finish)
-            if declined:
+            should_group = False
+            if isinstance(self._fresh, GroupsOrPile):
+                self._fresh.count_as_piled(len(keys))
+                should_group = not self._fresh.is_piling
+            if declined or should_group:
                 self._encodes_at_once = False
                 return chain(declined, pairs)
             if not keys:
@@ -207,6 +232,8 @@ class MapOutput:
     def _should_encode(self, fresh: GroupsOrPile) -> bool:
         # Large pairs gain nothing from the cache, and are held twice while they are encoded.
         if self._early_pairs is None or not fresh.is_piling or self._large_bytes > SMALL_BYTES:
+            return False
+        if self._may_skip_pile:  # `_decide_on_pile` needs the first pairs
             return False
         is_due = len(fresh) >= self._early_pairs * self._partitions
         return is_due and self._encoded.largest_bytes * EARLY_ROOM < self._spill_bytes

@@ -3,7 +3,7 @@
 Pairs that are not worth grouping need not stay objects until the task ends.  Encoded some thousands at a
 time, they are still in the processor's cache, the next pairs reuse their memory, and they take less space.
 
-Between borders, the compiled core goes further: it encodes each pair as it comes, and cuts encoded blocks.
+The compiled core goes further: it encodes each pair as it comes, and cuts encoded blocks.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from mapreduce.records.shuffle.groups import Rows
 from mapreduce.records.shuffle.partitioner import Splitter
 from mapreduce.records.shuffle.run_format import PLAIN_CODEC, RunWriter, columns_of, decode_block, layout_of
 from mapreduce.records.shuffle.run_ranges import RunRange, range_of, shuffle_writer
+from mapreduce.records.values.keys import HASH_LIBRARY
 from mapreduce.records.values.kinds import built
 
 __all__ = ["OpenRuns"]
@@ -46,6 +47,9 @@ class OpenRuns:
         self._scatter = None
         if compiled.core and splitter.borders is not None:
             self._scatter = compiled.core.Scatter.between(splitter.borders, splitter.isolates, built)
+        elif compiled.core and splitter.hashes:
+            has_rows = splitter.hashes == "rows"
+            self._scatter = compiled.core.Scatter.by_hash(partitions, has_rows, HASH_LIBRARY, built)
 
     @property
     def takes_pairs(self) -> bool:

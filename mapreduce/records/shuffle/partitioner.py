@@ -12,7 +12,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import groupby, pairwise
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from mapreduce.errors import JobDefinitionError
 from mapreduce.records import compiled
@@ -39,17 +39,20 @@ class Splitter(NamedTuple):
         cut: takes keys, rows and whether the keys are distinct; gives each partition's rows.
         sorts: each partition comes out in key order; else in the order given.
         borders, isolates: the arguments of `split_by_borders`, if that has made it.
+        hashes: "keys" if it cuts as `split_by_hash` does. "rows" if it does so for tuples, except that a
+            tuple of one item goes where that item would.
     """
 
     cut: Callable[[list[Any], list[Any], bool], list[Part]]
     sorts: bool
     borders: tuple[Any, ...] | None = None
     isolates: bool = False
+    hashes: Literal["", "keys", "rows"] = ""
 
 
 def split_by_hash(count: int) -> Splitter:
     """Return what cuts rows into partitions by the hash of their keys."""
-    return split_by_index(Partitions(count).of, count)
+    return split_by_index(Partitions(count).of, count)._replace(hashes="keys")
 
 
 def split_by_function(function: Callable[[Any, int], int], count: int) -> Splitter:

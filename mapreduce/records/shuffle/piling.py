@@ -82,6 +82,10 @@ class GroupsOrPile:
         else:
             self._groups.add_items(keys, values)
 
+    def count_as_piled(self, pairs: int) -> None:
+        """Count pairs that are held elsewhere against the pile's limit."""
+        self._pile_limit = max(0, self._pile_limit - pairs)
+
     def take_rows(self) -> Rows:
         """Return the keys with rows of values, or of one value each, and start anew."""
         rows = self.take_so_far()
@@ -95,7 +99,7 @@ class GroupsOrPile:
             return self._groups.take_rows()
         grouped, columns = self._groups.take()
         keys, values = self._pile.take()
-        self._pile_limit = max(0, self._pile_limit - len(keys))
+        self.count_as_piled(len(keys))
         before = chain.from_iterable(map(repeat, grouped, map(len, columns)))
         keys[:0] = before
         values[:0] = chain.from_iterable(columns)

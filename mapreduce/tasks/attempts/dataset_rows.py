@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, repeat
+from types import CodeType
 from typing import Any, Self
 
 from mapreduce.errors import BadKey, JobDefinitionError
+from mapreduce.records import compiled
 from mapreduce.records.shuffle.run_format import RunWriter
 from mapreduce.records.values.keys import Pair, normal_key
 from mapreduce.records.values.kinds import OtherRow
@@ -22,10 +24,9 @@ from mapreduce.tasks.attempts.user_results import is_pair
 
 __all__ = ["as_pairs", "cuts_for_pieces", "in_pieces", "plain_pair", "watched", "write_in_pieces"]
 
-# A watched group costs some microseconds, so a task watches only its first ones.
-WATCHED_GROUPS = 1_000
 # A part with more rows has enough blocks to be cut between them.
 FEW_ROWS = 1 << 16
+_NEVER_PAIRS = frozenset({str, bytes, int, float, dict})
 _REMEDY = "the second pass is empty, as values can be read once: begin with values = list(values)"
 
 
@@ -34,7 +35,7 @@ def as_pairs(rows: Iterable[Any], other_rows: str) -> Iterator[Any]:
     for row in rows:
         if type(row) is tuple and len(row) == 2 and type(row[0]) in (str, int):
             yield row
-        elif is_pair(row) and _is_key(row[0]):
+        elif type(row) not in _NEVER_PAIRS and is_pair(row) and _is_key(row[0]):
             yield plain_pair(row)
         else:
             yield None, OtherRow(row) if other_rows == "tagged" else row
@@ -59,10 +60,10 @@ def _is_key(value: Any) -> bool:
 
 
 def watched(columns: Iterable[Iterable[Any]]) -> Iterator[Iterator[Any]]:
-    """Yield an iterator over each group's values. The first ones notice a second pass."""
-    rest = iter(columns)
-    first = (_Values.of(values) for _, values in zip(range(WATCHED_GROUPS), rest, strict=False))
-    return chain(first, map(iter, rest))
+    """Yield an iterator over each group's values, which notices a second pass."""
+    if compiled.core:
+        return map(compiled.core.Values, columns, repeat(_report_second_pass))
+    return map(_Values.of, columns)
 
 
 class _Values(chain[Any]):
@@ -87,13 +88,16 @@ class _Values(chain[Any]):
         if not self._ended_at:
             self._began_at = here
         elif self._began_at not in (None, here):
-            code = sys._getframe(1).f_code
-            problem = f"{code.co_name} reads the values of a group twice; {_REMEDY}"
-            if [self._began_at] == self._ended_at and not {"any", "all", "next"} & set(code.co_names):
-                raise JobDefinitionError(problem)
-            if not {"islice", "takewhile"} & set(code.co_names):
-                warn(problem)
+            _report_second_pass(sys._getframe(1).f_code, [self._began_at] == self._ended_at)
         return self  # by this, libraries know that they must make a list
+
+
+def _report_second_pass(code: CodeType, first_was_one_call: bool) -> None:
+    problem = f"{code.co_name} reads the values of a group twice; {_REMEDY}"
+    if first_was_one_call and not {"any", "all", "next"} & set(code.co_names):
+        raise JobDefinitionError(problem)
+    if not {"islice", "takewhile"} & set(code.co_names):
+        warn(problem)
 
 
 def _noting_end(ended_at: list[object]) -> Iterator[Any]:

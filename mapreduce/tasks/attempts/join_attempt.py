@@ -15,6 +15,7 @@ from typing import Any
 
 from mapreduce.plan import Split
 from mapreduce.records.shuffle.gathering import SortedGroups, gather
+from mapreduce.records.shuffle.partitioner import Splitter
 from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.records.values.keys import Pair
 from mapreduce.records.values.memory_sizes import chunks
@@ -42,6 +43,9 @@ class JoinAttempt(PlainAttempt):
             return True
         # An empty file may belong to neither table, but the part of a step cannot.
         return join.of_steps and len({join.side_of(file.name) for file in split.files}) == 1
+
+    def _splitter(self) -> Splitter:
+        return super()._splitter()._replace(hashes="rows")
 
     def _gathered(self, runs: Sequence[RunRange]) -> SortedGroups:
         groups = gather(runs, self._files, None)

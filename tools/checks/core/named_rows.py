@@ -20,6 +20,7 @@ from mapreduce.records.outputs.named_rows import encoded_objects
 from mapreduce.records.values import key_bytes
 from mapreduce.records.values.json_text import text_of
 from mapreduce.records.values.keeping import ATOMS
+from mapreduce.records.values.keys import HASH_LIBRARY
 from mapreduce.steps.operations import LEFT, RIGHT, UNMATCHED, Join
 from mapreduce.steps.plain import JoinForm
 from mapreduce.steps.step_joins import join_of_steps
@@ -127,6 +128,8 @@ def direct_calls(pairs: list[Any]) -> list[Callable[[], Any]]:
     return [
         *(partial(shortcut, item) for shortcut in shortcuts for item in items),
         *(partial(core.arrow_buffers, [None, value, value]) for value in values[:8]),
+        lambda: list(core.Values(values, slice)),
+        partial(core.Scatter.by_hash, 3, True, HASH_LIBRARY, slice),
         partial(core.columns_of_rows, rows),
         partial(core.rows_of_columns, {"a": values, "b": rows}, len(values)),
         partial(core.csv_lines, [('"', *values)], ",", True, "".format),
