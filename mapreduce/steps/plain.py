@@ -507,6 +507,9 @@ class JoinForm(PlainForm[Join]):
 
     def joined(self, groups: Iterator[Group]) -> Iterator[Pair]:
         """Like `reducer`, but faster. Values that come as a list need not be sorted."""
+        return chain.from_iterable(map(self._joined_groups, [groups]))  # nothing is read before the first row
+
+    def _joined_groups(self, groups: Iterator[Group]) -> Iterator[Pair]:
         values = map(itemgetter(1), self._after_announcements(groups))
         join = self.operation
         function: Callable[[Iterable[Any]], Iterable[Pair]] = self._joined_group

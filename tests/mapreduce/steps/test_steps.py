@@ -135,6 +135,14 @@ def test_mistakes_are_explained(tmp_path: Path, plain: bool) -> None:
             pairs(job, tmp_path, partitions=3)
 
 
+def test_a_join_blames_no_key_for_a_mistake_in_its_columns(tmp_path: Path) -> None:
+    for name in "ab":
+        (tmp_path / name).write_text(f"k,{name}\n1,x\n")
+    job = steps.join("a", "b", "k", reader=Csv(), right_reader=Csv(types={"k": int}), plain=True)
+    with pytest.raises(JobError, match=r"task reduce-00000: join: .* give it one type"):
+        pairs(job, tmp_path, partitions=1)
+
+
 def test_a_json_field_may_be_missing_in_some_lines_but_not_in_all() -> None:
     lines = ['{"city": "a"}', '{"other": 1}']
     assert pairs(steps.count("city", reader=JsonLines()), lines=lines, split_bytes=9) == [(None, 1), ("a", 1)]
