@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
 
@@ -23,7 +23,7 @@ def _encoded_rows(gives: Gives, pairs: list[Any]) -> Iterable[bytes]:
     return encoded("lines", Chain(unwraps=True, gives=gives)(iter(pairs)))
 
 
-_ENCODERS = {
+_ENCODERS: dict[LineLayout, Callable[[list[Any]], Iterable[bytes]]] = {
     LineLayout.PAIR_AS_TEXT: partial(encoded, "text"),
     LineLayout.PAIR_AS_LINE: partial(encoded, "lines"),
     LineLayout.PAIR_AS_JSON: partial(encoded, "jsonl"),
