@@ -34,6 +34,7 @@ import os
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -211,8 +212,8 @@ class BlockSender(Client):
                 self._rewind(block, 0)
                 return
             while block.sent < block.size_bytes and pace.has_room:
-                data = block.body[block.sent : block.sent + min(CHUNK_BYTES, pace.chunk_bytes)]
-                self._send_chunk(block, data, empty)
+                data = memoryview(block.body)[block.sent : block.sent + min(CHUNK_BYTES, pace.chunk_bytes)]
+                self._send_chunk(block, cast("bytes", data), empty)  # msgspec and zstandard take any buffer
         elif block.sent and is_unanswered:
             self._send_chunk(block, b"", empty)
         if block.sent >= block.size_bytes:
