@@ -50,7 +50,7 @@ def joining(pairs: list[Any]) -> Any:
     rng = Random(len(pairs))
     values = [(rng.choice((LEFT, RIGHT, UNMATCHED)), row) for row in _rows(_values(pairs), rng)]
     groups = [values[at : at + rng.randint(1, 7)] for at in range(0, len(values), 3)]
-    announcements = [(LEFT, ("k", "a"), []), (RIGHT, ("b", "k", "a"), [])]
+    announcements: list[Any] = [(LEFT, ("k", "a"), []), (RIGHT, ("b", "k", "a"), [])]
     found = []
     for how in ("inner", "left", "right", "outer", "anti", "semi"):
         join = join_of_steps("one", "other", "k", how=how).operation
