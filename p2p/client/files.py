@@ -22,6 +22,7 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import Any, BinaryIO, Self
 
+import xxhash
 from msgspec.structs import replace
 
 from mapreduce.errors import Cause
@@ -51,6 +52,7 @@ from p2p.files.catalogue import REMOVAL_KEPT_S
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
 from p2p.reasons import FileReason
+from p2p.storage.block_headers import header_in_order
 from p2p.storage.segments import FILE_STAGE, WHOLE, whole_output
 
 __all__ = ["BlocksVanished", "FileClient", "FileExists", "FileLost", "FileRefused", "FileUnknown", "RingFull"]
@@ -189,7 +191,10 @@ class FileClient(FileReader, BlockSender):
         verified = VerifiedBlocks(entry, source)
 
         def read(number: int) -> tuple[bytes, bytes]:
-            return block_segment(entry.file, number, *verified.pieces(number))
+            data, before, after = verified.pieces(number)
+            body = b"".join((before, data, after))
+            digest = xxhash.xxh3_128_digest(body)
+            return header_in_order(entry.file, number, len(before), len(data), len(after), digest), body
 
         coming = (Block(number, partial(read, number)) for number in self._lost_blocks(entry))
         stored = self._stored(entry.file, coming, entry.blocks, entry.replicas)
