@@ -368,7 +368,7 @@ class Misfortunes:
             os.path.join(directory, name)
             for directory, _, names in sorted(os.walk(os.path.join(machine.disk.directory, "segments")))
             for name in sorted(names)
-            if name.endswith(".seg")
+            if name.endswith((".seg", ".part"))
         ]
         if files:
             path = self._random.choice(files)
