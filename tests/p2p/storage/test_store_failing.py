@@ -14,7 +14,7 @@ import pytest
 
 import p2p.storage.disk
 from mapreduce.engines.protocol.effects import RunTask
-from p2p.answers.queries import ResultQueries
+from p2p.answers.part_reads import PartReads
 from p2p.client.connection import Client
 from p2p.client.scrub import STALLED_S, scrub_all
 from p2p.core.table import JobTable
@@ -171,10 +171,10 @@ def test_what_cannot_be_opened_for_want_of_descriptors_is_not_removed_as_damaged
             store.is_own(located.path)
         with pytest.raises(OSError, match="Too many open files"):
             store.find_own(JOB, 0, 1)
-        answers = ResultQueries.__new__(ResultQueries)
-        object.__setattr__(answers, "store", store)  # it needs no other part of a peer
+        answers = []
         read = ReadPart(number=7, job=JOB, stage=0, attempt=1, offset=0)
-        assert not answers.read(read).is_here
+        PartReads(store, lambda _, chunk: answers.append(chunk)).read(read, None, 0.0)
+        assert [chunk.is_here for chunk in answers] == [False]
         assert checked(store) == ()
         assert JobTable(store).plan(JOB) is None
         with pytest.raises(OSError, match="Too many open files"):

@@ -16,6 +16,7 @@ from p2p.transfers.bulk import Bulk, BulkEvent, Sent
 from p2p.transfers.pace import WINDOW_BYTES, Pace
 from p2p.transfers.packing import pack, unpack
 from p2p.transfers.traffic import Traffic
+from p2p.transport.interface import MAX_BULK_BYTES
 from tests.p2p.slow_link import MBIT, SlowLink
 from tests.p2p.transfer_pair import JOB, A, B, is_busy, source
 
@@ -200,7 +201,7 @@ def test_a_receiver_is_slow_only_if_it_moves_little_and_its_sender_could_move_mu
 
 
 def test_a_chunk_never_expands_beyond_its_limit(tmp_path: Path) -> None:
-    bomb = pack(bytes(5 << 20))
+    bomb = pack(bytes(MAX_BULK_BYTES + 1))
     unsized = zstandard.ZstdCompressor(write_content_size=False).compress(bytes(1000))
     assert unpack(pack(bytes(1000)), 1000) == bytes(1000)
     assert [unpack(bad, 1000) for bad in (bomb, unsized, b"", b"junk", pack(bytes(1000))[:-2])] == [b""] * 5
