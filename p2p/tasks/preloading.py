@@ -67,6 +67,8 @@ _WITH_ANY_JOB = (
     "mapreduce.tasks.noticing.observer",
     "mapreduce.tasks.noticing.started_programs",
     "mapreduce.tasks.noticing.work_place",
+    *("binascii", "base64", "mapreduce.records.inputs.positions", "mapreduce.records.inputs.partial_files"),
+    *("mapreduce.records.outputs.cells", "zstandard", "zstandard.backend_c"),
 )
 # Without these, each worker of a script's first job imports them by itself, all at the same moment.
 _WITH_SCRIPTS = (

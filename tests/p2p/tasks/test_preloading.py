@@ -264,3 +264,11 @@ def test_a_plain_first_job_teaches_the_base_template_none_of_our_modules(peer: R
     assert peer.run(job) == "1"
     learned = base.modules.keys() - at_start
     assert [name for name in learned if name.startswith("mapreduce.")] == []
+
+
+def test_reading_blocks_and_compressing_runs_teach_the_base_template_nothing(peer: RealRunner) -> None:
+    peer.settle()
+    (base,) = peer.runner._preloading._lines.values()
+    at_start = set(base.modules)
+    assert peer.run(peer.open(f"import zstandard, mapreduce.records.inputs.partial_files\n{PLAIN}")) == "1"
+    assert set(base.modules) == at_start
