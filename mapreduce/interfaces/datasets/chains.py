@@ -22,7 +22,13 @@ from mapreduce.instances import is_mapper_class
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.keyed_rows import keyed_rows
 from mapreduce.interfaces.datasets.pair_joins import shortcut_of
-from mapreduce.interfaces.datasets.row_loops import as_fields, filtered_rows, mapped_rows
+from mapreduce.interfaces.datasets.row_loops import (
+    as_fields,
+    filtered_rows,
+    lazy_rows,
+    mapped_rows,
+    suits_core,
+)
 from mapreduce.interfaces.datasets.table_layouts import count_layout
 from mapreduce.interfaces.datasets.verb_functions import Keyed, by_key, counted, task_number
 from mapreduce.job import ARROW, batch_kind
@@ -113,7 +119,8 @@ class Stage:
             rows = _batches_across_files(call, rows, self.size)
         elif call.method == "map_batches":
             rows = _batches(rows, self.size) if self.size else chunks(rows, BATCH_ROWS)
-        is_plain = isgeneratorfunction(function)  # it neither runs nor returns anything when it is called
+        # A generator function neither runs nor returns anything when it is called.
+        is_plain = isgeneratorfunction(function) and suits_core(function)
         return chain.from_iterable(map(function, rows) if is_plain else _collections(call, function, rows))
 
 
@@ -145,7 +152,7 @@ def _batches_across_files(call: Call, rows: Iterator[Any], size: int) -> Iterato
 
 def _collections(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Iterable[Any]]:
     for result in mapped_rows(call, function, rows):
-        yield result if type(result) is list else _checked_rows(call, result)
+        yield result if type(result) is list else lazy_rows(_checked_rows(call, result))
 
 
 def _checked_rows(call: Call, result: Any) -> Iterable[Any]:

@@ -8,7 +8,7 @@ Shell: calls user code.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from operator import itemgetter
 from types import FunctionType, MethodType
@@ -17,15 +17,25 @@ from typing import Any, NoReturn
 from mapreduce.errors import BadKey
 from mapreduce.instances import instance_of
 from mapreduce.interfaces.datasets.functions import Call
+from mapreduce.packing.user_code.whose_code import is_users_file
 from mapreduce.records import compiled
 from mapreduce.records.values.keys import Pair, normal_key
+from mapreduce.system.our_files import MAPREDUCE_FOLDER
 
-__all__ = ["as_fields", "fail_in", "filtered_rows", "mapped_rows", "suits_core"]
+__all__ = ["as_fields", "fail_in", "filtered_rows", "lazy_rows", "mapped_rows", "suits_core"]
 
 
 def suits_core(function: object) -> bool:
-    """Whether a compiled loop may call it. Between slow built-in calls, no signal or thread would run."""
-    return function is None or type(function) in (FunctionType, MethodType, itemgetter)
+    """Whether a compiled loop may call it."""
+    if function is None or type(function) is itemgetter:
+        return True
+    if type(function) is MethodType:
+        function = function.__func__
+    if type(function) is not FunctionType:  # between slow built-in calls, no signal or thread would run
+        return False
+    # Only our loop's frame shows that a library reads a file for the user (`mapreduce.tasks.noticing.hooks`).
+    file = function.__code__.co_filename
+    return not file.startswith("<frozen") and (file.startswith(MAPREDUCE_FOLDER) or is_users_file(file))
 
 
 def fail_in(call: Call, error: Exception) -> NoReturn:
@@ -50,6 +60,12 @@ def filtered_rows(call: Call, function: Callable[[Any], Any], rows: Iterator[Any
     if compiled.core and suits_core(function):
         return compiled.core.RowStage("f", iter(rows), function, partial(fail_in, call))
     return _filtered(call, function, rows)
+
+
+def lazy_rows(rows: Iterable[Any]) -> Iterator[Any]:
+    """Yield a function's rows in a frame of this file, so that the reads of `os.walk` count as the user's."""
+    for row in rows:  # noqa: UP028 - `yield from` would close the user's iterator along with ours
+        yield row
 
 
 def as_fields(rows: Iterator[Any]) -> Iterator[Pair]:

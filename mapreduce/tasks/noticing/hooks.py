@@ -64,6 +64,8 @@ _FOR_THE_ENGINE = (
     *("packing/specs/given_records", "reports/traces/", "system/"),
 )
 _CALLS_FOR_THE_USER = ("system/sharing/",)
+# These call a dataset's functions, even if a writer of the engine asks for the rows.
+_ROW_LOOPS = ("/interfaces/datasets/row_loops.py", "/interfaces/datasets/keyed_rows.py")
 _OF_COMMANDS = "/noticing/started_programs.py"
 _OF_CALLS = "mapreduce.interfaces.calls."
 _OF_POOLS = ("joblib.parallel", _OF_CALLS)  # by name, as some functions travel by value
@@ -205,6 +207,8 @@ def asker() -> tuple[int, str, FrameType | None]:
             owner = _STANDARD
         if owner == USER:
             return found, called, frame
+        if found != DESCRIBING and code.co_filename.endswith(_ROW_LOOPS):
+            return UNSURE, "", None
         if owner in (ENGINE, _CALLER):
             return UNSURE if (owner, found) == (_CALLER, LIBRARY) else ENGINE, "", None
         if owner != _STANDARD:

@@ -134,6 +134,11 @@ def test_settings_name_a_file_in_a_hive_folder(text: str) -> None:
     check_runs_again(rr.items([1]).map(lambda _: Path("settings.ini").read_text()), "y=1/a.csv")
 
 
+def test_a_folder_counts_if_a_returned_generator_of_the_standard_library_lists_it() -> None:
+    rows = rr.items([ord("d")]).flat_map(lambda letter: os.walk(chr(letter))).map(lambda found: found[2])
+    check_runs_again(rows, "d/new.txt")
+
+
 def test_a_long_run_of_wildcards_is_no_pattern() -> None:
     assert not list(matched_files(["'" + "*/" * 30_000 + ".a'"], 10))
 
