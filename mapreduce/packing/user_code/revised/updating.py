@@ -242,7 +242,8 @@ def _variables() -> Iterator[tuple[str, object]]:
             if issubclass(type(value), type):
                 yield from ((key_of(module, f"{name}.{one}"), held) for one, held in vars(value).items())
     for kind, owner in list(import_module(_CLOUDPICKLE)._DYNAMIC_CLASS_TRACKER_BY_CLASS.items()):
-        yield from ((key_of(owner, name), value) for name, value in vars(kind).items())
+        if issubclass(type(kind), type):  # cloudpickle also tracks each `TypeVar`
+            yield from ((key_of(owner, name), value) for name, value in vars(kind).items())
 
 
 def _levels() -> dict[Any, int]:

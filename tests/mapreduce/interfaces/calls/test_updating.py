@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import warnings
 from types import ModuleType
-from typing import Any
+from typing import Any, TypeVar
 
 import cloudpickle
 import pytest
@@ -115,3 +115,10 @@ def test_the_initializers_filters_and_levels_outrank_the_scripts() -> None:
     warnings.simplefilter("error")
     updating.restore_initializers_setup()
     assert (logger.level, warnings.filters[0][0]) == (logging.DEBUG, "ignore")
+
+
+def test_a_type_variable_that_has_travelled_is_not_taken_for_a_class() -> None:
+    before = dict(updating._variables())
+    variable = TypeVar("variable")
+    cloudpickle.dumps(variable)
+    assert dict(updating._variables()).keys() <= before.keys()
