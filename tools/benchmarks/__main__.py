@@ -53,6 +53,7 @@ TABLES: Mapping[str, Sequence[str]] = {
         f"{_WHOLE_RUNS} --sides ringreduce --links lan --slowdown 3 --runs unchanged",
         f"{_WHOLE_RUNS} --sides python ray --runs unchanged",
     ],
+    "cost": ["tools.benchmarks.cost --rounds {rounds} --cache {cache} --jobs sort"],
     "links": [
         f"{_LINKS} --sides ringreduce spark --jobs sort --sources ring --rate 20 --label ringreduce "
         "--json {cache}/sort.jsonl"
