@@ -2,7 +2,7 @@
 
 packages   twine check --strict; then docs/tour.ipynb from top to bottom
 minimum    tests on the oldest Python with the lowest allowed version of every dependency
-3.N        tests on that Python, if it is on the PATH or installed by pyenv
+3.N        tests on that Python, which is taken from pyenv, the PATH or micromamba
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -31,11 +32,12 @@ TESTS = (
     "tests/mapreduce/records/inputs/test_s3_time_limits.py",
     "tests/mapreduce/records/inputs/test_store_requests.py",
 )
+_MICROMAMBA = threading.Lock()  # its calls share one cache of packages
 _NOT_SOURCE = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "*.so", "build", "dist")
 
 
-def find_python(version: str) -> str | None:
-    """Return a working interpreter of a version such as "3.12"."""
+def find_python(version: str, scratch: Path) -> str:
+    """Return a working interpreter of a version such as "3.12". If none is found, install it in `scratch`."""
     if version == sysconfig.get_python_version():
         return sys.executable
     pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"))
@@ -45,7 +47,14 @@ def find_python(version: str) -> str | None:
             and subprocess.run([path, "-c", "import ssl"], capture_output=True, check=False).returncode == 0
         ):
             return str(path)
-    return None
+    if not shutil.which("micromamba"):
+        sys.exit(f"Python {version} is missing: put python{version} or micromamba on the PATH")
+    prefix = scratch / f"python{version}"
+    with_gil = f"python_abi=*=*_cp{version.replace('.', '')}"
+    channel = ("--override-channels", "-c", "conda-forge")
+    with _MICROMAMBA:
+        run("micromamba", "create", "-q", "-y", "-p", prefix, *channel, f"python={version}", with_gil)
+    return str(prefix / "bin" / "python")
 
 
 def check(name: str, tree: Path, tools: Path, tests: list[str]) -> str:
@@ -58,9 +67,7 @@ def check(name: str, tree: Path, tools: Path, tests: list[str]) -> str:
             run(python.with_name("jupyter-execute"), "--timeout=300", "docs/tour.ipynb", cwd=tree, env=env)
         return "twine check passed, the notebook ran"
     version = PYTHONS[0] if name == "minimum" else name
-    base = find_python(version)
-    if base is None:
-        return "NOT checked, this Python is not installed"
+    base = find_python(version, tree.parent)
     packages = lowest(requirements(*EXTRAS)) if name == "minimum" else []
     # The wheel has the compiled core for this Python only.
     package = wheel if version == sysconfig.get_python_version() else archive

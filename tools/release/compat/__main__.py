@@ -63,11 +63,11 @@ def record(release: str, python: str | None) -> bool:
     if found != release:
         print(f"that code is release {found}: its data must not replace the samples of {release}")
         return False
-    places = {"sample_jobs.py": target / "jobs", "sample_peers.py": target}
+    targets = {"sample_jobs.py": target / "jobs", "sample_peers.py": target}
     if numbers_of(release) >= (0, 7):
-        places["sample_trash.py"] = target
-    for script, place in places.items():
-        subprocess.run([python, str(HERE / script), str(place)], env=variables, check=True)
+        targets["sample_trash.py"] = target
+    for script, folder in targets.items():
+        subprocess.run([python, str(HERE / script), str(folder)], env=variables, check=True)
     print(f"stored in {target}")
     return True
 
@@ -78,6 +78,7 @@ def main() -> int:
     commands = parser.add_subparsers(dest="command", required=True)
     answers = commands.add_parser("answers", help="run the releases' public tests and examples on this code")
     answers.add_argument("--release", action="append", choices=COMMITS, help="repeatable; default: all")
+    answers.add_argument("--whole", action="store_true", help="also repeat the tests that releases share")
     answers.add_argument("pytest_options", nargs="*", help="after --")
     commands.add_parser(
         "upgrade", help="upgrade a ring of the previous release, peer by peer, while it works"
@@ -94,8 +95,8 @@ def main() -> int:
     given = parser.parse_args()
     match given.command:
         case "answers":
-            passed = [check_answers(release, given.pytest_options) for release in given.release or COMMITS]
-            return 0 if all(passed) else 1
+            releases = given.release or reversed(COMMITS)
+            return 0 if check_answers(releases, given.pytest_options, whole=given.whole) else 1
         case "upgrade":
             from tools.release.compat.upgrade import check_upgrade
 

@@ -3,6 +3,8 @@
 The release comes from git. Only tests that use public names take part (`tools.release.compat.public_tests`).
 Its examples become the package `released_examples`, so that its tests run them instead of today's.
 
+Most tests are the same in several releases. Each runs once, and not at all if today's tests have it too.
+
 A test may fail only if `differences.toml` gives the reason.
 """
 
@@ -16,14 +18,15 @@ import subprocess
 import sys
 import tempfile
 import tomllib
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from tools.release.compat.fingerprints import Fingerprints
 from tools.release.compat.later_release import ROOT
 from tools.release.compat.public_tests import PublicTests
 from tools.release.compat.releases import export
 
-__all__ = ["check_answers"]
+__all__ = ["check_answers", "select_new_tests"]
 
 # The value of RINGREDUCE_COMPAT that a release's programs need.
 _COMPAT = {"0.3.0": "0.3", "0.5.0": "0.5", "0.6.0": "0.6"}
@@ -37,17 +40,59 @@ from tests.process_ends import pidfd_open
 
 vars(os).setdefault("pidfd_open", pidfd_open)
 """
+# Given as arguments, the ids of a module that skips itself or fails to import would stop pytest.
+_SELECT = """
+def pytest_collection_modifyitems(items):
+    chosen = {tests!r}
+    items[:] = [item for item in items if "::".join(item.nodeid.partition("[")[0].split("::")[:2]) in chosen]
+"""
 
 
-def check_answers(release: str, pytest_options: Sequence[str]) -> bool:
-    """Run a release's public tests; return whether each failure has an explanation."""
+def check_answers(releases: Iterable[str], pytest_options: Sequence[str], *, whole: bool = False) -> bool:
+    """Run the public tests of releases; return whether each failure has an explanation.
+
+    With `whole`, each release also runs the tests that it shares with others.
+    """
+    covered: set[bytes] = set()
+    if not whole:
+        today = Fingerprints(ROOT)
+        for path in _test_files(ROOT):
+            covered.update(today.of_tests_in(path).values())
+    verdicts = [_check_release(release, pytest_options, set() if whole else covered) for release in releases]
+    return all(verdicts)
+
+
+def select_new_tests(suite: Path, covered: set[bytes]) -> list[str]:
+    """Return the ids of a suite's tests whose fingerprints are not in `covered`, and add those to it."""
+    fingerprints = Fingerprints(suite)
+    new = {
+        f"{path.relative_to(suite)}::{name}": fingerprint
+        for path in _test_files(suite)
+        for name, fingerprint in fingerprints.of_tests_in(path).items()
+        if fingerprint not in covered
+    }
+    covered.update(new.values())
+    return list(new)
+
+
+def _test_files(suite: Path) -> list[Path]:
+    return sorted(path for folder in _PRODUCT_TESTS for path in (suite / folder).rglob("test_*.py"))
+
+
+def _check_release(release: str, pytest_options: Sequence[str], covered: set[bytes]) -> bool:
     print(f"== {release}", flush=True)
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
         released = Path(directory, "released")
         suite = Path(directory, "suite")
         export(release, released)
         _write_suite(released, suite)
-        failed = _failures(release, suite, [*_PRODUCT_TESTS, *pytest_options])
+        tests = select_new_tests(suite, covered)
+        if not tests:
+            return True
+        with (suite / "tests/conftest.py").open("a", encoding="utf-8") as conftest:
+            conftest.write(_SELECT.format(tests=set(tests)))
+        files = sorted({test.partition("::")[0] for test in tests})
+        failed = _failures(release, suite, [*files, *pytest_options])
     reasons = {test: _listed_reason(release, test) for test in failed}
     for test, reason in reasons.items():
         print(f"expected  {test}: {reason}" if reason else f"CHANGED   {test}")

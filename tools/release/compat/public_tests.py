@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-__all__ = ["PublicTests"]
+__all__ = ["PublicTests", "bound_name", "defined_by", "is_autouse", "used_by"]
 
 _PACKAGES = ("mapreduce", "membership", "p2p", "tools")
 _WITH_EXPORTS = ("mapreduce", "mapreduce.steps", "membership", "p2p")  # `__all__` has their public names
@@ -40,7 +40,7 @@ class _Module:
 
 
 class PublicTests:
-    """The tests of a release whose files lie in `root`."""
+    """The tests of a release whose files are in `root`."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
@@ -64,7 +64,7 @@ class PublicTests:
         module = self._modules[path] = _Module(text.split("\n"))
         body = ast.parse(text).body
         if path.name.startswith(("test_", "conftest")):
-            own_names = {name for statement in body for name in _defined(statement)}
+            own_names = {name for statement in body for name in defined_by(statement)}
             for conftest in self._conftests_above(path):
                 module.private_names |= conftest.private_names - own_names
                 module.lacks_autouse |= conftest.lacks_autouse
@@ -76,7 +76,7 @@ class PublicTests:
             elif self._is_internal(statement):
                 _remove(module, statement)
             else:
-                uses[statement] = set(_used(statement))
+                uses[statement] = set(used_by(statement))
         while dependents := [statement for statement in uses if uses[statement] & module.private_names]:
             for statement in dependents:
                 _remove(module, statement)
@@ -96,7 +96,7 @@ class PublicTests:
         private = self._private_aliases(statement)
         if not private:
             return
-        module.private_names.update(map(_bound_name, private))
+        module.private_names.update(map(bound_name, private))
         statement.names = [alias for alias in statement.names if alias not in private]
         module.replace(statement, ast.unparse(statement) if statement.names else "")
 
@@ -137,40 +137,45 @@ class PublicTests:
 
 def _remove(module: _Module, statement: ast.stmt) -> None:
     module.replace(statement)
-    names = set(_defined(statement))
+    names = set(defined_by(statement))
     module.private_names |= names
-    is_autouse = any(isinstance(node, ast.keyword) and node.arg == "autouse" for node in ast.walk(statement))
-    if is_autouse or "pytestmark" in names:
+    if is_autouse(statement) or "pytestmark" in names:
         module.lacks_autouse = True
+
+
+def is_autouse(statement: ast.stmt) -> bool:
+    """Return whether a statement defines a fixture that tests get without asking."""
+    return any(isinstance(node, ast.keyword) and node.arg == "autouse" for node in ast.walk(statement))
 
 
 def _exports(path: Path) -> Iterator[str]:
     for statement in ast.parse(path.read_bytes()).body:
-        if isinstance(statement, ast.Assign) and "__all__" in _defined(statement):
+        if isinstance(statement, ast.Assign) and "__all__" in defined_by(statement):
             yield from ast.literal_eval(statement.value)
 
 
-def _bound_name(alias: ast.alias) -> str:
+def bound_name(alias: ast.alias) -> str:
+    """Return the global that an import defines."""
     return alias.asname or alias.name.partition(".")[0]
 
 
-def _defined(node: ast.AST) -> Iterator[str]:
+def defined_by(node: ast.AST) -> Iterator[str]:
     """Yield the globals that a top-level statement binds."""
     match node:
         case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.ClassDef():
             yield node.name
         case ast.alias():
-            yield _bound_name(node)
+            yield bound_name(node)
         case ast.Name(ctx=ast.Store()):
             yield node.id
         case ast.comprehension():
             pass  # its variables are local
         case _:
             for child in ast.iter_child_nodes(node):
-                yield from _defined(child)
+                yield from defined_by(child)
 
 
-def _used(statement: ast.stmt) -> Iterator[str]:
+def used_by(statement: ast.stmt) -> Iterator[str]:
     """Yield the names of the globals and fixtures that a statement may use."""
     for node in ast.walk(statement):
         match node:
