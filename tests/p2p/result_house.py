@@ -13,12 +13,10 @@ from mapreduce.engines.protocol.record import JobRecord, JobStatus, StageKind, S
 from membership.consensus.register import AcceptorId, Group, GroupPlace
 from membership.ring import Ring
 from membership.view import Member, NodeId, View
+from p2p.jobs.results.check_schedule import SETTLE_S
 from p2p.jobs.results.result_holder import ResultHolder
 from p2p.jobs.results.result_records import ResultRecords
-from p2p.jobs.results.result_replicator import (
-    SETTLE_S,
-    ResultReplicator,
-)
+from p2p.jobs.results.result_replicator import ResultReplicator
 from p2p.messages.keys import JOB_KEY
 from p2p.messages.results import AskResultCopies, CopyPart, ResultCopiesAre
 from p2p.transfers.repair_share import RepairShare

@@ -47,5 +47,9 @@ SAFETY_CORE = (
     "p2p/files/replication.py",
     "p2p/files/block_repair.py",
     "p2p/jobs/results/result_replicator.py",
+    "p2p/jobs/results/result_peers.py",
+    "p2p/jobs/results/check_schedule.py",
+    "p2p/jobs/results/check_orders.py",
+    "p2p/jobs/results/result_checks.py",
     "p2p/storage/votes.py",
 )

@@ -42,7 +42,8 @@ from p2p.files.voters import Remembered
 from p2p.jobs import groups
 from p2p.jobs.recovery import pair_rules
 from p2p.jobs.recovery.pairs import JobPairs
-from p2p.jobs.results import result_outputs, result_replicator
+from p2p.jobs.results import result_checks, result_outputs
+from p2p.jobs.results.check_orders import CheckOrders
 from p2p.jobs.results.result_records import ResultRecords
 from p2p.jobs.results.result_replicator import ResultReplicator
 from p2p.jobs.submitting import chosen_ids
@@ -170,12 +171,12 @@ def _adopted_attempts_innocent(interception: Interception) -> None:
 
 
 def _only_results_repaired(interception: Interception) -> None:
-    real = result_replicator._parts_of
+    real = result_checks._parts_of
 
     def parts_of(record: Any, plan: Any) -> Any:
         return real(record, plan) if record.status is JobStatus.COMMITTED else {}
 
-    interception.replace(result_replicator, "_parts_of", parts_of)
+    interception.replace(result_checks, "_parts_of", parts_of)
 
 
 _OF_NAMES = (
@@ -233,7 +234,7 @@ _OF_RESULTS = (
     Plant(
         "records-not-copied",
         "an ended job's record stays with its first keepers",
-        _answers(ResultReplicator, "_order_records", None),
+        _answers(CheckOrders, "add_records", None),
         "succession",
     ),
     Plant(

@@ -20,7 +20,8 @@ from membership.consensus.acceptor import Vote, encode_vote
 from membership.consensus.register import AcceptorId, Ballot, Record
 from membership.ring import Ring
 from membership.view import NodeId
-from p2p.jobs.results.result_replicator import ORDER_AGAIN_S, ResultReplicator
+from p2p.jobs.results.check_orders import ORDER_AGAIN_S
+from p2p.jobs.results.result_replicator import ResultReplicator
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT
 from p2p.messages.leader_worker import pack_record
@@ -224,7 +225,7 @@ def test_a_members_parts_are_copied_only_if_it_fails_to_reply_again_and_again(
     assert not swarm.run(15, lambda: swarm.copies_made > 0)
     assert swarm.run(60, lambda: swarm.copies_made > 0)
     replicators = [node.engine.parts.results for node in swarm.nodes.values()]
-    assert swarm.run(20.0, lambda: not any(replicator._checks for replicator in replicators))
+    assert swarm.run(20.0, lambda: not any(replicator._schedule.running for replicator in replicators))
 
 
 @pytest.mark.slow

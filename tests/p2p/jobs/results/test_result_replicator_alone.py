@@ -12,18 +12,12 @@ from mapreduce.engines.protocol.generations import LEAST_LEAP
 from mapreduce.engines.protocol.record import JobStatus
 from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
 from membership.view import NodeId
-from p2p.jobs.results import result_replicator
-from p2p.jobs.results.result_replicator import (
-    ANSWER_LIMIT_S,
-    FIRST_CHECK_S,
-    MAX_TRIES,
-    ORDER_AGAIN_S,
-    RETRY_S,
-    SEND_LIMIT_S,
-    SETTLE_S,
-    STAGGER_S,
-    part_key,
-)
+from p2p.jobs.results import check_orders, result_checks, result_replicator
+from p2p.jobs.results.check_orders import ORDER_AGAIN_S
+from p2p.jobs.results.check_schedule import MAX_TRIES, RETRY_S, SETTLE_S
+from p2p.jobs.results.result_checks import ANSWER_LIMIT_S, SEND_LIMIT_S
+from p2p.jobs.results.result_peers import STAGGER_S, part_key
+from p2p.jobs.results.result_replicator import FIRST_CHECK_S
 from p2p.messages.results import (
     AskResultCopies,
     CheckResult,
@@ -81,7 +75,7 @@ def test_a_holder_that_starts_anew_or_is_about_to_leave_counts_no_more(about: di
     assert {message for _, message in asked} == {
         AskResultCopies(number=house.look, job=JOB, stage=0, left_s=END_S - 2.5, record=NUMBER)
     }
-    assert house.replicator._checks
+    assert house.replicator._schedule.running
     said = house.answer({A: (10,), B: (10, 11), C: (), D: (11,), E: ()}, 3.0)
     if "meta" in about:  # what it has goes with it
         assert [(to, order.attempt) for to, order in said] == [(B, 11)]
@@ -130,9 +124,9 @@ def test_a_copy_is_asked_for_until_it_is_known_how_that_ended() -> None:
     late = CopyOutcome(number=7, job=JOB, attempt=11, to=order.to)
     house.hear(late, B, 9.0)
     house.hear(replace(late, number=house.look, attempt=10), B, 9.0)
-    assert house.replicator._checks
+    assert house.replicator._schedule.running
     house.tick(3.0 + SEND_LIMIT_S)
-    assert not house.replicator._checks
+    assert not house.replicator._schedule.running
     assert house.replicator.next_deadline() == 3.0 + SEND_LIMIT_S + RETRY_S
 
 
@@ -194,23 +188,23 @@ def test_copies_are_made_together_and_looked_at_when_all_have_ended(monkeypatch:
     orders = [order for _, order in house.answer(held, 3.0)]
     assert [order.attempt for order in orders] == [10, 11]
     for order, reason in zip(orders, ("", "full"), strict=True):
-        assert house.replicator._checks
+        assert house.replicator._schedule.running
         house.hear(
             CopyOutcome(number=house.look, job=JOB, attempt=order.attempt, to=order.to, reason=reason), A, 4.0
         )
     assert house.replicator.next_deadline() == 4.0  # one has come: there is hope
-    monkeypatch.setattr(result_replicator, "MAX_SENDING", 1)
+    monkeypatch.setattr(check_orders, "MAX_SENDING", 1)
     assert len(looking().answer(held, 3.0)) == 1
 
 
 @pytest.mark.parametrize(
     ("took_s", "reason", "following"),
-    [(0.1, "", [11]), (0.1, "full", []), (result_replicator.FRESH_S, "", [])],
+    [(0.1, "", [11]), (0.1, "full", []), (result_checks.FRESH_S, "", [])],
 )
 def test_quick_copies_are_followed_by_the_next_without_another_check(
     monkeypatch: pytest.MonkeyPatch, took_s: float, reason: str, following: list[int]
 ) -> None:
-    monkeypatch.setattr(result_replicator, "MAX_SENDING", 1)
+    monkeypatch.setattr(check_orders, "MAX_SENDING", 1)
     house = looking()
     [(_, order)] = house.answer({A: (10,), B: (11,), C: (), E: ()}, 3.0)
     outcome = CopyOutcome(number=house.look, job=JOB, attempt=order.attempt, to=order.to, reason=reason)

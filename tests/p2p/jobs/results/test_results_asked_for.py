@@ -10,13 +10,10 @@ from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas.placement import DRAINING
 from membership.view import NodeId
-from p2p.jobs.results.result_replicator import (
-    ANSWER_LIMIT_S,
-    FIRST_CHECK_S,
-    REST_S,
-    SETTLE_S,
-    part_key,
-)
+from p2p.jobs.results.check_schedule import REST_S, SETTLE_S
+from p2p.jobs.results.result_checks import ANSWER_LIMIT_S
+from p2p.jobs.results.result_peers import part_key
+from p2p.jobs.results.result_replicator import FIRST_CHECK_S
 from p2p.messages.results import (
     AskResultCopies,
     CheckResult,
