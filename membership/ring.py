@@ -98,9 +98,9 @@ class Ring:
 
         Raises ``KeyError`` where the peer is not on the ring.
         """
-        for place in self._places(self._slot_of[peer_id]):
-            end = self._positions[place]
-            before = self._positions[place - 1]  # index 0 wraps to the last point by itself
+        for index in self._indexes(self._slot_of[peer_id]):
+            end = self._positions[index]
+            before = self._positions[index - 1]  # index 0 wraps to the last point by itself
             yield end, (end - before) % CIRCLE if len(self._positions) > 1 else CIRCLE
 
     def owner_at(self, position: int) -> NodeId:
@@ -123,10 +123,10 @@ class Ring:
         wanted = self._owner_slots(position, n)
         open_slots = set(wanted)
         rank_of = {slot: rank for rank, slot in enumerate(wanted, start=1)}
-        for place, slot in self._walk(self._successor(position)):
+        for index, slot in self._walk(self._successor(position)):
             peer = self.peers[slot]
             zone = f" in zone {peer.zone}" if peer.zone else ""
-            point = f"point {self._positions[place]:#018x} belongs to {peer.id}{zone}"
+            point = f"point {self._positions[index]:#018x} belongs to {peer.id}{zone}"
             if slot in open_slots:
                 lines.append(f"{point}: owner {rank_of[slot]}")
                 open_slots.discard(slot)
@@ -160,19 +160,19 @@ class Ring:
 
     def _successor(self, position: int) -> int:
         """The index of the point that owns ``position``, wrapping around after the last point."""
-        place = bisect_left(self._positions, position)
-        return place if place < len(self._positions) else 0
+        index = bisect_left(self._positions, position)
+        return index if index < len(self._positions) else 0
 
     def _walk(self, start: int) -> Iterator[tuple[int, int]]:
         """Each peer once, clockwise from index ``start``, as (index of its first point met, slot)."""
         slots = self._slots
         peers = len(self._slot_of)
         seen: set[int] = set()
-        for place in chain(range(start, len(slots)), range(start)):
-            slot = slots[place]
+        for index in chain(range(start, len(slots)), range(start)):
+            slot = slots[index]
             if slot not in seen:
                 seen.add(slot)
-                yield place, slot
+                yield index, slot
                 if len(seen) == peers:
                     return
 
@@ -210,12 +210,12 @@ class Ring:
             rounds += 1
         return rounds
 
-    def _places(self, slot: int) -> list[int]:
+    def _indexes(self, slot: int) -> list[int]:
         """The sorted indices of the points of the peer in ``slot``."""
-        places = []
+        indexes = []
         for position in peer_positions(self.peers[slot]):
-            place = bisect_left(self._positions, position)
-            while self._slots[place] != slot:
-                place += 1
-            places.append(place)
-        return sorted(places)
+            index = bisect_left(self._positions, position)
+            while self._slots[index] != slot:
+                index += 1
+            indexes.append(index)
+        return sorted(indexes)

@@ -10,11 +10,11 @@ of a table, takes it to another block, which is fetched (`p2p.files.task_inputs`
 
 Blocks are small, so that a task which runs elsewhere fetches little more than it reads. They are placed in
 *runs* as long as a default split, which is therefore stored on one peer. A file's id states its `Layout`, so
-the id alone says where its blocks belong (`places`)::
+the id alone says where its blocks belong (`targets`)::
 
     mark (6 digits) | log2 of the blocks in a run (1) | first run (1) | seed (4) | unique part (28)
 
-The ids of releases up to 0.7.0 have no layout. Each of their blocks is placed by itself (`single_places`).
+The ids of releases up to 0.7.0 have no layout. Each of their blocks is placed by itself (`single_targets`).
 
 A block is a segment of the store (`p2p.storage.segments`): the "job" is the file's id, the stage
 `FILE_STAGE`, the task the number of the block.  It has three entries: the block itself, what stands before
@@ -63,10 +63,10 @@ __all__ = [
     "block_key",
     "block_of",
     "is_file_id",
-    "places",
     "run_blocks_for",
     "run_key",
-    "single_places",
+    "single_targets",
+    "targets",
 ]
 
 RING = "ring:"
@@ -231,14 +231,14 @@ class RingPath:
 
 
 def run_key(file: str, block: int) -> str:
-    """Return the key from which `places` seeks a block's holders. The blocks of a run share it."""
+    """Return the key from which `targets` seeks a block's holders. The blocks of a run share it."""
     layout = Layout.of(file)
     if layout is None:
         return block_key(file, block)
     return f"{layout.seed}/{layout.first_run + block // layout.run_blocks}"
 
 
-def places(file: str, blocks: int, replicas: int, ring: Ring) -> list[tuple[NodeId, ...]]:
+def targets(file: str, blocks: int, replicas: int, ring: Ring) -> list[tuple[NodeId, ...]]:
     """Return the intended holders of each block, the preferred one first.
 
     If the file has a layout, neither more blocks nor more replicas change the earlier ones' targets. Only
@@ -246,14 +246,14 @@ def places(file: str, blocks: int, replicas: int, ring: Ring) -> list[tuple[Node
     """
     layout = Layout.of(file)
     if layout is None or not len(ring):
-        return single_places(file, blocks, replicas, ring)
+        return single_targets(file, blocks, replicas, ring)
     runs = layout.first_run + block_count(blocks, layout.run_blocks)
-    rows = _run_places(layout.seed, runs, replicas, ring)
+    rows = _run_targets(layout.seed, runs, replicas, ring)
     return [rows[layout.first_run + block // layout.run_blocks] for block in range(blocks)]
 
 
 @lru_cache(maxsize=256)
-def _run_places(seed: str, runs: int, replicas: int, ring: Ring) -> list[tuple[NodeId, ...]]:
+def _run_targets(seed: str, runs: int, replicas: int, ring: Ring) -> list[tuple[NodeId, ...]]:
     """Place the runs of a sequence in order, by consistent hashing with bounded loads.
 
     The bound grows with the runs placed so far (Mirrokni, Thorup and Zadimoghaddam, 2016), so every
@@ -301,7 +301,7 @@ def _capacity(weighted_copies: int, all_points: int) -> int:
     return max(-(-weighted_copies // all_points), with_slack)
 
 
-def single_places(file: str, blocks: int, replicas: int, ring: Ring) -> list[tuple[NodeId, ...]]:
+def single_targets(file: str, blocks: int, replicas: int, ring: Ring) -> list[tuple[NodeId, ...]]:
     """Return the intended holders of each block by the rule of releases up to 0.7.0, which know no runs.
 
     The first one is found with bounded loads (`mapreduce.engines.protocol.claims.homes`); the others are the

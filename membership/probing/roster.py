@@ -48,12 +48,12 @@ class Roster:
         return self._count
 
     def __contains__(self, node: NodeId) -> bool:
-        return self._place_of(node) >= 0
+        return self._position_of(node) >= 0
 
-    def __getitem__(self, place: int) -> NodeId:
-        if not 0 <= place < self._count:
-            raise IndexError(place)
-        return self._at(place)
+    def __getitem__(self, position: int) -> NodeId:
+        if not 0 <= position < self._count:
+            raise IndexError(position)
+        return self._at(position)
 
     def add(self, node: NodeId) -> None:
         """Add a member, to be probed at a random time in this round. An existing one is not moved."""
@@ -63,15 +63,15 @@ class Roster:
 
     def remove(self, node: NodeId) -> None:
         """Take a member out, without disturbing the round of the others. Unknown ones are ignored."""
-        place = self._place_of(node)
-        if place < 0:
+        position = self._position_of(node)
+        if position < 0:
             return
-        if place < self._cursor:
+        if position < self._cursor:
             # Close the gap among the probed with the last probed one: the gap moves to the border.
             self._cursor -= 1
-            place = self._fill(place, self._cursor)
+            position = self._fill(position, self._cursor)
         self._count -= 1
-        gap = self._fill(place, self._count)
+        gap = self._fill(position, self._count)
         self._moved.pop(gap, None)
         if node in self._position:
             self._where[node] = _NOWHERE
@@ -95,8 +95,8 @@ class Roster:
 
     def sample(self, k: int, rng: random.Random, without: NodeId | None = None) -> list[NodeId]:
         """Return up to k distinct members in random order, `without` not among them; takes O(k)."""
-        places = rng.sample(range(self._count), min(k + 1, self._count))
-        return [node for node in map(self._at, places) if node != without][:k]
+        positions = rng.sample(range(self._count), min(k + 1, self._count))
+        return [node for node in map(self._at, positions) if node != without][:k]
 
     def _fill(self, gap: int, source: int) -> int:
         """Move what is at `source` into the gap; return where the gap is now."""
@@ -104,22 +104,22 @@ class Roster:
             self._put(gap, self._at(source))
         return source
 
-    def _at(self, place: int) -> NodeId:
-        node = self._moved.get(place)
-        return self._base[place] if node is None else node
+    def _at(self, position: int) -> NodeId:
+        node = self._moved.get(position)
+        return self._base[position] if node is None else node
 
-    def _place_of(self, node: NodeId) -> int:
-        place = self._where.get(node)
-        return self._position.get(node, _NOWHERE) if place is None else place
+    def _position_of(self, node: NodeId) -> int:
+        position = self._where.get(node)
+        return self._position.get(node, _NOWHERE) if position is None else position
 
-    def _put(self, place: int, node: NodeId) -> None:
-        if self._position.get(node) == place:
+    def _put(self, position: int, node: NodeId) -> None:
+        if self._position.get(node) == position:
             # Same position as in the base, so there is no difference to store.
-            self._moved.pop(place, None)
+            self._moved.pop(position, None)
             self._where.pop(node, None)
         else:
-            self._moved[place] = node
-            self._where[node] = place
+            self._moved[position] = node
+            self._where[node] = position
 
 
 _NOWHERE = -1

@@ -176,9 +176,9 @@ class Beliefs:
         """Return the number of remembered dead nodes, which are candidates for reconnection."""
         return len(self._departed) + len(self.tombstones)
 
-    def lost_one(self, place: int) -> Member | None:
+    def lost_one(self, position: int) -> Member | None:
         """Return the node at an index below `lost`; None if it left gracefully and needs no retry."""
-        member = self.known(next(islice(chain(self._departed, self.tombstones), place, None)))
+        member = self.known(next(islice(chain(self._departed, self.tombstones), position, None)))
         return member if member is not None and member.status is Status.DEAD else None
 
     # Updates.

@@ -45,7 +45,7 @@ class MemberTable:
     def __init__(self, members: Iterable[Member] = ()) -> None:
         self.by_id = {member.id: member for member in sorted(members, key=lambda member: member.id)}
         self.ids = tuple(self.by_id)
-        self.position = {node: place for place, node in enumerate(self.ids)}
+        self.position = {node: position for position, node in enumerate(self.ids)}
         self.not_in_ring = tuple(member.id for member in self if not member.status.in_ring)
         self.suspects = tuple(member.id for member in self if member.status is Status.SUSPECT)
 

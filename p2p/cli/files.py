@@ -170,7 +170,7 @@ def get(name: str, output: str | None, no_overwrite: bool, quiet: bool, **given:
     checked before any of it is written, and a file is replaced when all of it is here.
     """
     from p2p.cli.file_progress import FileProgress
-    from p2p.client.storing.local_files import fetch_below, place_in, refuse_existing, whole_file
+    from p2p.client.storing.local_files import fetch_below, path_in, refuse_existing, whole_file
 
     name = ring_name(name)
     with interruptible(), _client(given) as client:
@@ -178,7 +178,7 @@ def get(name: str, output: str | None, no_overwrite: bool, quiet: bool, **given:
             entry = _file(client, name)
             target = output
             if target is not None and (target.endswith("/") or os.path.isdir(target)):
-                target = place_in(target, os.path.basename(name), overwrites=not no_overwrite)
+                target = path_in(target, os.path.basename(name), overwrites=not no_overwrite)
             elif target is not None and no_overwrite:
                 refuse_existing(target)
             with FileProgress("get", entry.size_bytes, quiet=quiet) as progress:

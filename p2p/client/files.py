@@ -68,7 +68,7 @@ CONTESTED_WAIT_S = 12.0
 CONTESTED_PAUSE_S = 0.5
 LACKING_WAIT_S = 6.0
 LACKING_PAUSE_S = 0.1
-SPARE_PLACES = 8  # the most that a peer names for one block
+MAX_TARGETS = 8  # the most that a peer names for one block
 SENT_AGAIN = 3
 DEFAULT_REPLICAS = 2
 SPACE_HINT = "'ringreduce df' shows what takes the space"
@@ -135,7 +135,7 @@ class FileClient(FileReader, BlockSender):
         if blocks > MAX_BLOCKS:
             raise FileRefused(f"{name}: {size:,} bytes is too large: split it into files below 512 GiB")
         self.check_put(name, replaces=replaces)
-        self._check_place(name)
+        self._check_nesting(name)
         digits = os.urandom(20).hex()
         put = Layout(seed=digits[-4:], run_blocks=run_blocks).file_id(
             PART_MARK if nearby else PUT_MARK, digits
@@ -252,7 +252,7 @@ class FileClient(FileReader, BlockSender):
         """Raise what `put` would raise at once: the name is taken, or the ring gives no names now."""
         _check(self._ask_current(f.BeginPut(number=0, name=name, replaces=replaces), f.PutBegun))
 
-    def _check_place(self, name: str) -> None:
+    def _check_nesting(self, name: str) -> None:
         """Refuse a name that is below a file or is a directory, since both could not be fetched together.
 
         Concurrent puts may still create such a pair, which affects only that fetch.
@@ -389,26 +389,28 @@ class FileClient(FileReader, BlockSender):
                 return lacking
             time.sleep(LACKING_PAUSE_S)  # the peer may not have heard yet of the last blocks
 
-    def _places(self, file: str, blocks: int, replicas: int) -> list[tuple[str, ...]]:
+    def _targets(self, file: str, blocks: int, replicas: int) -> list[tuple[str, ...]]:
         rows: list[tuple[str, ...]] = []
         while len(rows) < blocks:
-            question = f.AskPlaces(number=0, file=file, blocks=blocks, replicas=replicas, first=len(rows))
-            answer = self.ask(question, f.PlacesAre)
+            question = f.AskTargets(number=0, file=file, blocks=blocks, replicas=replicas, first=len(rows))
+            answer = self.ask(question, f.TargetsAre)
             if not answer.rows or not all(row.addresses for row in answer.rows):
                 raise RingFull(f"no peer has room: every disk is nearly full; {SPACE_HINT}")
             rows += [row.addresses for row in answer.rows]
         return rows
 
-    def _spare_places(self, file: str, blocks: int, block: int) -> list[str]:
-        question = f.AskPlaces(number=0, file=file, blocks=blocks, replicas=SPARE_PLACES, first=block)
-        return [address for row in self.ask(question, f.PlacesAre).rows[:1] for address in row.addresses]
+    def _further_targets(self, file: str, blocks: int, block: int) -> list[str]:
+        question = f.AskTargets(number=0, file=file, blocks=blocks, replicas=MAX_TARGETS, first=block)
+        return [address for row in self.ask(question, f.TargetsAre).rows[:1] for address in row.addresses]
 
     def _stored(
         self, file: str, coming: Iterable[Block], blocks: int, copies: int
     ) -> Iterator[tuple[Block, int]]:
-        spare_places = partial(self._spare_places, file, blocks)
+        further_targets = partial(self._further_targets, file, blocks)
         try:
-            yield from self._sent(coming, self._places(file, blocks, copies), blocks, copies, spare_places)
+            yield from self._sent(
+                coming, self._targets(file, blocks, copies), blocks, copies, further_targets
+            )
         except NoRoom as error:
             raise RingFull(f"{error}; {SPACE_HINT}") from None
 

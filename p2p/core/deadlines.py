@@ -16,7 +16,7 @@ from math import inf
 
 __all__ = ["Deadlines"]
 
-SPARE_ENTRIES = 64
+EXTRA_ENTRIES = 64
 
 
 class Deadlines(MutableMapping[str, float]):
@@ -34,7 +34,7 @@ class Deadlines(MutableMapping[str, float]):
             return
         self._times[key] = at
         heapq.heappush(self._heap, (at, key))
-        if len(self._heap) > 2 * len(self._times) + SPARE_ENTRIES:
+        if len(self._heap) > 2 * len(self._times) + EXTRA_ENTRIES:
             self._heap = sorted((time, name) for name, time in self._times.items())
 
     def __delitem__(self, key: str) -> None:

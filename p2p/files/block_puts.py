@@ -89,7 +89,7 @@ class _Upload:
     has_moved: bool = True
     is_syncing: bool = False
     waiting: set[NodeId] = field(default_factory=set)
-    spares: set[NodeId] = field(default_factory=set)  # peers that got a copy in place of a slow one
+    substitutes: set[NodeId] = field(default_factory=set)  # peers that got a copy in place of a slow one
     is_stored: bool = False
     offer: f.CopyEqual | None = None
     related: list[NodeId] = field(default_factory=list)
@@ -143,7 +143,7 @@ class BlockPuts:
         elif isinstance(incoming, SegmentWriter):
             self._receive(put, upload, incoming, now)
         else:
-            self._spare_slow_holders(upload, now)
+            self._replace_slow_holders(upload, now)
             self._tell(put.upload, upload, now)
 
     def _receive(self, put: f.PutBlock, upload: _Upload, incoming: SegmentWriter, now: float) -> None:
@@ -284,7 +284,7 @@ class BlockPuts:
             return
         file = upload.file
         block = upload.block
-        row = self._replicator.places(file, upload.blocks, upload.copies)[block]
+        row = self._replicator.targets(file, upload.blocks, upload.copies)[block]
         holders = self._replicator.staying_holders(file, block)
         related = sorted(filter(self._takes_offers, upload.related), key=lambda node: node not in row)
         candidates = [node for node in dict.fromkeys([*holders, *related, *row]) if node != self._context.me]
@@ -293,26 +293,26 @@ class BlockPuts:
         for node in others:
             offer = upload.offer if node in related else None
             self._replicator.copies.send(file, block, node, now, is_repair=False, offer=offer)
-        self._spare_slow_holders(upload, now)
+        self._replace_slow_holders(upload, now)
         self._tell(name, upload, now)
 
     def _takes_offers(self, node: NodeId) -> bool:
         return node in self._replicator.ring and node in self._replicator.staying
 
-    def _spare_slow_holders(self, upload: _Upload, now: float) -> None:
+    def _replace_slow_holders(self, upload: _Upload, now: float) -> None:
         view = self._context.view
         file = upload.file
         block = upload.block
         slow = [one.id for one in view.ring_members if is_slow(one)]
         for node in sorted(upload.waiting.intersection(slow)):
             holders = self._replicator.holdings.of(file, block, [one.id for one in view.ring_members])
-            taken = {self._context.me, *slow, *upload.waiting, *holders, *upload.spares}
+            taken = {self._context.me, *slow, *upload.waiting, *holders, *upload.substitutes}
             ring = self._replicator.ring
             preferred = ring.owners(block_key(file, block), len(ring)) if len(ring) else ()
-            if (spare := next((one for one in preferred if one not in taken), None)) is not None:
-                upload.spares.add(spare)
-                upload.waiting ^= {node, spare}
-                self._replicator.copies.send(file, block, spare, now, is_repair=False)
+            if (substitute := next((one for one in preferred if one not in taken), None)) is not None:
+                upload.substitutes.add(substitute)
+                upload.waiting ^= {node, substitute}
+                self._replicator.copies.send(file, block, substitute, now, is_repair=False)
 
     def _tell(self, name: str, upload: _Upload, now: float) -> None:
         """Reply to a client's chunk, including the number of copies once it is final."""

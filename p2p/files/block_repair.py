@@ -234,12 +234,12 @@ class BlockRepair:
         peers = self._replicator.peers
         holdings = self._replicator.holdings
         by_zone: dict[str, int] = {}
-        keeping = list(filter(peers.may_keep, among))
-        for node in keeping:
+        eligible = list(filter(peers.may_keep, among))
+        for node in eligible:
             zone = peers.zone(node)
             by_zone[zone] = by_zone.get(zone, 0) | holdings.bits(node, entry.file)
         spread = in_at_least(min(entry.replicas, len(by_zone)), by_zone.values())
-        return ~(spread & holdings.with_copies(entry.file, entry.replicas, keeping))
+        return ~(spread & holdings.with_copies(entry.file, entry.replicas, eligible))
 
     # -- one block -------------------------------------------------------------------------------------
 
@@ -284,7 +284,7 @@ class BlockRepair:
                 node for node in peers.awaited if replicator.holdings.may_hold(node, file, block)
             ),
             is_read=self._inputs.is_read(file),
-            places=replicator.places(file, entry.blocks, entry.replicas)[block],
+            targets=replicator.targets(file, entry.blocks, entry.replicas)[block],
             recorded=in_packs,
         )
 

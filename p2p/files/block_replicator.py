@@ -31,7 +31,7 @@ from mapreduce.engines.ring.replicas.placement import blocks_ring, can_work, hol
 from membership.ring import Ring
 from membership.view import NodeId
 from p2p.blobs import is_blob
-from p2p.blocks import attempt_of, block_of, is_file_id, places
+from p2p.blocks import attempt_of, block_of, is_file_id, targets
 from p2p.core.context import Context
 from p2p.files.absences import Absences
 from p2p.files.blobs.cache import BlobCache
@@ -60,7 +60,7 @@ __all__ = ["BlockReplicator"]
 COMPARE_EVERY_S = 5.0
 LEAST_COMPARE_S = 0.5
 TRIM_PAUSE_S = 0.02
-MAX_PLACES = 64
+MAX_CACHED_TARGETS = 64
 UNNAMED_S = 600.0  # the longest that a put may be silent between a block's arrival and the naming
 NO_NAME_ANY_MORE_S = 60.0
 MAX_ROW_BYTES = 256 << 10
@@ -116,7 +116,7 @@ class BlockReplicator:
         self.copies_made = 0
         self._ring = Ring()
         self._ring_version = -1
-        self._places: dict[tuple[str, int, int], list[tuple[NodeId, ...]]] = {}
+        self._targets: dict[tuple[str, int, int], list[tuple[NodeId, ...]]] = {}
         self.copies = BlockCopies(self._context, self._store, self._transfers, self._copy_ended)
         self.repair = BlockRepair(self._context, self._store, self.inputs, self._transfers.share, self)
         self._duplicates = Duplicates(self._store)
@@ -150,17 +150,17 @@ class BlockReplicator:
             self._ring_version = self._context.swim.version
             self._ring = holders_ring(self._context.view)
             self._shares = shares_of(self._context.view)
-            self._places.clear()
+            self._targets.clear()
 
-    def places(self, file: str, blocks: int, copies: int) -> list[tuple[NodeId, ...]]:
+    def targets(self, file: str, blocks: int, copies: int) -> list[tuple[NodeId, ...]]:
         """Return the intended holders of each block of a file. Cached, as it is called for every block."""
         self._follow_view()
         key = (file, blocks, copies)
-        if key not in self._places:
-            if len(self._places) >= MAX_PLACES:
-                self._places.clear()
-            self._places[key] = places(file, blocks, copies, blocks_ring(self._context.view, copies))
-        return self._places[key]
+        if key not in self._targets:
+            if len(self._targets) >= MAX_CACHED_TARGETS:
+                self._targets.clear()
+            self._targets[key] = targets(file, blocks, copies, blocks_ring(self._context.view, copies))
+        return self._targets[key]
 
     # -- who holds what --------------------------------------------------------------------------------
 

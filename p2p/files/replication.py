@@ -129,7 +129,7 @@ class Item(Struct, frozen=True, kw_only=True):
         holders: the members that answer and have it, leaving ones too.
         awaited: the awaited peers that have it, or may have it.
         is_read: an unfinished job reads it.
-        places: These targets get new copies first.
+        targets: These peers get new copies first.
         recorded: the holders that a job's final record names. Readers ask them first.
     """
 
@@ -138,7 +138,7 @@ class Item(Struct, frozen=True, kw_only=True):
     holders: frozenset[NodeId]
     awaited: frozenset[NodeId] = frozenset()
     is_read: bool = False
-    places: Sequence[NodeId] = ()
+    targets: Sequence[NodeId] = ()
     recorded: Sequence[NodeId] = ()
 
 
@@ -174,7 +174,7 @@ def decide(item: Item, peers: Peers, has_room: Callable[[NodeId], bool]) -> Copy
     counted = item.holders & peers.present
     clockwise = [peer.id for peer in peers.ring.walk(key_position(item.key))]
     lacking = peers.takers - item.holders
-    takers = [node for node in dict.fromkeys((*item.places, *clockwise)) if node in lacking]
+    takers = [node for node in dict.fromkeys((*item.targets, *clockwise)) if node in lacking]
     wait = None
     if _additions(item, peers, counted, takers):
         repair = _repair(item, peers, takers, has_room)
@@ -210,7 +210,7 @@ def _repair(
         targets = targets[:1]
     # Release 0.8.0 chooses the same sender for a block, so neither waits for the other.
     senders = counted or item.holders
-    sender = next((node for node in item.places if node in senders), min(senders))
+    sender = next((node for node in item.targets if node in senders), min(senders))
     return Copy(sender, targets, is_calm)
 
 

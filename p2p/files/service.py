@@ -201,18 +201,18 @@ class RingFiles(JobPart):
                 absent = [*self.confirming.forget_absent(now), *self.shortfalls.forget_absent()]
                 absent = sorted({*absent, *self._give_up_dead(now), *self.blocks.end_waits(now)})
                 self._context.answer(connection, f.AbsentForgotten(number=number, nodes=tuple(absent)))
-            case f.AskPlaces(file=file, first=first):
-                rows = self.blocks.places(file, question.blocks, question.replicas)
-                rows = rows[first : first + f.PLACES_AT_A_TIME]
+            case f.AskTargets(file=file, first=first):
+                rows = self.blocks.targets(file, question.blocks, question.replicas)
+                rows = rows[first : first + f.TARGET_ROWS_AT_A_TIME]
                 found = tuple([self._addresses(row) for row in rows])
-                self._context.answer(connection, f.PlacesAre(number=number, first=first, rows=found))
+                self._context.answer(connection, f.TargetsAre(number=number, first=first, rows=found))
             case f.PutBlock():
                 self.blocks.puts.on_put(question, connection, now)
             case f.AbandonPut(file=file):
                 self._tell_current_peers(f.DropPut(file=file))
                 self._context.answer(connection, f.PutAbandoned(number=number))
             case f.AskHolders(file=file, first=first):
-                last = min(question.blocks, first + f.PLACES_AT_A_TIME)
+                last = min(question.blocks, first + f.TARGET_ROWS_AT_A_TIME)
                 held = [self._addresses(self.blocks.holders(file, block)) for block in range(first, last)]
                 self._context.answer(connection, f.HoldersAre(number=number, first=first, rows=tuple(held)))
             case f.AskBlobs():
@@ -318,7 +318,7 @@ class RingFiles(JobPart):
             holders = self.blocks.staying_holders(row.file, block)
             if len(holders) >= copies:
                 continue
-            nodes = holders or self.blocks.places(row.file, row.blocks, question.replicas)[block]
+            nodes = holders or self.blocks.targets(row.file, row.blocks, question.replicas)[block]
             if not nodes:  # the input of a small job may use a full peer's reserve
                 ring = holders_ring(with_reserves(self._context.view))
                 nodes = ring.owners(row.file, question.replicas) if len(ring) else ()
@@ -459,9 +459,9 @@ class RingFiles(JobPart):
             else:
                 self._context.answer(connection, step.answer())
 
-    def _addresses(self, nodes: Iterable[NodeId]) -> f.PlaceRow:
+    def _addresses(self, nodes: Iterable[NodeId]) -> f.TargetRow:
         members = [self._context.swim.get(node) for node in nodes]
-        return f.PlaceRow(addresses=tuple([member.address for member in members if member is not None]))
+        return f.TargetRow(addresses=tuple([member.address for member in members if member is not None]))
 
     # -- time ------------------------------------------------------------------------------------------
 

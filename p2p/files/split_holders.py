@@ -82,7 +82,7 @@ def _marks(replicator: BlockReplicator, members: Sequence[NodeId], path: RingPat
     settled = _digits(replicator.holdings.with_copies(path.file, enough, members), count)
     if settled.count(_HELD) >= count:
         return held
-    for block, row in enumerate(replicator.places(path.file, count, replicas)):
+    for block, row in enumerate(replicator.targets(path.file, count, replicas)):
         if settled[block] != _HELD:
             for node in row:
                 if node not in held:

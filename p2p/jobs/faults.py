@@ -222,10 +222,10 @@ def job_of(subject: object) -> str:
     return ""
 
 
-def _job_at(place: TracebackType | None) -> str:
+def _job_at(frames: TracebackType | None) -> str:
     """Return the job whose own machine, or whose turn in a loop over all jobs, an exception comes from."""
     found = ""
-    for frame, _ in traceback.walk_tb(place):
+    for frame, _ in traceback.walk_tb(frames):
         here: dict[str, Any] = frame.f_locals
         found = next(
             (job for name in ("self", "job", "known", "key", "run") if (job := job_of(here.get(name)))), found

@@ -10,9 +10,9 @@ phase      what happens                                                         
 =========  ============================================================================  ==================
 NAMING     the group that keeps the job's record is written into that record, once, as   FOUNDING
            the one that keeps its locks
-FOUNDING   the leader founds the register with the group in the record (doing that       KEEPING
+FOUNDING   the leader founds the register with the group in the record (doing that       MANAGING
            again is harmless)
-KEEPING    a `LockManager` amends the table. When a member dies, its epoch is sealed as
+MANAGING   a `LockManager` amends the table. When a member dies, its epoch is sealed as
            a job's is, and the next group's name is written into the job's record
 =========  ============================================================================  ==================
 
@@ -79,7 +79,7 @@ NOTHING = -1
 
 
 @dataclass(slots=True)
-class _Keeping:
+class _ManagedLocks:
     """The locks of a job that this peer leads.
 
     Attributes:
@@ -119,7 +119,7 @@ class JobLocks(JobPart):
 
     def __post_init__(self) -> None:
         self._claims = LockClaims(session=self._context.swim.me.session, config=self._config)
-        self._keepings: dict[str, _Keeping] = {}
+        self._managed_locks: dict[str, _ManagedLocks] = {}
         self._wanted: set[str] = set()  # jobs with absent peers or a rival, whose tasks have asked for a lock
 
     # ---- tasks of this peer --------------------------------------------------------------------------------
@@ -169,18 +169,18 @@ class JobLocks(JobPart):
             paused = HasLocks(job=message.job, session=message.session, held=(), is_paused=True)
             self._context.send(sender, paused)
             return
-        keeping = self._keepings.get(message.job)
-        if keeping is None:
+        managed = self._managed_locks.get(message.job)
+        if managed is None:
             self.lead(message.job, leader.record, now, is_wanted=True)
-        elif keeping.manager is not None:
-            self._keep(message.job, keeping.manager.receive(message, sender, now), now)
+        elif managed.manager is not None:
+            self._manage(message.job, managed.manager.receive(message, sender, now), now)
 
     def is_wanted(self, job: str) -> bool:
         """Whether a task of a job that is led here has asked for a lock.
 
         The leader's copy of the record shows that only after its own next commit, which may be hours away.
         """
-        return job in self._keepings or self.is_wanted_in_vain(job)
+        return job in self._managed_locks or self.is_wanted_in_vain(job)
 
     def is_wanted_in_vain(self, job: str) -> bool:
         """Whether a task of a job that is led here has asked for a lock that it cannot get."""
@@ -188,38 +188,38 @@ class JobLocks(JobPart):
 
     def peer_is_gone(self, node: NodeId, now: float) -> None:
         """Handle a peer that has died or left."""
-        for job, keeping in list(self._keepings.items()):
-            if keeping.manager is not None:
-                self._keep(job, keeping.manager.peer_is_gone(node, now), now)
+        for job, managed in list(self._managed_locks.items()):
+            if managed.manager is not None:
+                self._manage(job, managed.manager.peer_is_gone(node, now), now)
 
-    # ---- keeping -------------------------------------------------------------------------------------------
+    # ---- managing ------------------------------------------------------------------------------------------
 
     def lead(self, job: str, record: JobRecord, now: float, *, is_wanted: bool = False) -> None:
         """This peer leads a job: keep its locks, if it has any or one is wanted."""
         self._stop(job)  # what an earlier leadership kept may be of a generation that is over
         generation = self._leading.generation(job)
         if record.lock_members:
-            self._keepings[job] = _Keeping(generation, named=record.lock_epoch)
+            self._managed_locks[job] = _ManagedLocks(generation, named=record.lock_epoch)
             self._found(job, record, now)
         elif is_wanted:
             group = self._registers.job_group(job)
             if group is not None:
-                self._keepings[job] = _Keeping(generation)
+                self._managed_locks[job] = _ManagedLocks(generation)
                 self._name(job, 0, group.members, now)
 
     def _name(self, job: str, epoch: int, members: tuple[AcceptorId, ...], now: float) -> None:
         """Write the group of the lock register into the job's record."""
-        keeping = self._keepings[job]
+        managed = self._managed_locks[job]
 
         def change(record: Record) -> bytes:
-            if record.generation != keeping.generation:
+            if record.generation != managed.generation:
                 return record.payload  # it was restarted, and its locks with it
             before = self._table.record_in(record)
             after = with_lock_members(before, epoch, members)
             return record.payload if after is before else self._table.packed(after)
 
         number = self._registers.propose(job, change, now)
-        keeping.naming = NOTHING if number is None else number
+        managed.naming = NOTHING if number is None else number
         if number is None:
             self.naming_failed(job, (NOTHING,))
 
@@ -228,20 +228,20 @@ class JobLocks(JobPart):
 
         The next lock request retries the first group, and `heal` a later one.
         """
-        keeping = self._keepings.get(job)
-        if keeping is not None and keeping.naming in proposals:
-            keeping.naming = NOTHING
-            if keeping.manager is None:
-                del self._keepings[job]
+        managed = self._managed_locks.get(job)
+        if managed is not None and managed.naming in proposals:
+            managed.naming = NOTHING
+            if managed.manager is None:
+                del self._managed_locks[job]
 
     def on_read(self, job: str, proposal: int, record: JobRecord, now: float) -> bool:
         """A proposal to a job's register is chosen; whether it was one of ours."""
-        keeping = self._keepings.get(job)
-        if keeping is None or keeping.naming != proposal:
+        managed = self._managed_locks.get(job)
+        if managed is None or managed.naming != proposal:
             return False
-        keeping.naming = NOTHING
-        keeping.named = record.lock_epoch
-        if keeping.manager is None and record.lock_members:
+        managed.naming = NOTHING
+        managed.named = record.lock_epoch
+        if managed.manager is None and record.lock_members:
             self._found(job, record, now)
         return True
 
@@ -249,7 +249,7 @@ class JobLocks(JobPart):
         """Found the lock register, or find the existing one."""
         key = LOCK_KEY + job
         registers = self._registers
-        generation = self._keepings[job].generation
+        generation = self._managed_locks[job].generation
         if record.lock_epoch > 0:
             place = GroupPlace(generation, record.lock_epoch)
             registers.learn(Group(key=key, place=place, members=record.lock_members), now)
@@ -260,12 +260,12 @@ class JobLocks(JobPart):
             registers.found(key, Record(generation=generation, epoch=0, members=members, payload=table), now)
 
     def _begin(self, job: str, now: float) -> None:
-        keeping = self._keepings.get(job)
-        if keeping is not None and keeping.manager is None:
-            keeping.manager = LockManager(job=job, config=self._config)
-            self._keep(job, keeping.manager.start(), now)
+        managed = self._managed_locks.get(job)
+        if managed is not None and managed.manager is None:
+            managed.manager = LockManager(job=job, config=self._config)
+            self._manage(job, managed.manager.start(), now)
 
-    def _keep(self, job: str, effects: list[ManagerEffect], now: float) -> None:
+    def _manage(self, job: str, effects: list[ManagerEffect], now: float) -> None:
         for effect in effects:
             match effect:
                 case TellLocks(to=to, message=message):
@@ -276,13 +276,13 @@ class JobLocks(JobPart):
                     assert_never(effect)
 
     def _amend(self, job: str, wanted: AmendLocks, now: float) -> None:
-        keeping = self._keepings[job]
+        managed = self._managed_locks[job]
         change = amend(wanted.claims, wanted.releases, wanted.renewals, wanted.evictions)
         try:
-            keeping.amending = self._registers.propose_to(LOCK_KEY + job, change, now)
+            managed.amending = self._registers.propose_to(LOCK_KEY + job, change, now)
         except (UnknownRegister, TooManyProposals):
-            assert keeping.manager is not None
-            self._keep(job, keeping.manager.on_failed(now), now)
+            assert managed.manager is not None
+            self._manage(job, managed.manager.on_failed(now), now)
 
     # ---- what becomes of it --------------------------------------------------------------------------------
 
@@ -293,16 +293,16 @@ class JobLocks(JobPart):
                 self._begin(group.key.removeprefix(LOCK_KEY), now)
             case reg.Committed(key=key, proposal=number, record=record):
                 job = key.removeprefix(LOCK_KEY)
-                keeping = self._keepings.get(job)
-                if keeping is not None and keeping.manager is not None and keeping.amending == number:
-                    self._keep(job, keeping.manager.on_chosen(locks_in(record), now), now)
+                managed = self._managed_locks.get(job)
+                if managed is not None and managed.manager is not None and managed.amending == number:
+                    self._manage(job, managed.manager.on_chosen(locks_in(record), now), now)
             case reg.Abandoned(key=key, proposals=numbers):
                 self._failed(key, numbers, now)
             case reg.Refused(key=key, proposal=number):
                 self._failed(key, (number,), now)
             case reg.GroupChanged(group=group):
                 job = group.key.removeprefix(LOCK_KEY)
-                if job in self._keepings:
+                if job in self._managed_locks:
                     self._name(job, group.place.epoch, group.members, now)
             case reg.QuorumLost() | reg.QuorumRegained() | reg.Leads() | reg.LeaderHeard() | reg.Outbid():
                 pass  # claimants keep waiting, and these registers have no leader
@@ -311,55 +311,57 @@ class JobLocks(JobPart):
 
     def _failed(self, key: str, numbers: tuple[int, ...], now: float) -> None:
         job = key.removeprefix(LOCK_KEY)
-        keeping = self._keepings.get(job)
-        if keeping is not None and keeping.manager is not None and keeping.amending in numbers:
-            self._keep(job, keeping.manager.on_failed(now), now)
+        managed = self._managed_locks.get(job)
+        if managed is not None and managed.manager is not None and managed.amending in numbers:
+            self._manage(job, managed.manager.on_failed(now), now)
 
     # ---- time, and the end ---------------------------------------------------------------------------------
 
     def tick(self, now: float) -> None:
         """Do what is due."""
         self._perform(self._claims.tick(now), now)
-        for job, keeping in list(self._keepings.items()):
+        for job, managed in list(self._managed_locks.items()):
             if self._leading.get(job) is None:
                 self._stop(job)
-            elif keeping.manager is not None and keeping.manager.next_deadline() <= now:
-                self._keep(job, keeping.manager.tick(now), now)
+            elif managed.manager is not None and managed.manager.next_deadline() <= now:
+                self._manage(job, managed.manager.tick(now), now)
 
     def next_deadline(self) -> float:
         """When to be ticked again (seconds)."""
-        if not self._keepings:
+        if not self._managed_locks:
             return self._claims.next_deadline()
-        managers = [one.manager.next_deadline() for one in self._keepings.values() if one.manager is not None]
+        managers = [
+            one.manager.next_deadline() for one in self._managed_locks.values() if one.manager is not None
+        ]
         return min([self._claims.next_deadline(), *managers])
 
     def heal(self, now: float) -> None:
         """Replace dead members of our lock registers' groups, and record the new groups."""
-        for job, keeping in list(self._keepings.items()):
+        for job, managed in list(self._managed_locks.items()):
             group = self._registers.group(LOCK_KEY + job)
             plan = self._table.plan(job)
-            if keeping.manager is None or group is None:
+            if managed.manager is None or group is None:
                 continue
-            if keeping.naming == NOTHING and group.place.epoch == keeping.named:
+            if managed.naming == NOTHING and group.place.epoch == managed.named:
                 # Not before the next leader would find the group.
                 tell_leavers(self._context, self._registers, group.key)
-            if now - keeping.healed_at < HEAL_PAUSE_S:
+            if now - managed.healed_at < HEAL_PAUSE_S:
                 continue
-            if keeping.naming == NOTHING and group.place.epoch > keeping.named:
-                keeping.healed_at = now
+            if managed.naming == NOTHING and group.place.epoch > managed.named:
+                managed.healed_at = now
                 self._name(job, group.place.epoch, group.members, now)
             elif plan is not None:
                 view = self._context.view
                 voters = self._context.absent_voters()
                 members = next_members(job, group, plan.replicas, view, voters, plan.level)
                 if members is not None:
-                    keeping.healed_at = now
+                    managed.healed_at = now
                     self._registers.seal(group.key, members, now)
 
     def _stop(self, job: str) -> None:
-        """Stop keeping the locks of a job that we no longer lead."""
+        """Stop managing the locks of a job that we no longer lead."""
         self._wanted.discard(job)
-        if self._keepings.pop(job, None) is not None:
+        if self._managed_locks.pop(job, None) is not None:
             self._registers.close(LOCK_KEY + job)
 
     def drop_job(self, job: str) -> None:

@@ -4,7 +4,7 @@
 question       answer                                                      who may ask
 =============  ==========================================================  ==========================
 BeginPut       PutBegun: the name is free, or why not                      submit
-AskPlaces      PlacesAre: addresses of each block's intended holders       observe
+AskTargets      TargetsAre: addresses of each block's intended holders       observe
 PutBlock       BlockPut: so much is here; in the end, how many copies      submit
 NameFile       FileNamed: all peers will know it, or why not               submit
 AskFiles       FilesAre: some names, in order                              observe
@@ -76,7 +76,7 @@ __all__ = [
     "FILE_KINDS",
     "FILE_PEER_KINDS",
     "NAMES_AT_A_TIME",
-    "PLACES_AT_A_TIME",
+    "TARGET_ROWS_AT_A_TIME",
     "AbandonPut",
     "AbsentForgotten",
     "AskBlobs",
@@ -86,7 +86,7 @@ __all__ = [
     "AskHolders",
     "AskMany",
     "AskNames",
-    "AskPlaces",
+    "AskTargets",
     "BeginPut",
     "BlobRange",
     "BlobsLack",
@@ -120,13 +120,13 @@ __all__ = [
     "NameMany",
     "NamesChecked",
     "NamesHere",
-    "PlaceRow",
-    "PlacesAre",
     "PutAbandoned",
     "PutBegun",
     "PutBlock",
     "PutsGoOn",
     "ScarceBlock",
+    "TargetRow",
+    "TargetsAre",
     "UnclaimName",
     "VoterReport",
 ]
@@ -134,13 +134,13 @@ __all__ = [
 
 MAX_NAME_ROWS = 1_000  # that a message may hold
 NAMES_AT_A_TIME = MAX_NAME_ROWS
-PLACES_AT_A_TIME = 1_000
+TARGET_ROWS_AT_A_TIME = 1_000
 FILES_AT_A_TIME = 1_000
 BLOB_BLOCKS_AT_A_TIME = 1_000
 MAX_HEADER_BYTES = 8_192  # a pack's header lists its files
 
 
-class PlaceRow(Struct, frozen=True, kw_only=True, array_like=True):
+class TargetRow(Struct, frozen=True, kw_only=True, array_like=True):
     """The addresses of the peers of one block."""
 
     addresses: Addresses
@@ -205,7 +205,7 @@ class PutBegun(Struct, frozen=True, kw_only=True, array_like=True):
     is_behind: bool = False
 
 
-class AskPlaces(Struct, frozen=True, kw_only=True, array_like=True):
+class AskTargets(Struct, frozen=True, kw_only=True, array_like=True):
     """Ask for the intended holders of a file's blocks, from block `first` on."""
 
     number: UInt
@@ -215,12 +215,12 @@ class AskPlaces(Struct, frozen=True, kw_only=True, array_like=True):
     first: BlockCount
 
 
-class PlacesAre(Struct, frozen=True, kw_only=True, array_like=True):
+class TargetsAre(Struct, frozen=True, kw_only=True, array_like=True):
     """The intended holders of some blocks from `first` on, the preferred one first."""
 
     number: UInt
     first: UInt
-    rows: Many[PlaceRow]
+    rows: Many[TargetRow]
 
 
 class BlockOrigin(Struct, frozen=True, kw_only=True, array_like=True):
@@ -461,7 +461,7 @@ class HoldersAre(Struct, frozen=True, kw_only=True, array_like=True):
 
     number: UInt
     first: UInt
-    rows: Many[PlaceRow]
+    rows: Many[TargetRow]
 
 
 class BlobRange(Struct, frozen=True, kw_only=True, array_like=True):
@@ -753,7 +753,7 @@ class CopyEqual(Struct, frozen=True, kw_only=True, array_like=True):
 FILE_QUESTION_KINDS = (
     *exchange(88, ForgetAbsent, AbsentForgotten, Role.PEER),
     *exchange(106, BeginPut, PutBegun, Role.SUBMIT),
-    *exchange(108, AskPlaces, PlacesAre, Role.OBSERVE),
+    *exchange(108, AskTargets, TargetsAre, Role.OBSERVE),
     *exchange(110, PutBlock, BlockPut, Role.SUBMIT),
     *exchange(112, NameFile, FileNamed, Role.SUBMIT),
     *exchange(114, AskFiles, FilesAre, Role.OBSERVE),

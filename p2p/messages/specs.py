@@ -49,7 +49,7 @@ def spec_digest(packed: bytes) -> str:
 
 def are_alike(one: JobSpec, other: JobSpec) -> bool:
     """Return whether two specs describe the same job, wherever its inputs and its code are."""
-    one, other = _without_places(one), _without_places(other)
+    one, other = _without_locations(one), _without_locations(other)
     first = one.plan.reuse
     second = other.plan.reuse
     if first and second and first.input_bytes == second.input_bytes:
@@ -61,7 +61,7 @@ def are_alike(one: JobSpec, other: JobSpec) -> bool:
     return one == other
 
 
-def _without_places(spec: JobSpec) -> JobSpec:
+def _without_locations(spec: JobSpec) -> JobSpec:
     def of(split: InputSplit) -> InputSplit:
         files = tuple([replace(file, path="", version="") for file in split.files])
         # The range of a task's items depends on which other tasks are reused.

@@ -195,10 +195,10 @@ class EngineParts:
             me=self.me, session=swim.me.session, slots=limits.slots, view=swim.view, config=jobs
         )
         # Each part is made from earlier ones, and reaches later ones by a callback or the router.
-        self._compose_keeping(jobs, names, now)
+        self._compose_leading_and_storing(jobs, names, now)
         self._compose_serving(limits, history)
 
-    def _compose_keeping(self, jobs: JobsConfig, names: NameFiles | None, now: float) -> None:
+    def _compose_leading_and_storing(self, jobs: JobsConfig, names: NameFiles | None, now: float) -> None:
         """Make the parts that lead jobs and keep their records, results and files."""
         context = self.context
         table = self.table

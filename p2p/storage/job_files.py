@@ -142,8 +142,8 @@ class JobFiles:
                 self.sweep()
             sources = os.path.join(self._directory, session or job, "code")
             if session in self.unpacked:
-                choice = choice._replace(parcels=())
-            elif choice.parcels:
+                choice = choice._replace(code_archives=())
+            elif choice.code_archives:
                 os.makedirs(sources, exist_ok=True)
             unbundled = self._sessions.get(session) or unbundle(code, sources, packages)
             if session:

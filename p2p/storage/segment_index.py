@@ -97,7 +97,7 @@ class SegmentIndex:
         self._job_bytes: dict[str, int] = {}
         self._jobs: dict[str, dict[int, _Stage]] = {}
         # Where each segment belongs.
-        self._places: dict[str, tuple[str, int]] = {}
+        self._job_stages: dict[str, tuple[str, int]] = {}
         self._inodes: dict[str, int] = {}  # of the segments that may share their file
         self._sharers: dict[int, dict[str, Header]] = {}  # by inode and path; the last one is counted
 
@@ -178,7 +178,7 @@ class SegmentIndex:
 
     def segments(self) -> list[str]:
         """Return the paths of all segments, in order."""
-        return sorted(self._places)
+        return sorted(self._job_stages)
 
     def paths(self, job: str, stage: int) -> list[str]:
         """Return the paths of a stage's segments."""
@@ -187,17 +187,17 @@ class SegmentIndex:
 
     def partitions(self, path: str) -> frozenset[int] | None:
         """Return the partitions that a segment covers; None for whole outputs, or if there is no segment."""
-        place = self._places.get(path)
-        return None if place is None else self._jobs[place[0]][place[1]].segments[path].partitions
+        job_stage = self._job_stages.get(path)
+        return None if job_stage is None else self._jobs[job_stage[0]][job_stage[1]].segments[path].partitions
 
     def holds_path(self, path: str) -> bool:
         """Tell whether this is the path of a segment."""
-        return path in self._places
+        return path in self._job_stages
 
     def header(self, path: str) -> Header | None:
         """Return a segment's header, None if there is no such segment."""
-        place = self._places.get(path)
-        return None if place is None else self._jobs[place[0]][place[1]].segments[path].header
+        job_stage = self._job_stages.get(path)
+        return None if job_stage is None else self._jobs[job_stage[0]][job_stage[1]].segments[path].header
 
     def checksum(self, path: str) -> bytes | None:
         """Return the checksum of a segment's header, None if there is no such segment."""
@@ -207,10 +207,10 @@ class SegmentIndex:
     def body_digest(self, sources: Iterable[EntrySource]) -> bytes:
         """Return the digest if the sources make up exactly one segment's body; otherwise b""."""
         ranges = list(islice(ranges_of(sources), 2))
-        if len(ranges) != 1 or ranges[0].path not in self._places:
+        if len(ranges) != 1 or ranges[0].path not in self._job_stages:
             return b""
         path, offset, length = ranges[0]
-        job, stage = self._places[path]
+        job, stage = self._job_stages[path]
         header = self._jobs[job][stage].segments[path].header
         return header.digest if (offset, length) == (header.bytes_before, header.size) else b""
 
@@ -219,9 +219,9 @@ class SegmentIndex:
 
         Only blocks last long enough to pile up, and each is synced before it is indexed.
         """
-        if path not in self._places:
+        if path not in self._job_stages:
             return []
-        job, stage = self._places[path]
+        job, stage = self._job_stages[path]
         if stage != FILE_STAGE:
             return []
         here = self._jobs[job][stage]
@@ -270,7 +270,7 @@ class SegmentIndex:
         segment = here.segments[path] = _Segment(path, *here.interned(header))
         for attempt in header.covers.attempts:
             here.by_attempt.setdefault(attempt, []).append(segment)
-        self._places[path] = header.job, header.stage
+        self._job_stages[path] = header.job, header.stage
         self._count(header, 1)
 
     def narrow(self, path: str, header: Header) -> None:
@@ -296,10 +296,10 @@ class SegmentIndex:
 
     def remove(self, path: str) -> list[Gone]:
         """Remove a segment; return the outputs that it covered."""
-        place = self._places.pop(path, None)
-        if place is None:
+        job_stage = self._job_stages.pop(path, None)
+        if job_stage is None:
             return []
-        job, stage = place
+        job, stage = job_stage
         here = self._jobs[job][stage]
         segment = here.segments.pop(path)
         self._uncount(segment)
@@ -317,7 +317,7 @@ class SegmentIndex:
         if here is None:
             return []
         for path, segment in here.segments.items():
-            del self._places[path]
+            del self._job_stages[path]
             self._uncount(segment)
         return sorted(here.segments)
 

@@ -93,7 +93,7 @@ class SegmentWriter:
         return self._file is not None or self._syncing is not None
 
     @property
-    def place(self) -> tuple[str, int, Covers]:
+    def destination(self) -> tuple[str, int, Covers]:
         """The job, the stage and what is covered."""
         return self._header.job, self._header.stage, self._header.covers
 

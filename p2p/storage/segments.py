@@ -272,8 +272,8 @@ def known_digest(sources: Sequence[EntrySource]) -> bytes:
 
 
 def _row(entry: Entry, offset: int, is_digested: bool) -> tuple[int | bytes, ...]:
-    place = (entry.task, entry.attempt, entry.partition, offset, entry.length)
-    row = (*place, entry.keys, entry.values, int(entry.is_sorted))
+    position = (entry.task, entry.attempt, entry.partition, offset, entry.length)
+    row = (*position, entry.keys, entry.values, int(entry.is_sorted))
     return (*row, entry.saved_bytes, entry.digest) if is_digested else row
 
 

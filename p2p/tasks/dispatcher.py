@@ -33,7 +33,7 @@ from p2p.tasks.events import (
 )
 from p2p.tasks.idle_children import IdleChildren
 from p2p.tasks.order_queues import OrderQueues, Run
-from p2p.tasks.preloading import SPARE_DELAY_S, Preloading
+from p2p.tasks.preloading import STANDBY_DELAY_S, Preloading
 
 __all__ = ["Dispatcher"]
 
@@ -76,7 +76,7 @@ class Dispatcher:
         if self._awaits_fork:
             most_s = min(most_s, FORK_POLL_S)
         if self._preloading.has_put_off:
-            most_s = min(most_s, SPARE_DELAY_S)
+            most_s = min(most_s, STANDBY_DELAY_S)
         return most_s
 
     def hand_out(self) -> None:

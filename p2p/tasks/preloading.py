@@ -49,14 +49,14 @@ from mapreduce.tasks.starting.template_libraries import is_in_base, is_shareable
 from p2p.storage.job_files import OpenedJob
 from p2p.tasks.job_imports import JobImports
 
-__all__ = ["SPARE_DELAY_S", "Preloading"]
+__all__ = ["STANDBY_DELAY_S", "Preloading"]
 
 # A template that no job has used for so long ends, so that a rare job does not cost memory for ever.
 KEEP_S = 3600.0
 MAX_LIBRARY_SETS = 3
 MAX_NAME_CHARS = 256
 # A small job is over by then, so it does not compete for the cores with the fork of the next idle child.
-SPARE_DELAY_S = 0.1
+STANDBY_DELAY_S = 0.1
 # A successor waits until no task has run for so long: its imports would slow a job down.
 IDLE_S = 0.5
 BASE_IMPORTS = 300  # about so many modules are imported by a new base template
@@ -155,13 +155,13 @@ class Preloading:
         self._searched: dict[int, tuple[OpenedJob, JobImports]] = {}  # by id of the job, which it keeps alive
         self.busy_at = -inf
         self.losses: list[str] = []
-        self._spares_at = inf
+        self._standbys_at = inf
         self._fork_awaited_at = inf
 
     @property
     def has_put_off(self) -> bool:
-        """Whether `tick` is due within `SPARE_DELAY_S`."""
-        return self._spares_at < inf or bool(self._coming())
+        """Whether `tick` is due within `STANDBY_DELAY_S`."""
+        return self._standbys_at < inf or bool(self._coming())
 
     def warm(self, now: float) -> bool:
         """Start the base template if there is none; return False if children cannot be forked."""
@@ -189,9 +189,9 @@ class Preloading:
         self.tick(now)
         line = self._best_for(opened)
         if line.current is not None:
-            if line.current.has_spare:
+            if line.current.has_standby:
                 return False
-            line.current.ask_for_spare()
+            line.current.ask_for_standby()
         self._fork_awaited_at = min(self._fork_awaited_at, now)
         return now - self._fork_awaited_at < FORK_PATIENCE_S
 
@@ -205,7 +205,7 @@ class Preloading:
             return None
         line.used_at = now
         child = line.current.take()
-        self._spares_at = now + SPARE_DELAY_S
+        self._standbys_at = now + STANDBY_DELAY_S
         if child is not None:
             child.modules = line.current.modules
             self._fork_awaited_at = inf
@@ -255,11 +255,11 @@ class Preloading:
                 self._poll(line)
                 if line.is_due and line.successor is None and not line.has_failed:
                     line.is_due = not self._catch_up(name, line, now)
-        if now >= self._spares_at:
-            self._spares_at = inf
+        if now >= self._standbys_at:
+            self._standbys_at = inf
             for line in self._lines.values():
                 if line.current is not None:
-                    line.current.ask_for_spare()
+                    line.current.ask_for_standby()
         for template in [one for one in self._retired if not one.is_in_use]:
             self._retired.remove(template)
             template.close()

@@ -224,12 +224,12 @@ class TaskRunner:
             for run in [one for one in waiting if one.job == job and one.order.attempt == attempt]:
                 waiting.remove(run)
         for child in self._executor.children:
-            for place, order in enumerate(child.orders):
+            for position, order in enumerate(child.orders):
                 held = self._queues.under_way.get(id(order))
                 if held is None or held.task is None or held.job != job or order.attempt != attempt:
                     continue
                 held.is_cancelled = True
-                if place == 0:
+                if position == 0:
                     self._executor.kill(child, "its attempt is not wanted any more")
         self._checks.drop(job, attempt)
         self.release(job, (attempt,))

@@ -540,9 +540,9 @@ class Bulk:
             self._find_damage(transfer, f"it cannot be read here: {error}")
             return True
         first = transfer.header if transfer.sent == 0 else b""
-        places = transfer.body.ranges if transfer.is_offered else ()
+        ranges = transfer.body.ranges if transfer.is_offered else ()
         failpoint("push.chunk")
-        items = [self.me, self.session, transfer.number, transfer.sent, places]
+        items = [self.me, self.session, transfer.number, transfer.sent, ranges]
         head: bytes = msgpack.packb([*items, True] if len(data) < size else items)
         if not self.send_chunk(transfer.to, (head, first, data)):
             return False

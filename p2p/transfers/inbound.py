@@ -171,7 +171,7 @@ class Inbound:
                 return []
             if any(type(value) is not int or value < 0 for value in (session, number, offset)):
                 return []
-            places = parse_ranges(rows) if rows else []
+            ranges = parse_ranges(rows) if rows else []
         except (ValueError, TypeError, msgpack.UnpackException):
             return []
         self.count(NodeId(sender), len(data), now)
@@ -187,7 +187,7 @@ class Inbound:
         if key in self._finished:
             return [(key[0], self._finished[key])]
         try:
-            answer = self._taken(key, bytes(header), plain, offset, places, now)
+            answer = self._taken(key, bytes(header), plain, offset, ranges, now)
         except (OSError, DamagedSegment, StoreFull) as error:
             answer = self._failed(key, error)
         return [(key[0], answer)] if answer is not None else []
@@ -198,14 +198,14 @@ class Inbound:
         header: bytes,
         plain: _Plain,
         offset: int,
-        places: Sequence[FileRange],
+        ranges: Sequence[FileRange],
         now: float,
     ) -> Answer | None:
         is_new = key not in self._incoming
         if is_new:
             if offset != 0 or not header:
                 return _received(key, 0)
-            if places and not self.short_circuits:
+            if ranges and not self.short_circuits:
                 return _not_readable(key)
             if len(self._incoming) >= MAX_INCOMING:
                 self._abandon(next(iter(self._incoming)))
@@ -224,9 +224,9 @@ class Inbound:
             return unwanted
         self._heard_at[key] = now
         incoming = self._incoming[key]
-        if places:
+        if ranges:
             if is_new:
-                self._copying[key] = read_here(places, COPY_BYTES)
+                self._copying[key] = read_here(ranges, COPY_BYTES)
                 return None
         elif offset == incoming.received and key not in self._copying and key not in self._syncing:
             failpoint("push.take")
@@ -281,7 +281,7 @@ class Inbound:
 
     def _given_up(self, key: _Key) -> Stored | None:
         """Abort a transfer whose job has ended meanwhile."""
-        job, stage, _ = self._incoming[key].place
+        job, stage, _ = self._incoming[key].destination
         if reason := self._refuse(job, stage, key[0]):
             self._abandon(key)
             return self._finish(key, reason)
@@ -303,7 +303,7 @@ class Inbound:
         """Yield (job, stage, attempts) of the incoming transfers that made progress after `since`."""
         for key, incoming in self._incoming.items():
             if self._heard_at.get(key, -inf) >= since:
-                job, stage, covers = incoming.place
+                job, stage, covers = incoming.destination
                 yield job, stage, covers.attempts
 
     def take_without_room(self) -> Iterator[tuple[str, int, Sequence[int]]]:
@@ -334,7 +334,7 @@ class Inbound:
 
     def _failed(self, key: _Key, error: Exception) -> Stored:
         if key in self._incoming and is_lack_of_room(error):
-            self._without_room.append(self._incoming[key].place)
+            self._without_room.append(self._incoming[key].destination)
         self._abandon(key)
         if is_lack_of_room(error):
             return self._finish(key, NO_ROOM)

@@ -38,7 +38,7 @@ def put(
     if begun.reason:
         return f.FileNamed(number=1, reason=begun.reason, text=begun.text)
     blocks = [data[at : at + BLOCK] for at in range(0, len(data), BLOCK)]
-    question = f.AskPlaces(number=2, file=file, blocks=len(blocks), replicas=replicas, first=0)
+    question = f.AskTargets(number=2, file=file, blocks=len(blocks), replicas=replicas, first=0)
     rows = asker.ask(node, question).rows
     by_address = {one.peer.swim.me.address: one for one in swarm.nodes.values()}
     for number, block in enumerate(blocks):

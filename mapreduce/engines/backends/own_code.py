@@ -23,7 +23,7 @@ from mapreduce.errors import JobDefinitionError
 from mapreduce.packing.specs.bundling import bundle, root_of, unbundle
 from mapreduce.packing.specs.package_choice import ANY
 from mapreduce.packing.specs.shipments import Shipment
-from mapreduce.packing.specs.unpacking import unpack_parcel
+from mapreduce.packing.specs.unpacking import unpack_code_archive
 from mapreduce.packing.specs.user_code_files import Imports
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.versions import own_platform
@@ -72,6 +72,6 @@ def unpack_own_code(store: Store, own: OwnCode, directory: str, packages: str) -
         with TemporaryDirectory(dir=os.path.dirname(directory)) as scratch:
             archive = os.path.join(scratch, "parcel.zip")
             store.fetch(stored, archive)
-            with ZipFile(archive) as parcel:
-                unpack_parcel(parcel, directory)
+            with ZipFile(archive) as code_archive:
+                unpack_code_archive(code_archive, directory)
     return unbundle(own.bundle, directory, packages)

@@ -26,7 +26,7 @@ CommitTasks     writes winners, merges their counters and totals       for a tas
                                                                        a stage that is not open
 Lost            takes back winners whose every copy is gone            for another attempt than the winner
 Redo            takes back a whole stage, also a dropped one           for its reused tasks
-MovePlaces      moves a stage's targets                                if the stage is not open
+MoveTargets      moves a stage's targets                                if the stage is not open
 DropStages      forgets winners that are no longer needed              for stages not complete, or current
 NoteDeaths      replaces the list of crashed peers                     -
 CountCalls      replaces the counters of a carrier job                 -
@@ -99,7 +99,7 @@ __all__ = [
     "Finish",
     "Lost",
     "LostTask",
-    "MovePlaces",
+    "MoveTargets",
     "NoteDeaths",
     "OpenStage",
     "Proposal",
@@ -183,7 +183,7 @@ class Redo(Struct, frozen=True, kw_only=True):
     stage: int
 
 
-class MovePlaces(Struct, frozen=True, kw_only=True):
+class MoveTargets(Struct, frozen=True, kw_only=True):
     """Move targets of a stage: (row, its new targets), for the rows that change."""
 
     stage: int
@@ -246,7 +246,7 @@ Change = (
     | CommitTasks
     | Lost
     | Redo
-    | MovePlaces
+    | MoveTargets
     | DropStages
     | NoteDeaths
     | CountCalls
@@ -312,8 +312,8 @@ def _changed(record: JobRecord, change: Change) -> JobRecord:
             return _lose(record, change)
         case Redo():
             return _redo(record, change)
-        case MovePlaces():
-            return _place(record, change)
+        case MoveTargets():
+            return _move_targets(record, change)
         case DropStages():
             return _drop(record, change)
         case NoteDeaths():
@@ -481,16 +481,16 @@ def _taken_back(record: JobRecord, index: int, tasks: set[int]) -> JobRecord:
     return replace(record, stage=min(record.stage, index), stages=stages, totals=totals)
 
 
-def _place(record: JobRecord, change: MovePlaces) -> JobRecord:
+def _move_targets(record: JobRecord, change: MoveTargets) -> JobRecord:
     if change.stage >= len(record.stages):
         return record
     stage = record.stages[change.stage]
     nodes, index_of = _named(record.nodes, (node for _, row in change.rows for node in row))
-    places = list(stage.places)
+    targets = list(stage.places)
     for number, row in change.rows:
-        if number < len(places):
-            places[number] = tuple([index_of[node] for node in row])
-    placed = replace(stage, places=tuple(places))
+        if number < len(targets):
+            targets[number] = tuple([index_of[node] for node in row])
+    placed = replace(stage, places=tuple(targets))
     return replace(record, nodes=nodes, stages=_with(record.stages, change.stage, placed))
 
 

@@ -142,18 +142,18 @@ class StageUses(Struct, frozen=True, kw_only=True, array_like=True):
 
     def added(self, records: Mapping[int, tuple[int, Sequence[bytes] | None]], room_bytes: int) -> StageUses:
         """Return these with the peer and the record of some more tasks."""
-        places = {one: place for place, one in enumerate(self.lists)}
+        positions = {one: position for position, one in enumerate(self.lists)}
         by_task = list(self.by_task)
         for task, (peer, record) in records.items():
             lists = [(peer, packed) for packed in record or ()]
-            new = [one for one in lists if one not in places]
+            new = [one for one in lists if one not in positions]
             needed_bytes = sum(len(packed) + 16 for _, packed in new)
-            has_room = needed_bytes <= room_bytes and len(places) + len(new) <= MAX_TASKS
+            has_room = needed_bytes <= room_bytes and len(positions) + len(new) <= MAX_TASKS
             by_task[task] = None
             if record is not None and (not new or has_room):
                 room_bytes -= needed_bytes
-                by_task[task] = tuple([places.setdefault(one, len(places)) for one in lists])
-        return StageUses(lists=tuple(places), by_task=tuple(by_task))
+                by_task[task] = tuple([positions.setdefault(one, len(positions)) for one in lists])
+        return StageUses(lists=tuple(positions), by_task=tuple(by_task))
 
 
 class StageRecord(Struct, frozen=True, kw_only=True, array_like=True):
@@ -258,7 +258,7 @@ class JobRecord(Struct, frozen=True, kw_only=True, array_like=True):
     on_leader: PeerDeath | None = None
     notices: Many[Text] = ()
 
-    def places(self, stage: int) -> list[tuple[NodeId, ...]]:
+    def targets(self, stage: int) -> list[tuple[NodeId, ...]]:
         """A stage's targets by name."""
         names = self.nodes
         return [tuple([names[index] for index in row]) for row in self.stages[stage].places]

@@ -33,7 +33,7 @@ class Archive(NamedTuple):
     digest: str
     platform: str
     is_block: bool = False
-    is_parcel: bool = False
+    is_code_archive: bool = False
 
     @property
     def request(self) -> str:
@@ -52,14 +52,14 @@ class Choice(NamedTuple):
     Attributes:
         name: the same on all machines; "" if the job brings nothing beside its spec.
         packages: the archives that make up its directory of packages; of two equal paths the first counts.
-        parcels: are the code archives, which hold the job's own files.
+        code_archives: These hold the job's own files.
         failure: why it cannot run here; "" if it can.
         differences: the packages that will not be the submitter's.
     """
 
     name: str = ""
     packages: tuple[Archive, ...] = ()
-    parcels: tuple[Archive, ...] = ()
+    code_archives: tuple[Archive, ...] = ()
     failure: str = ""
     differences: tuple[str, ...] = ()
 
@@ -83,8 +83,8 @@ def choose(environment: JobEnvironment) -> Choice:
             choice = choice._replace(failure=f"the job's packages are not to be had for {own_platform()}")
     if environment.compiled_for and environment.compiled_for != own_processor():
         choice = choice._replace(failure=f"the job's own modules are compiled for {environment.compiled_for}")
-    parcels = tuple(Archive(digest, ANY, is_parcel=True) for digest in environment.parcels)
-    return choice._replace(name=name_of(environment), parcels=parcels)
+    code_archives = tuple(Archive(digest, ANY, is_code_archive=True) for digest in environment.parcels)
+    return choice._replace(name=name_of(environment), code_archives=code_archives)
 
 
 def _of_installed(environment: JobEnvironment) -> Choice:

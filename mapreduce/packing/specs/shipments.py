@@ -60,10 +60,10 @@ __all__ = ["Shipment", "needed_by_engine"]
 MAX_OWN_FILES = 10_000
 MAX_OWN_BYTES = 512 << 20
 INLINE_BYTES = 24 << 10
-PARCEL_BYTES = 64 << 10
+CODE_ARCHIVE_BYTES = 64 << 10
 # Code archives grow where there would be more than about so many of code, or of data:
 # each is a file of the ring.
-PARCELS = 32
+CODE_ARCHIVES = 32
 MAX_OPTIONAL_BYTES = 64 << 20
 
 _STEMS = "bench|build|cover|devel|documentation|example|lint|maint|typing"
@@ -91,7 +91,7 @@ class Shipment:
     def __init__(self, code: Code, more: Iterable[str] = (), *, with_packages: bool = True) -> None:
         self._given = code
         self._more = tuple(more)
-        self._parcels: dict[str, Mapping[str, _File]] = {}
+        self._code_archives: dict[str, Mapping[str, _File]] = {}
         self._installed: dict[str, Installed] = {}
         root = bundling.root_of(code)
         imports = Imports(code, root, self._more)
@@ -122,7 +122,7 @@ class Shipment:
         environment = replace(
             environment,
             installed=packages,
-            parcels=tuple(self._parcels),
+            parcels=tuple(self._code_archives),
             places=tuple(places.items())[:MAX_IMPORTS],
             compiled_for=own_processor() if is_compiled else "",
         )
@@ -155,10 +155,10 @@ class Shipment:
             others = [one.name for one in self._installed.values() if one.version]
             write_zip(files_for(self._installed[digest], platform, others, Path(f"{path}.d")), path)
             return path
-        if digest not in self._parcels:
+        if digest not in self._code_archives:
             raise EnvironmentFailed("a peer asks for files that are not the job's")
-        write_zip(self._parcels[digest], path)
-        if _digest(self._parcels[digest]) != digest:
+        write_zip(self._code_archives[digest], path)
+        if _digest(self._code_archives[digest]) != digest:
             raise EnvironmentFailed("the job's files have changed while they were sent")
         return path
 
@@ -167,10 +167,10 @@ class Shipment:
         sizes = {
             name: len(one) if isinstance(one, bytes) else one.stat().st_size for name, one in files.items()
         }
-        groups = _parcel_groups(tuple(sizes.items()), main)
+        groups = _archive_groups(tuple(sizes.items()), main)
         for names in groups:
-            parcel = {name: files[name] for name in names}
-            self._parcels[_digest(parcel)] = parcel
+            code_archive = {name: files[name] for name in names}
+            self._code_archives[_digest(code_archive)] = code_archive
         return {name: bundling.content_of(files[name]) for name in set(files).difference(*groups)}
 
     def _listed(
@@ -285,7 +285,7 @@ def _top(name: str) -> str:
 
 
 @lru_cache(4)  # a loop sends the same files again
-def _parcel_groups(named_sizes: tuple[tuple[str, int], ...], main: str | None) -> list[list[str]]:
+def _archive_groups(named_sizes: tuple[tuple[str, int], ...], main: str | None) -> list[list[str]]:
     """Return the names in each code archive. Code and data go into different ones."""
     sizes = {name: size for name, size in sorted(named_sizes) if name != main}
     if sum(sizes.values()) <= INLINE_BYTES:
@@ -294,8 +294,8 @@ def _parcel_groups(named_sizes: tuple[tuple[str, int], ...], main: str | None) -
     data = [name for name in sizes if not name.endswith(".py")]
     groups: list[list[str]] = []
     for kind in (code, data):
-        share_bytes = sum(min(sizes[name], 16 * PARCEL_BYTES) for name in kind) // PARCELS
-        groups += _grouped(kind, sizes, max(PARCEL_BYTES, 1 << share_bytes.bit_length()), 0)
+        share_bytes = sum(min(sizes[name], 16 * CODE_ARCHIVE_BYTES) for name in kind) // CODE_ARCHIVES
+        groups += _grouped(kind, sizes, max(CODE_ARCHIVE_BYTES, 1 << share_bytes.bit_length()), 0)
     return groups
 
 

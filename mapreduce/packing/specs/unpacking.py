@@ -15,10 +15,10 @@ from zipfile import BadZipFile, ZipFile
 
 from mapreduce.packing.user_code.whose_code import PROGRAM_HEADS
 
-__all__ = ["unpack_parcel", "with_users_paths"]
+__all__ = ["unpack_code_archive", "with_users_paths"]
 
 
-def unpack_parcel(files: ZipFile, code: str) -> None:
+def unpack_code_archive(files: ZipFile, code: str) -> None:
     """Unpack a code archive. Each file appears whole: an earlier try may have failed, or tasks may run."""
     for folder in sorted({parent for name in files.namelist() for parent in PurePosixPath(name).parents}):
         if folder.is_absolute() or ".." in folder.parts:

@@ -1,7 +1,9 @@
 """The parent's end of a template (`mapreduce.tasks.starting.template`), and the children that it forks.
 
-On a peer, one idle child is forked ahead, so a job does not wait for it. The caller chooses when it is
-replaced. An embedded run has a `LocalTemplate`, so that its workers import the engine and Arrow only once.
+On a peer, one idle child, the *standby*, is forked ahead, so a job does not wait for it. The caller chooses
+when it is replaced.
+
+An embedded run has a `LocalTemplate`, so that its workers import the engine and Arrow only once.
 
 Shell: starts and ends processes.
 """
@@ -95,7 +97,7 @@ class Template:
         self.is_ready = self.is_dead = False
         self._memory_limit_bytes = memory_limit_bytes
         self._forks: dict[int, _Fork] = {}
-        self._spare: Child | None = None
+        self._standby: Child | None = None
         self._is_forking = True
         if started is None:
             started = Started(as_template=True)
@@ -111,13 +113,13 @@ class Template:
     @property
     def is_in_use(self) -> bool:
         """Whether a child that was taken from it still lives."""
-        spare = self._spare and self._spare.process
-        return any(fork.returncode is None and fork is not spare for fork in self._forks.values())
+        standby = self._standby and self._standby.process
+        return any(fork.returncode is None and fork is not standby for fork in self._forks.values())
 
     @property
-    def has_spare(self) -> bool:
+    def has_standby(self) -> bool:
         """Whether `take` would return a child at once."""
-        return self._spare is not None
+        return self._standby is not None
 
     @property
     def exit_code(self) -> int | None:
@@ -127,12 +129,12 @@ class Template:
     def take(self) -> Child | None:
         """Return a new child, or None if there is none within `FORK_LIMIT_S`."""
         self.poll()
-        is_in_demand = self._spare is None
-        self.ask_for_spare()
+        is_in_demand = self._standby is None
+        self.ask_for_standby()
         self._wait(lambda: not self._is_forking, FORK_LIMIT_S)
-        child = self._take_spare()
+        child = self._take_standby()
         if child is not None and is_in_demand:
-            self.ask_for_spare()
+            self.ask_for_standby()
         return child
 
     def await_killed(self, child: Child) -> None:
@@ -146,16 +148,16 @@ class Template:
         while not (is_done() or self.is_dead) and waiting.poll(silence_s * 1000):
             self.poll()
 
-    def _take_spare(self) -> Child | None:
-        child, self._spare = self._spare, None
+    def _take_standby(self) -> Child | None:
+        child, self._standby = self._standby, None
         if child is not None:
             with suppress(ConnectionError):  # it has died, which its pool will report
                 child.channel.sendall(min(self._memory_limit_bytes, sys.maxsize).to_bytes(LIMIT_BYTES))
         return child
 
-    def ask_for_spare(self) -> None:
+    def ask_for_standby(self) -> None:
         """Have a child forked ahead, unless there is one."""
-        if self._spare is None and not self._is_forking:
+        if self._standby is None and not self._is_forking:
             self._is_forking = True
             self._send(FORK)
 
@@ -178,8 +180,8 @@ class Template:
                 self._fork_failed()
             else:
                 fork.returncode = code
-                if self._spare is not None and self._spare.pid == pid:
-                    self._drop_spare()
+                if self._standby is not None and self._standby.pid == pid:
+                    self._drop_standby()
 
     def close(self) -> None:
         """End the template and all its children."""
@@ -205,7 +207,7 @@ class Template:
         fork = self._forks[pid] = _Fork(pid)
         channel = socket.socket(fileno=descriptors[0])
         output = ChildOutput(descriptors[1])
-        self._spare = _ForkedChild(process=fork, channel=channel, output=output, template=self)
+        self._standby = _ForkedChild(process=fork, channel=channel, output=output, template=self)
         self.is_ready = True
         self._is_forking = False
 
@@ -217,7 +219,7 @@ class Template:
     def _died(self) -> None:
         """Nothing guards the children any more, so they end too."""
         self.is_dead = True
-        self._drop_spare()
+        self._drop_standby()
         for fork in self._forks.values():
             if fork.returncode is None:
                 with suppress(OSError):
@@ -225,10 +227,10 @@ class Template:
                 fork.returncode = -signal.SIGKILL
         self._forks.clear()
 
-    def _drop_spare(self) -> None:
-        if self._spare is not None:
-            self._spare.close()
-            self._spare = None
+    def _drop_standby(self) -> None:
+        if self._standby is not None:
+            self._standby.close()
+            self._standby = None
 
     def _send(self, data: bytes) -> None:
         with suppress(OSError):  # it has died, which `poll` will find
@@ -249,9 +251,9 @@ class LocalTemplate(Template):
 
     def take(self) -> Child | None:
         """Return a new child, or None if the template cannot fork one."""
-        self.ask_for_spare()
+        self.ask_for_standby()
         self._wait(lambda: not self._is_forking, START_LIMIT_S)
-        return self._take_spare()
+        return self._take_standby()
 
     def await_killed(self, child: Child) -> None:
         """Wait until a killed child is dead, so that it writes no more files."""
@@ -261,7 +263,9 @@ class LocalTemplate(Template):
     def end(self) -> float:
         """Close it; return the processor time that it and its children have used."""
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
-        if not self.is_in_use and self._spare is None:  # it has reaped them all, so nothing is left to guard
+        if (
+            not self.is_in_use and self._standby is None
+        ):  # it has reaped them all, so nothing is left to guard
             self.is_ready = False
         self.close()
         after = resource.getrusage(resource.RUSAGE_CHILDREN)

@@ -162,8 +162,8 @@ class BlobClient(FileClient):
         blocks = block_count(blob.path.size_bytes, blob.path.block_bytes)
         block = Block(row.block, partial(_read_segment, blob, row), file=row.file, blocks=blocks)
         block.may_be_there = row.is_held or row.has_relative or is_repeat
-        block.places.extend(row.addresses)
-        block.spare_places = partial(self._spare_places, row.file, blocks)
+        block.targets.extend(row.addresses)
+        block.further_targets = partial(self._further_targets, row.file, blocks)
         return block
 
     def _keep_up(self, shipment: _Shipment, bytes_under_way: int) -> None:

@@ -123,8 +123,8 @@ class Draft:
         earlier, _ = self._shipped
         if keeps or earlier.environment.parcels:
             code, shipment = ship()
-            has_other_parcels = code.environment.parcels != earlier.environment.parcels
-            if has_other_parcels or (keeps and code.files != earlier.files):
+            has_other_archives = code.environment.parcels != earlier.environment.parcels
+            if has_other_archives or (keeps and code.files != earlier.files):
                 self.on_change("the job's code")
                 self._shipped = code, shipment
         return self._shipped

@@ -64,18 +64,18 @@ class BlockSender(Client):
     def _sent(
         self,
         coming: Iterable[Block],
-        places: Sequence[tuple[str, ...]],
+        targets: Sequence[tuple[str, ...]],
         blocks: int,
         copies: int,
-        spare_places: Callable[[int], Iterable[str]] | None = None,
+        further_targets: Callable[[int], Iterable[str]] | None = None,
     ) -> Iterator[tuple[Block, int]]:
         """Send blocks of one file to their own targets or else these, as `_send_blocks` does."""
-        everybody = list(dict.fromkeys(address for row in places for address in row))
+        everybody = list(dict.fromkeys(address for row in targets for address in row))
 
         def placed(block: Block) -> Block:
             block.blocks = blocks
-            block.spare_places = spare_places
-            block.places = deque(dict.fromkeys((*block.places, *places[block.number], *everybody)))
+            block.further_targets = further_targets
+            block.targets = deque(dict.fromkeys((*block.targets, *targets[block.number], *everybody)))
             return block
 
         return self._send_blocks(map(placed, coming), copies)
@@ -108,8 +108,8 @@ class BlockSender(Client):
                         yield first, 0
                         continue
                     first.upload = os.urandom(20).hex()
-                    is_first_of_lane = all(one.address != first.places[0] for one in under_way.values())
-                    self._to_next_place(first, lanes, waits_anew=is_first_of_lane)
+                    is_first_of_lane = all(one.address != first.targets[0] for one in under_way.values())
+                    self._to_next_target(first, lanes, waits_anew=is_first_of_lane)
                     under_way[first.upload] = first
                     self._feed(first, lanes, empty)
                 on_turn(sum(block.sent for block in under_way.values() if not block.may_be_there))
@@ -121,7 +121,7 @@ class BlockSender(Client):
                 for block in silent:
                     block.reasons.append(f"{block.address} does not answer")
                     self._silent.add(block.address)
-                    self._to_next_place(block, lanes)
+                    self._to_next_target(block, lanes)
         finally:
             for block in under_way.values():
                 self._rewind(block, 0)
@@ -148,7 +148,7 @@ class BlockSender(Client):
         is_saturated = not lane.pace.is_near and lane.pace.saturated_s(now) >= SATURATED_S
         if not is_saturated or lane.is_narrow or now - lane.ping[1] <= NUDGE_S:
             return
-        others = (one for one in (*block.places, *lanes) if one != block.address and one not in self._silent)
+        others = (one for one in (*block.targets, *lanes) if one != block.address and one not in self._silent)
         if (other := next(others, None)) is not None:
             ping = self._numbered(replace(empty, upload=block.upload, offset=1))
             self._send(other, ping)
@@ -163,8 +163,8 @@ class BlockSender(Client):
         lane.pinged(time.monotonic())
         lane.is_slow = lane.is_narrow and lane.pace.window_bytes < SLOW_BYTES_PER_S * QUEUE_S
         if lane.is_slow and copies > 1 and _is_worth_moving(block, lane, lanes):
-            block.places.append(block.address)
-            self._to_next_place(block, lanes)
+            block.targets.append(block.address)
+            self._to_next_target(block, lanes)
 
     def _is_stored(self, block: Block, answer: f.BlockPut, lanes: Lanes) -> bool:
         """Take an answer, and return whether the block has its copies."""
@@ -176,7 +176,7 @@ class BlockSender(Client):
             block.reasons.append(answer.reason)
             if answer.code is FileReason.FULL:
                 block.full = answer.reason
-            self._to_next_place(block, lanes)
+            self._to_next_target(block, lanes)
             return False
         while block.flights and block.flights[0][0] <= answer.number:
             _, end, flight = block.flights[0]
@@ -240,21 +240,21 @@ class BlockSender(Client):
         block.flights.clear()
         block.sent = offset
 
-    def _to_next_place(self, block: Block, lanes: Lanes, *, waits_anew: bool = True) -> None:
+    def _to_next_target(self, block: Block, lanes: Lanes, *, waits_anew: bool = True) -> None:
         self._rewind(block, 0)
-        if not block.places and block.spare_places is not None:
-            spare, block.spare_places = block.spare_places(block.number), None
-            block.places.extend(self._silent_last(one for one in spare if one not in block.tried))
-        if not (block.places or block.full) and block.rounds_left and self.outlast():
+        if not block.targets and block.further_targets is not None:
+            further, block.further_targets = block.further_targets(block.number), None
+            block.targets.extend(self._silent_last(one for one in further if one not in block.tried))
+        if not (block.targets or block.full) and block.rounds_left and self.outlast():
             block.rounds_left -= 1
-            block.places.extend(sorted(block.tried))
-        if not block.places:
+            block.targets.extend(sorted(block.tried))
+        if not block.targets:
             if block.full:
                 raise NoRoom(f"no peer has room for block {block.number}: {block.full}")
             reasons = "; ".join(dict.fromkeys(block.reasons))
             hint = f"; {VIA_HINT}" if block.address in self._silent else ""
             raise NoPeerReached(f"no peer takes block {block.number} ({reasons}){hint}")
-        block.address = block.places.popleft()
+        block.address = block.targets.popleft()
         block.tried.add(block.address)
         self._learn(block.address)
         block.nudged_at = time.monotonic()
@@ -278,6 +278,6 @@ def _is_worth_moving(block: Block, lane: Lane, lanes: Lanes) -> bool:
     return (
         block.size_bytes - block.sent > WORTH_MOVING_WINDOWS * lane.pace.window_bytes
         and block.sent < min(block.size_bytes // 2, MOST_RESENT_BYTES)
-        and bool(block.places)
-        and not lanes[block.places[0]].is_slow
+        and bool(block.targets)
+        and not lanes[block.targets[0]].is_slow
     )

@@ -50,7 +50,7 @@ class FileBlocks:
         start = number * self._block_bytes
         block.origin = nearby.origin(start, start + length)
         block.may_be_there = block.origin is not None
-        block.places.extend(block.origin.holders if block.origin else [nearby.address])
+        block.targets.extend(block.origin.holders if block.origin else [nearby.address])
         if nearby.digests:
             digest = nearby.digests[number].body
             block.header = header_in_order(self._file, number, before, length, after, digest)

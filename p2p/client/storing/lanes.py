@@ -64,9 +64,9 @@ class Block:
     blocks: int = 1  # of its file
     may_be_there: bool = False  # until a peer turns out to need its bytes
     origin: BlockOrigin | None = None
-    places: deque[str] = field(default_factory=deque)
+    targets: deque[str] = field(default_factory=deque)
     tried: set[str] = field(default_factory=set)
-    spare_places: Callable[[int], Iterable[str]] | None = None  # by its number; None once they are added
+    further_targets: Callable[[int], Iterable[str]] | None = None  # by its number; None once they are added
     header: bytes = b""
     body: bytes = b""
     size_bytes: int = 0  # of the body
@@ -147,7 +147,7 @@ class Lanes(dict[str, Lane]):
             return None
         queued = sum(len(lane.queued) for lane in self.values())
         for turn, block in islice(self._coming, LOOK_AHEAD - queued):
-            self[block.places[0]].queued.append((turn, block))
+            self[block.targets[0]].queued.append((turn, block))
         waiting = Counter(one.address for one in under_way)
         self._reroute()
         free = [address for address in self if address not in busy and waiting[address] < MOST_WAITING]
@@ -167,11 +167,11 @@ class Lanes(dict[str, Lane]):
         for address, lane in list(self.items()):
             while lane.queued and (lane.is_slow or address in self._silent):
                 turn, block = lane.queued[0]
-                holders = list(islice(block.places, self._copies))
-                ranked = [*sorted(holders, key=lambda one: self[one].is_slow), *block.places]
-                block.places = deque(sorted(dict.fromkeys(ranked), key=self._silent.__contains__))
-                if block.places[0] == address:
+                holders = list(islice(block.targets, self._copies))
+                ranked = [*sorted(holders, key=lambda one: self[one].is_slow), *block.targets]
+                block.targets = deque(sorted(dict.fromkeys(ranked), key=self._silent.__contains__))
+                if block.targets[0] == address:
                     break
                 lane.queued.popleft()
-                queue = self[block.places[0]].queued
+                queue = self[block.targets[0]].queued
                 queue.insert(bisect_left(queue, turn, key=itemgetter(0)), (turn, block))

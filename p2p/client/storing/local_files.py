@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from p2p.client.files import FileClient
     from p2p.messages.files import FileRow
 
-__all__ = ["directory_for", "fetch_below", "named_sources", "place_in", "refuse_existing", "whole_file"]
+__all__ = ["directory_for", "fetch_below", "named_sources", "path_in", "refuse_existing", "whole_file"]
 
 
 def named_sources(
@@ -123,10 +123,10 @@ def fetch_below(
 
     Raises:
         FileUnknown, FileLost: one is not there any more, or none of its holders is.
-        UsageError: one cannot be written, see `place_in`; then none was.
+        UsageError: one cannot be written, see `path_in`; then none was.
     """
     refuse_half_published({row.name for row in rows})
-    paths = [place_in(directory, row.name.removeprefix(prefix), overwrites=overwrites) for row in rows]
+    paths = [path_in(directory, row.name.removeprefix(prefix), overwrites=overwrites) for row in rows]
     # An output's blocks outlast its entry for a while; a plain file is looked up when its turn has come.
     parts = {entry.name: entry for entry in client.listed([row for row in rows if row.output])}
     # `_SUCCESS` vouches for the files beside it, so an old one goes first and the new one comes last.
@@ -158,7 +158,7 @@ def _read_ahead(client: FileClient, rows: Sequence[FileRow]) -> Iterator[bytes |
         yield from (found.get(row.file) for row in some)
 
 
-def place_in(directory: str, name: str, *, overwrites: bool = True) -> str:
+def path_in(directory: str, name: str, *, overwrites: bool = True) -> str:
     """Return the local path for a ring file under a directory.
 
     Args:

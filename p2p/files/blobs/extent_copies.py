@@ -73,12 +73,12 @@ class ExtentCopy:
     Attributes:
         problem: why it failed, or "".
         is_lost: the problem is that no peer has a block, so the client must send it again.
-        spares_reserve: it fails if its files would use the space that the store keeps free.
+        leaves_reserve: it fails if its files would use the space that the store keeps free.
     """
 
     problem: str = ""
     is_lost: bool = False
-    spares_reserve: bool = True
+    leaves_reserve: bool = True
     is_stopped: bool = False
     waiting: deque[_BlobCopy] = field(default_factory=deque)
     active: list[_BlobCopy] = field(default_factory=list)
@@ -105,7 +105,7 @@ class ExtentCopies(JobPart):
         self._poll_at = inf
 
     def begin(
-        self, targets: Iterable[tuple[Extent, Target]], now: float, *, spares_reserve: bool = True
+        self, targets: Iterable[tuple[Extent, Target]], now: float, *, leaves_reserve: bool = True
     ) -> ExtentCopy:
         """Begin to write each extent to the target beside it. Missing parents of files are made."""
         by_blob: dict[RingPath, list[tuple[Extent, Target]]] = {}
@@ -113,7 +113,7 @@ class ExtentCopies(JobPart):
             if not _is_valid(extent):
                 return ExtentCopy(problem="its bytes are in no file of the ring")
             by_blob.setdefault(extent.blob, []).append((extent, target))
-        copy = ExtentCopy(spares_reserve=spares_reserve)
+        copy = ExtentCopy(leaves_reserve=leaves_reserve)
         for path, files in by_blob.items():
             blob = _BlobCopy(path, files, unpacks=any(callable(target) for _, target in files))
             self._blocks.cache.pin(blob, [path])
@@ -185,7 +185,7 @@ class ExtentCopies(JobPart):
         self._blocks.use(file, now)
         needed = {block for extent, _ in blob.targets for block in extent.blocks}
         blob.lacking = {block for block in needed if not self._blocks.holds(file, block)}
-        if copy.spares_reserve:
+        if copy.leaves_reserve:
             is_full = self._store.is_full(_size_bytes(blob))
         else:  # the store would refuse the blocks, so their holders need not send them
             is_full = bool(blob.lacking) and self._store.is_full()
@@ -265,8 +265,8 @@ class ExtentCopies(JobPart):
 def _is_valid(extent: Extent) -> bool:
     blob = extent.blob
     end = extent.offset + extent.size
-    lies_inside = 0 <= extent.offset <= end <= blob.size_bytes
-    return lies_inside and blob.size_bytes <= MAX_BLOCKS * blob.block_bytes
+    is_inside = 0 <= extent.offset <= end <= blob.size_bytes
+    return is_inside and blob.size_bytes <= MAX_BLOCKS * blob.block_bytes
 
 
 def _size_bytes(blob: _BlobCopy) -> int:

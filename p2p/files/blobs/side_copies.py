@@ -95,7 +95,7 @@ class SideCopies:
 
     def _begin(self, opened: OpenedJob, now: float) -> ExtentCopy:
         try:
-            return self._copies.begin(list(_targets(opened)), now, spares_reserve=False)
+            return self._copies.begin(list(_targets(opened)), now, leaves_reserve=False)
         except ValueError as error:
             return ExtentCopy(problem=str(error))
 
@@ -108,8 +108,8 @@ def _targets(opened: OpenedJob) -> Iterator[tuple[Extent, Target]]:
         if path is None:
             raise ValueError(f"side file {one.name} is no file of the ring")
         extent = Extent(replace(path, name="", span=None), path.offset, path.length_bytes, digest="")
-        place = opened.side_files[one.name]
+        destination = opened.side_files[one.name]
         if one.is_archive:
-            yield extent, partial(unpack_directory, directory=place)
+            yield extent, partial(unpack_directory, directory=destination)
         else:
-            yield extent, inside(place, one.member)
+            yield extent, inside(destination, one.member)

@@ -39,8 +39,8 @@ Why it is safe
 2. *A pair stops when a branch begins.* The founder votes only in its new generation, so the pair has no
    majority any more. A vote that is sealed to other peers founds nothing, since the next epoch may be
    running.
-3. *A lock never has two holders.* A lock is granted only after the record names its keepers, which in a pair
-   both votes then show. Such a vote founds no branch in which the job runs, and a branch names no keepers.
+3. *A lock never has two holders.* A lock is granted only after the record names a lock group, which in a pair
+   both votes then show. Such a vote founds no branch in which the job runs, and a branch names no such group.
    A peer leaves `absent` only in a generation that needs its vote, which it casts by giving up its branch.
 4. *Each result is whole.* A merge takes one side's record as it is. The sides number their attempts
    differently (`generation_after`), and a worker drops its attempts when the generation changes. Only the
@@ -121,7 +121,7 @@ class Standing(Struct, frozen=True, kw_only=True, array_like=True):
         ballot: the highest leadership or generation that it has seen.
         done: committed tasks.
         absent: as in the job's record.
-        uses_locks: the record names keepers of locks.
+        uses_locks: the record names the group that stores its locks.
         is_reply: it answers a `Standing`, and is not answered in turn.
         result: see `result_digest`.
         spec_digest: as in the job's record.

@@ -8,7 +8,7 @@ and no child, only its spec and its vote.  Each member of the group knows it fro
 restart too, and decides on its own whether to begin it:
 
 =======================  =============================================================================
-a member begins a job    if it is below its limit: `PLACES` for small jobs, and as many for large ones
+a member begins a job    if it is below its limit: `MAX_BEGUN_JOBS` for small jobs, and as many for large ones
                          (`mapreduce.packing.specs.job_sizes`), so that the small do not wait behind the large
 at once                  if it is the first living member of the group, in ring order; the oldest first
 `PATIENCE_S` later       if it is the second, and so on: it has room where the first has none, or the first
@@ -47,9 +47,9 @@ from p2p.messages.inquiries import FetchSegment
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT, nodes_of
 from p2p.storage.segments import SPEC_STAGE
 
-__all__ = ["PLACES", "JobAdmission"]
+__all__ = ["MAX_BEGUN_JOBS", "JobAdmission"]
 
-PLACES: Final = 8
+MAX_BEGUN_JOBS: Final = 8
 """So many small jobs, and so many large ones, does a peer lead at once."""
 
 PATIENCE_S: Final = 3.0
@@ -224,7 +224,7 @@ class JobAdmission(JobPart):
         able = self._able()
         self._begin_carriers(now, able)
         for small in (True, False):
-            room = PLACES - self._used(small=small)
+            room = MAX_BEGUN_JOBS - self._used(small=small)
             while room > 0 and (job := self._next(now, able, small=small)):
                 self._begin(job, self._waiting[job], now)
                 room -= 1

@@ -10,7 +10,7 @@ idle code                               is removed
 ======================================  ==================================================================
 any                                     when it is the oldest spare, and room is short
 a code archive, after `GRACE_S`         when it is the oldest cached data, and the caches exceed the budget
-a code archive, which may be private    after `PARCEL_TTL_S`; its blocks expire by themselves
+a code archive, which may be private    after `CODE_ARCHIVE_TTL_S`; its blocks expire by themselves
 ======================================  ==================================================================
 
 A peer that drops blocks of an archive withdraws its name, or other peers would restore the copies. If it dies
@@ -46,10 +46,10 @@ from p2p.messages.entries import Entry
 from p2p.storage.job_files import JobFiles
 from p2p.storage.store import Store
 
-__all__ = ["PARCEL", "CodeCache"]
+__all__ = ["CODE_ARCHIVE", "CodeCache"]
 
-PARCEL = "parcel.zip"
-PARCEL_TTL_S = 7 * 24 * 3600.0
+CODE_ARCHIVE = "parcel.zip"
+CODE_ARCHIVE_TTL_S = 7 * 24 * 3600.0
 GRACE_S = 20.0  # a loop of jobs should not send its code archive in every round
 REVIEW_EVERY_S = 10.0  # a lease lasts three times as long
 PAUSE_S = 0.5  # between two reviews
@@ -80,7 +80,7 @@ class _Facts:
     """What is known of a folder. `is_cached`: it counts towards the budget."""
 
     size_bytes: int
-    is_parcel: bool
+    is_code_archive: bool
     used_at_s: float
     is_cached: bool = False
 
@@ -188,7 +188,7 @@ class CodeCache:
         has_only_links = store is self._files.sets and store.is_linked(key)
         return _Facts(
             size_bytes=0 if has_only_links else store.size_bytes(key),
-            is_parcel=os.path.exists(f"{store.packages(key)}/{PARCEL}"),
+            is_code_archive=os.path.exists(f"{store.packages(key)}/{CODE_ARCHIVE}"),
             used_at_s=store.used_at_s(key),
         )
 
@@ -232,10 +232,10 @@ class CodeCache:
 
     def _offer_folder(self, folder: _Folder, facts: _Facts) -> None:
         idle_s = time.time() - facts.used_at_s
-        if facts.is_parcel and idle_s >= PARCEL_TTL_S:
+        if facts.is_code_archive and idle_s >= CODE_ARCHIVE_TTL_S:
             self._remove(folder)
             return
-        is_cached = facts.is_parcel and idle_s >= GRACE_S
+        is_cached = facts.is_code_archive and idle_s >= GRACE_S
         if folder not in self._store.spares or is_cached != facts.is_cached:
             facts.is_cached = is_cached
             self._store.spares.add(

@@ -52,7 +52,7 @@ from mapreduce.engines.protocol.failures import NO_ROOM
 from mapreduce.engines.ring.replicas.environment_rules import LACKS_META, lacks_text
 from mapreduce.errors import describe_os_error
 from mapreduce.packing.specs.package_choice import Archive, Choice
-from mapreduce.packing.specs.unpacking import unpack_parcel
+from mapreduce.packing.specs.unpacking import unpack_code_archive
 from mapreduce.packing.user_code.package_store import PackageSet, PackageStore
 from mapreduce.records.inputs.partial_files import BlockDamaged, BlockNotHere
 from mapreduce.system.whole_files import create_private
@@ -62,7 +62,7 @@ from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.files.blobs.extent_copies import ExtentCopies, ExtentCopy
 from p2p.files.catalogue import Catalogue, archive_name
-from p2p.jobs.submitting.code_cache import PARCEL, CodeCache
+from p2p.jobs.submitting.code_cache import CODE_ARCHIVE, CodeCache
 from p2p.messages.entries import Entry
 from p2p.reasons import LOST
 from p2p.storage.job_files import JobFiles, OpenedJob
@@ -152,17 +152,17 @@ class JobPackages(JobPart):
         choice = opened.choice
         if reason := choice.failure or self._unusable.get(job):
             return Standing(State.FAILED, reason)
-        if not (choice.packages or choice.parcels) or job in self._ready:
+        if not (choice.packages or choice.code_archives) or job in self._ready:
             return Standing(State.READY)
         if (placing := self._placings.get(job)) is not None:
             return self._standing_of_placing(job, placing)
-        self._cache.use([choice.key, *(archive.key for archive in (*choice.packages, *choice.parcels))])
+        self._cache.use([choice.key, *(archive.key for archive in (*choice.packages, *choice.code_archives))])
         found = self._sets.find(choice.key) if choice.key else None
-        if found is not None and not choice.parcels:
+        if found is not None and not choice.code_archives:
             self._ready[job] = found
             return Standing(State.READY)
         missing_packages = () if found else choice.packages
-        archives = [self._archive(archive, now) for archive in (*missing_packages, *choice.parcels)]
+        archives = [self._archive(archive, now) for archive in (*missing_packages, *choice.code_archives)]
         if failed := [archive for archive in archives if archive.state is State.FAILED]:
             return failed[0]
         if requests := tuple(request for archive in archives for request in archive.requests):
@@ -286,7 +286,7 @@ class JobPackages(JobPart):
         whole = Extent(path, 0, path.size_bytes, digest="")
         build = self._builds[archive.key] = _Build(entry.file)
         unpack = partial(_build, self._sets if archive.is_block else self._archives, archive, build)
-        build.copy = self._copies.begin([(whole, unpack)], now, spares_reserve=False)
+        build.copy = self._copies.begin([(whole, unpack)], now, leaves_reserve=False)
         self._due_at = min(self._due_at, now + POLL_S)
 
     def _start(self, build: _Build, work: Callable[[_Build], None], now: float) -> None:
@@ -300,7 +300,7 @@ def _build(store: PackageStore, archive: Archive, build: _Build, file: IO[bytes]
     try:
         from mapreduce.packing.user_code.distributions import unzip
 
-        fill = partial(_keep if archive.is_parcel else unzip, file)
+        fill = partial(_keep if archive.is_code_archive else unzip, file)
         built = store.build(archive.key, fill, sweeps=archive.is_block)
         build.built = built if archive.is_block else None  # each one that is held costs a descriptor
     except (BlockDamaged, BlockNotHere):  # it is fetched again
@@ -314,7 +314,7 @@ def _build(store: PackageStore, archive: Archive, build: _Build, file: IO[bytes]
 
 
 def _keep(file: IO[bytes], directory: str) -> None:
-    with create_private(f"{directory}/{PARCEL}") as copy:
+    with create_private(f"{directory}/{CODE_ARCHIVE}") as copy:
         shutil.copyfileobj(file, copy)
         if ZipFile(copy).testzip() is not None:
             raise BadZipFile
@@ -326,13 +326,13 @@ def _place(sets: PackageStore, archives: PackageStore, choice: Choice, code: str
         if choice.key and build.built is None:
             parts = [(sets if one.is_block else archives, one.key) for one in choice.packages]
             build.built = sets.build(choice.key, partial(_merge, parts))
-        for one in choice.parcels:
+        for one in choice.code_archives:
             with (
-                closing(_found(archives, one.key)) as parcel,
-                ZipFile(f"{parcel.packages}/{PARCEL}") as files,
+                closing(_found(archives, one.key)) as code_archive,
+                ZipFile(f"{code_archive.packages}/{CODE_ARCHIVE}") as files,
             ):
-                unpack_parcel(files, code)
-        if choice.parcels or not choice.packages[-1].is_block:
+                unpack_code_archive(files, code)
+        if choice.code_archives or not choice.packages[-1].is_block:
             archives.sweep()
     except OSError as error:
         build.failure = describe_os_error(error)

@@ -452,7 +452,7 @@ def _local_inputs(plan: JobPlan) -> tuple[tuple[str, int], ...]:
     To ask a server for each of thousands of names would take longer than the vetting may.
     """
     sizes: dict[str, int] = {}
-    places: set[str] = set()
+    hosts: set[str] = set()
     for step in plan.steps:
         for split in step.splits:
             if split.peers:
@@ -466,8 +466,8 @@ def _local_inputs(plan: JobPlan) -> tuple[tuple[str, int], ...]:
                     if sizes.get(path, -1) < end:
                         sizes[path] = end
                     continue
-                place = "/".join(path.split("/")[:3])
-                if place not in places:
+                host = "/".join(path.split("/")[:3])
+                if host not in hosts:
                     sizes[path] = 0
-                    places.add(place)
+                    hosts.add(host)
     return tuple(sizes.items())

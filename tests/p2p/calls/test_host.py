@@ -15,7 +15,7 @@ from mapreduce.packing.specs.spec import SideInput
 from membership.features import said_of_us
 from p2p.blocks import RingPath
 from p2p.calls import carriers, host, presence
-from p2p.jobs.submitting.admission import PLACES
+from p2p.jobs.submitting.admission import MAX_BEGUN_JOBS
 from p2p.messages import calls as c
 from p2p.messages.jobs import CancelJob, Follow
 from p2p.messages.questions import Refused
@@ -141,7 +141,7 @@ def test_a_later_job_takes_turns_with_calls_by_priority(
 
 
 def test_idle_carriers_take_neither_slots_nor_places(caller: Caller) -> None:
-    for _ in range(PLACES + 1):
+    for _ in range(MAX_BEGUN_JOBS + 1):
         caller.submit()
     other = caller.submit("main")
     caller.talk()
@@ -264,7 +264,7 @@ def test_a_full_peer_declines_only_batches_with_values(
 
 
 def test_a_carrier_does_not_wait_for_a_place(caller: Caller, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("p2p.jobs.submitting.admission.PLACES", 0)
+    monkeypatch.setattr("p2p.jobs.submitting.admission.MAX_BEGUN_JOBS", 0)
     caller.talk(batch(1, caller.submit()))
     assert len(caller.runner.begun) == 1
 

@@ -11,7 +11,7 @@ import pytest
 
 from mapreduce.errors import InputError, UsageError
 from p2p.cli.file_progress import FileProgress
-from p2p.client.storing.local_files import directory_for, named_sources, place_in, whole_file
+from p2p.client.storing.local_files import directory_for, named_sources, path_in, whole_file
 
 
 @pytest.fixture
@@ -142,17 +142,17 @@ def test_nothing_is_written_outside_of_the_directory_that_was_named(here: Path) 
     (here / "into" / "old").symlink_to(here / "books")
     for name in ("b.txt", "old/c.txt"):
         with pytest.raises(UsageError, match="a link leads out of into"):
-            place_in("into", name)
+            path_in("into", name)
     (here / "link").symlink_to("into")
-    assert place_in("link", "c.txt") == "link/c.txt"
+    assert path_in("link", "c.txt") == "link/c.txt"
 
 
 @pytest.mark.usefixtures("here")
 def test_files_that_exist_are_replaced_unless_that_is_refused() -> None:
-    assert place_in("books", "b.txt") == "books/b.txt"
+    assert path_in("books", "b.txt") == "books/b.txt"
     with pytest.raises(UsageError, match=r"books/b\.txt: it exists"):
-        place_in("books", "b.txt", overwrites=False)
-    assert place_in("books", "new.txt", overwrites=False) == "books/new.txt"
+        path_in("books", "b.txt", overwrites=False)
+    assert path_in("books", "new.txt", overwrites=False) == "books/new.txt"
 
 
 def test_a_table_is_put_with_its_log_so_that_it_cannot_pass_for_plain_files(tmp_path):

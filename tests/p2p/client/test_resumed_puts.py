@@ -111,7 +111,7 @@ class Recording(FileClient):
     def check_put(self, *_, **__) -> None:
         pass
 
-    _check_place = _give_name = get = check_put
+    _check_nesting = _give_name = get = check_put
 
 
 def put_and_recorded(data: bytes, block_bytes: int) -> tuple[Entry, list[Any]]:

@@ -133,7 +133,7 @@ def test_a_block_moves_away_from_a_slow_peer_but_not_because_of_the_clients_own_
 @pytest.mark.parametrize(("sent", "moves"), [(MOST_RESENT_BYTES - 1, True), (MOST_RESENT_BYTES, False)])
 def test_a_block_that_has_come_far_does_not_move(sent: int, moves: bool) -> None:
     block = Block(0, lambda: None, size_bytes=3 * MOST_RESENT_BYTES, address="a", sent=sent)
-    block.places.append("b")
+    block.targets.append("b")
     lanes = Lanes([], 2, lambda _address: Pace(is_near=False), ())
     assert _is_worth_moving(block, lanes["a"], lanes) is moves
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from math import inf
 
-from p2p.core.deadlines import SPARE_ENTRIES, Deadlines
+from p2p.core.deadlines import EXTRA_ENTRIES, Deadlines
 
 
 def test_deadlines_come_due_in_order_and_in_batches_however_they_were_moved() -> None:
@@ -30,4 +30,4 @@ def test_a_deadline_that_is_moved_often_does_not_grow_the_heap() -> None:
     deadlines = Deadlines()
     for at in range(1_000, 0, -1):
         deadlines["job"] = at
-    assert len(deadlines._heap) <= SPARE_ENTRIES + 2
+    assert len(deadlines._heap) <= EXTRA_ENTRIES + 2

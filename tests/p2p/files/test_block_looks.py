@@ -41,7 +41,7 @@ class Holder:
             room_bytes={},
             mapped=Mock(of=lambda _file: 0),
             wanted=lambda _file: entry,
-            places=lambda *_: [tuple("abc")],
+            targets=lambda *_: [tuple("abc")],
             stored_bytes=lambda *_: BLOCK_BYTES,
             confirmed_at=lambda node: self.confirmed_at.get(node, self.now),
         )
@@ -90,7 +90,7 @@ def test_a_copy_is_dropped_once_it_has_been_surplus_for_long_enough() -> None:
 def test_only_the_last_in_rank_drops_wherever_new_copies_would_go(me: str) -> None:
     for targets in permutations("abc", 2):
         holder = Holder(me)
-        holder.replicator.places = Mock(return_value=[targets])
+        holder.replicator.targets = Mock(return_value=[targets])
         assert holder.drops(0, SURPLUS_S) == (me == LAST)
 
 

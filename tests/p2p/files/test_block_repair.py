@@ -32,7 +32,7 @@ def look(
         room_bytes={},
         mapped=Mock(of=lambda _file: 0),
         wanted=lambda _file: Mock(file=FILE, blocks=1, replicas=replicas),
-        places=lambda *_: [(ME, ABSENT)],
+        targets=lambda *_: [(ME, ABSENT)],
         stored_bytes=lambda *_: 10,
     )
     replicator.copies.count.return_value = replicator.copies.count_to.return_value = 0

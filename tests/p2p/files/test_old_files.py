@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from p2p.blocks import is_file_id, single_places
+from p2p.blocks import is_file_id, single_targets
 from tests.p2p.memory_swarm import MemorySwarm
 from tests.p2p.ring_puts import content, copies, put
 
@@ -23,8 +23,8 @@ def settled(ring: MemorySwarm) -> MemorySwarm:
 
 
 def test_a_settled_file_is_not_placed_again(settled: MemorySwarm, monkeypatch: pytest.MonkeyPatch) -> None:
-    placing = Mock(wraps=single_places)  # by which these ids are placed
-    monkeypatch.setattr("p2p.blocks.single_places", placing)
+    placing = Mock(wraps=single_targets)  # by which these ids are placed
+    monkeypatch.setattr("p2p.blocks.single_targets", placing)
     assert put(settled, "new", content(100), file=NEW).reason == ""
     settled.run(6)
     assert {call.args[0] for call in placing.call_args_list} == {NEW}

@@ -14,7 +14,7 @@ from mapreduce.engines.protocol.claims import homes
 from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
 from membership.ring import Ring
 from membership.view import Member, NodeId, View
-from p2p.blocks import RingPath, block_key, places
+from p2p.blocks import RingPath, block_key, targets
 from p2p.files.holdings import Holdings, state_of
 from p2p.files.replication import Copy, Drop, Item, Peers, Wait, decide
 
@@ -28,24 +28,24 @@ def ring_of(*names: str, zones: dict[str, str] | None = None) -> Ring:
 
 @pytest.mark.parametrize("replicas", [1, 2, 3, 5])
 def test_each_block_has_its_places_and_they_are_distinct(replicas: int) -> None:
-    rows = places(FILE, 200, replicas, ring_of(*"abcd"))
+    rows = targets(FILE, 200, replicas, ring_of(*"abcd"))
     assert all(len(set(row)) == len(row) == min(replicas, 4) for row in rows)
 
 
 def test_the_first_place_is_where_a_task_that_reads_the_block_goes() -> None:
     ring = ring_of(*"abcde")
-    rows = places(FILE, 100, 2, ring)
+    rows = targets(FILE, 100, 2, ring)
     assert [row[0] for row in rows] == homes([block_key(FILE, block) for block in range(100)], ring)
 
 
 def test_places_lie_in_distinct_zones_where_there_are_any() -> None:
     zones = {"a": "x", "b": "x", "c": "y", "d": "y"}
-    rows = places(FILE, 200, 2, ring_of(*"abcd", zones=zones))
+    rows = targets(FILE, 200, 2, ring_of(*"abcd", zones=zones))
     assert all({zones[node] for node in row} == {"x", "y"} for row in rows)
 
 
 def test_nobody_on_the_ring_no_places() -> None:
-    assert places(FILE, 3, 2, Ring.of([])) == [(), (), ()]
+    assert targets(FILE, 3, 2, Ring.of([])) == [(), (), ()]
 
 
 def test_what_was_heard_of_a_peer_is_known_by_its_digest() -> None:
@@ -94,11 +94,11 @@ LEAVES = (DRAINING, "1")
 
 
 def test_a_copy_counts_outside_its_places_and_on_a_full_disk() -> None:
-    assert verdict("ab", peers_of("abcd", a=(FULL, "1")), places="cd") is None
+    assert verdict("ab", peers_of("abcd", a=(FULL, "1")), targets="cd") is None
 
 
 def test_the_first_place_that_holds_an_item_sends_it_to_the_first_that_does_not() -> None:
-    assert verdict("ab", peers_of("abcd"), places="dbc", replicas=3) == Copy("b", ("d",), is_calm=True)
+    assert verdict("ab", peers_of("abcd"), targets="dbc", replicas=3) == Copy("b", ("d",), is_calm=True)
 
 
 def test_nothing_is_sent_to_a_peer_before_its_report() -> None:
@@ -115,11 +115,11 @@ def test_an_item_waits_for_an_absent_holder_unless_a_job_reads_it() -> None:
 def test_a_leaving_peer_that_will_return_hands_over_only_last_copies() -> None:
     peers = peers_of("abc", awaited="a", a=LEAVES)
     assert verdict("ab", peers) is Wait.FOR_PEERS
-    assert verdict("a", peers, places="bc") == Copy("a", ("b",), is_calm=False)
+    assert verdict("a", peers, targets="bc") == Copy("a", ("b",), is_calm=False)
 
 
 def test_a_repair_leaves_room_for_jobs_but_a_handover_takes_it() -> None:
-    assert verdict("a", peers_of("abc"), cramped="b", places="ab").targets == ("c",)
+    assert verdict("a", peers_of("abc"), cramped="b", targets="ab").targets == ("c",)
     assert verdict("a", peers_of("abc"), cramped="bc") is Wait.FOR_ROOM
     assert verdict("ab", peers_of("abc", a=LEAVES), cramped="c") == Copy("b", ("c",), is_calm=False)
 
@@ -204,15 +204,15 @@ def test_ranks_do_not_depend_on_a_peers_view(recorded: str) -> None:
     for key in "klmnop":
         expected = verdict("abc", peers_of("abc"), key=key, recorded=recorded)
         assert isinstance(expected, Drop)
-        for peers, targets, cramped in product(views, ("ab", "bc", "ca"), "abc"):
-            assert verdict("abc", peers, cramped, key=key, recorded=recorded, places=targets) == expected
+        for peers, row, cramped in product(views, ("ab", "bc", "ca"), "abc"):
+            assert verdict("abc", peers, cramped, key=key, recorded=recorded, targets=row) == expected
 
 
 def test_a_silent_peer_neither_counts_nor_gets_a_copy() -> None:
     view = View.of([Member(NodeId(name), f"{name}:1") for name in "abc"], silent=nodes("a"))
     peers = Peers.of(view, nodes("abc"), ())
     assert verdict("abc", peers, recorded="ab") is None
-    assert verdict("b", peers, places="ab").targets == ("c",)
+    assert verdict("b", peers, targets="ab").targets == ("c",)
 
 
 def test_no_drop_relies_on_an_awaited_peer() -> None:
@@ -222,7 +222,7 @@ def test_no_drop_relies_on_an_awaited_peer() -> None:
 
 def test_the_only_copy_goes_to_one_peer_even_without_room() -> None:
     peers = peers_of("abc", awaited="a", a=LEAVES)
-    assert verdict("a", peers, cramped="bc", places="bc").targets == ("b",)
+    assert verdict("a", peers, cramped="bc", targets="bc").targets == ("b",)
 
 
 def test_a_peer_of_weight_zero_drops_nothing_while_too_few_others_hold_the_item() -> None:

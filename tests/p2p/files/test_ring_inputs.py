@@ -18,7 +18,7 @@ from mapreduce.records.inputs.partial_files import Pieces, pieces_path
 from mapreduce.records.inputs.streams import open_source
 from membership.ring import Ring
 from membership.view import Member, NodeId, View
-from p2p.blocks import RingPath, attempt_of, places
+from p2p.blocks import RingPath, attempt_of, targets
 from p2p.client.files import block_segment
 from p2p.files import task_inputs
 from p2p.files.blobs.side_copies import SideCopies
@@ -58,7 +58,7 @@ class Desk:
             holds=lambda file, block: self.store.holds(file, FILE_STAGE, attempt_of(block)),
             use=lambda _file, _now: None,
             holders=lambda _file, block: self.known.get(block, []),
-            places=lambda file, blocks, copies: places(file, blocks, copies, Ring.of(members)),
+            targets=lambda file, blocks, copies: targets(file, blocks, copies, Ring.of(members)),
         )
 
     def run(self, task: RunTask) -> None:

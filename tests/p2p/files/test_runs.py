@@ -14,9 +14,9 @@ from p2p.blocks import (
     Layout,
     block_bytes_for,
     block_count,
-    places,
     run_blocks_for,
-    single_places,
+    single_targets,
+    targets,
 )
 
 MIB = 1 << 20
@@ -47,11 +47,11 @@ def test_an_id_states_its_layout() -> None:
 
 @pytest.mark.parametrize("file", ["a" * 40, "b10bb10b" + "3" * 32])
 def test_files_of_earlier_releases_stay_where_they_are(file: str) -> None:
-    assert places(file, 50, 2, ring_of(5)) == single_places(file, 50, 2, ring_of(5))
+    assert targets(file, 50, 2, ring_of(5)) == single_targets(file, 50, 2, ring_of(5))
 
 
 def test_the_blocks_of_a_run_lie_together() -> None:
-    rows = places(file_of(1), 30, 2, ring_of(8))
+    rows = targets(file_of(1), 30, 2, ring_of(8))
     assert [len(set(rows[at : at + 8])) for at in range(0, 30, 8)] == [1] * 4
     assert len({row[0] for row in rows}) == 4
 
@@ -60,7 +60,7 @@ def test_the_blocks_of_a_run_lie_together() -> None:
 @pytest.mark.parametrize("runs_per_peer", [1, 4, 40])
 def test_every_peer_gets_its_share_of_first_copies_and_of_all(peers: int, runs_per_peer: int) -> None:
     for seed in range(10):
-        rows = places(file_of(seed, 1), peers * runs_per_peer, 2, ring_of(peers))
+        rows = targets(file_of(seed, 1), peers * runs_per_peer, 2, ring_of(peers))
         assert all(len(set(row)) == 2 for row in rows)
         assert max(Counter(row[0] for row in rows).values()) <= 1.1 * runs_per_peer
         assert max(Counter(node for row in rows for node in row).values()) <= 2.2 * runs_per_peer + 1
@@ -68,21 +68,21 @@ def test_every_peer_gets_its_share_of_first_copies_and_of_all(peers: int, runs_p
 
 def test_a_peer_of_more_weight_gets_more() -> None:
     ring = Ring([RingPeer(NodeId("a"), 3.0, ""), RingPeer(NodeId("b"), 1.0, "")])
-    assert Counter(row[0] for row in places(file_of(1, 1), 8, 1, ring)) == {"a": 6, "b": 2}
+    assert Counter(row[0] for row in targets(file_of(1, 1), 8, 1, ring)) == {"a": 6, "b": 2}
 
 
 def test_neither_more_blocks_nor_more_replicas_move_a_block() -> None:
-    rows = places(file_of(1), 100, 2, ring_of(5))
-    assert [row[:2] for row in places(file_of(1), 900, 8, ring_of(5))[:100]] == rows
+    rows = targets(file_of(1), 100, 2, ring_of(5))
+    assert [row[:2] for row in targets(file_of(1), 900, 8, ring_of(5))[:100]] == rows
 
 
 def test_the_copies_of_a_run_lie_in_different_zones() -> None:
     ring = ring_of(7, zones=3)
-    for row in places(file_of(1, 1), 50, 3, ring):
+    for row in targets(file_of(1, 1), 50, 3, ring):
         assert len({ring.peer(node).zone for node in row}) == 3
 
 
 def test_a_join_moves_little_of_a_large_file() -> None:
-    before, after = (places(file_of(1, 1), 640, 2, ring_of(peers)) for peers in (4, 5))
+    before, after = (targets(file_of(1, 1), 640, 2, ring_of(peers)) for peers in (4, 5))
     moved = sum(len(set(new) - set(old)) for old, new in zip(before, after, strict=True))
     assert moved <= 1.5 * 2 * 640 / 5

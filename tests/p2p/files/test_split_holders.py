@@ -23,7 +23,7 @@ def held_bytes(path: RingPath, held: dict[NodeId, int], *splits: InputSplit) -> 
     for node, bits in held.items():
         holdings.set(node, [(path.file, bits)], is_all=True)
     replicator: Any = SimpleNamespace(
-        holdings=holdings, places=lambda _file, count, _copies: [(A, B)] * count
+        holdings=holdings, targets=lambda _file, count, _copies: [(A, B)] * count
     )
     return [one and dict(one.held_bytes) for one in locate_splits(replicator, MEMBERS, splits, 2)]
 

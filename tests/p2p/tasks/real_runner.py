@@ -24,7 +24,7 @@ from p2p.jobs.submitting.vetting import _local_inputs
 from p2p.storage.job_files import JobFiles
 from p2p.storage.store import Store
 from p2p.tasks.events import Checked, RunnerEvent, Sampled, TaskFailed, TaskFinished, TemplateLost
-from p2p.tasks.preloading import SPARE_DELAY_S
+from p2p.tasks.preloading import STANDBY_DELAY_S
 from p2p.tasks.runner import TaskRunner
 
 # A pickle that stands for the global `job` of the job's file.
@@ -106,7 +106,7 @@ class RealRunner:
         """Wait until no template is starting or importing."""
         self.runner.warm()
         self.runner.pump()
-        self.runner._preloading.tick(time.monotonic() + SPARE_DELAY_S)
+        self.runner._preloading.tick(time.monotonic() + STANDBY_DELAY_S)
         lines = self.runner._preloading._lines.values()
         self.until(lambda: not any(line.successor for line in lines))
 

@@ -142,7 +142,7 @@ def test_a_spare_child_is_replaced_only_when_a_small_job_would_be_over(tmp_path:
         child = templates.fork(opened, 0.0)
         assert child is not None
         child.close()
-        templates.tick(preloading.SPARE_DELAY_S / 2)
+        templates.tick(preloading.STANDBY_DELAY_S / 2)
         assert not template._is_forking
-        templates.tick(preloading.SPARE_DELAY_S)
+        templates.tick(preloading.STANDBY_DELAY_S)
         assert template._is_forking

@@ -29,7 +29,7 @@ class File:
 
     def __init__(self) -> None:
         self.size, self.received = SIZE, 0
-        self.place = ("job", 2, SimpleNamespace(attempts=(7,)))
+        self.destination = ("job", 2, SimpleNamespace(attempts=(7,)))
         self.is_synced: bool | OSError = True
         self.fails: Exception | None = None
         self.aborted = 0

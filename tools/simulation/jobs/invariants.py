@@ -194,7 +194,7 @@ class Invariants:
         calm_since = self._swarm.disturbed_at + CALM_S
         if calm_since >= job.opened_at.get(stage, 0.0) or any(not n.running for n in self._world.nodes):
             return
-        rows = record.places(stage)
+        rows = record.targets(stage)
         if job.graph[stage].has_shuffle:
             wanted = []
             for partition in self._partitions(job, record, stage):

@@ -70,7 +70,7 @@ class Peer:
     name: NodeId
     session: int
     claims: LockClaims
-    manager: Keeping | None = None  # whom it holds for the leader
+    manager: ManagedLocks | None = None  # whom it holds for the leader
     cut_until: float = 0.0
     held_back: int = 0  # tasks that begin when the job is resumed
     is_paused: bool = False
@@ -78,7 +78,7 @@ class Peer:
 
 
 @dataclass(slots=True, eq=False)
-class Keeping:
+class ManagedLocks:
     """A leadership's manager; `change` counts its proposals."""
 
     manager: LockManager
@@ -120,7 +120,7 @@ class LockWorld:
         self._lies = self._rng.choice([0.0, 0.3])
         self.peers = [self._born(NodeId(f"n{number}")) for number in range(self._rng.randint(2, 5))]
         self.locks = ["a", "b"][: self._rng.randint(1, 2)]
-        self._leading: Keeping | None = None
+        self._leading: ManagedLocks | None = None
         self.granted = 0
         self.lost = 0
 
@@ -165,17 +165,17 @@ class LockWorld:
                 self._look_up(peer)
             if peer.claims.next_deadline() <= self.now:
                 self._perform(peer, peer.claims.tick(self.now))
-        for keeping in self._keepings():
-            if keeping.manager.next_deadline() <= self.now:
-                self._keep(keeping, keeping.manager.tick(self.now))
+        for managed in self._managed_locks():
+            if managed.manager.next_deadline() <= self.now:
+                self._manage(managed, managed.manager.tick(self.now))
         self._count += 1
         heapq.heappush(self._events, (self.now + TICK_S, self._count, self._tick))
 
-    def _keepings(self) -> Iterator[Keeping]:
+    def _managed_locks(self) -> Iterator[ManagedLocks]:
         known = [self._leading, *(peer.manager for peer in self.peers)]
-        for keeping in dict.fromkeys(known):
-            if keeping is not None and not keeping.is_over:
-                yield keeping
+        for managed in dict.fromkeys(known):
+            if managed is not None and not managed.is_over:
+                yield managed
 
     # ------------------------------------------------------------------ faults
 
@@ -208,8 +208,8 @@ class LockWorld:
     def _elect(self) -> None:
         """Somebody else leads; the one before notices later, and so do the peers."""
         former = self._leading
-        leading = self._leading = Keeping(self._manager_type(job=JOB, config=CONFIG))
-        self._keep(leading, leading.manager.start())
+        leading = self._leading = ManagedLocks(self._manager_type(job=JOB, config=CONFIG))
+        self._manage(leading, leading.manager.start())
         notice_s = self._rng.choice([0.5, 0.5, 5.0])
         for peer in self.peers:
             self._later(notice_s, partial(self._look_up, peer))
@@ -229,8 +229,8 @@ class LockWorld:
         self._later(0.5, lambda: self._begin(born))
 
     def _accuse(self, name: NodeId) -> None:
-        for keeping in self._keepings():
-            self._keep(keeping, keeping.manager.peer_is_gone(name, self.now))
+        for managed in self._managed_locks():
+            self._manage(managed, managed.manager.peer_is_gone(name, self.now))
 
     def _born(self, name: NodeId, session: int = 1) -> Peer:
         return Peer(name, session, LockClaims(session=session, config=CONFIG))
@@ -309,9 +309,9 @@ class LockWorld:
 
     # ------------------------------------------------------------------ messages, register
 
-    def _heard(self, keeping: Keeping, message: WantLocks, sender: NodeId) -> None:
-        if not keeping.is_over:
-            self._keep(keeping, keeping.manager.receive(message, sender, self.now))
+    def _heard(self, managed: ManagedLocks, message: WantLocks, sender: NodeId) -> None:
+        if not managed.is_over:
+            self._manage(managed, managed.manager.receive(message, sender, self.now))
 
     def _answered(self, peer: Peer, message: HasLocks) -> None:
         if peer in self.peers:
@@ -326,34 +326,34 @@ class LockWorld:
             else:
                 self._later(self._rng.choice([0.005, 0.005, 0.5]), deliver)
 
-    def _keep(self, keeping: Keeping, effects: list[ManagerEffect]) -> None:
+    def _manage(self, managed: ManagedLocks, effects: list[ManagerEffect]) -> None:
         for effect in effects:
             if isinstance(effect, AmendLocks):
-                keeping.change += 1
+                managed.change += 1
                 change = amend(effect.claims, effect.releases, effect.renewals, effect.evictions)
-                self._propose(keeping, keeping.change, change)
+                self._propose(managed, managed.change, change)
                 continue
             for peer in self.peers:
                 if peer.name == effect.to:
                     self._send(peer, partial(self._answered, peer, effect.message))
 
-    def _propose(self, keeping: Keeping, number: int, change: Change) -> None:
+    def _propose(self, managed: ManagedLocks, number: int, change: Change) -> None:
         if not self._chance(self._doubt):
-            self._later(0.01, lambda: self._choose(change, keeping, number))
+            self._later(0.01, lambda: self._choose(change, managed, number))
             return
         self.fired["doubt what was chosen"] += 1
         for _ in range(self._rng.randrange(3)):  # perhaps never, perhaps twice
             self._later(1.0, lambda: self._choose(change))
-        self._later(0.5, lambda: None if keeping.is_over else self._keep_failed(keeping))
+        self._later(0.5, lambda: None if managed.is_over else self._manage_failed(managed))
 
-    def _keep_failed(self, keeping: Keeping) -> None:
-        self._keep(keeping, keeping.manager.on_failed(self.now))
+    def _manage_failed(self, managed: ManagedLocks) -> None:
+        self._manage(managed, managed.manager.on_failed(self.now))
 
     @property
     def _table(self) -> LockTable:
         return locks_in(self._record)
 
-    def _choose(self, change: Change, keeping: Keeping | None = None, number: int = 0) -> None:
+    def _choose(self, change: Change, managed: ManagedLocks | None = None, number: int = 0) -> None:
         """The register chooses a change, and perhaps tells its proposer."""
         before = self._table
         self._record = Record(generation=0, epoch=0, members=MEMBERS, payload=change(self._record))
@@ -367,5 +367,5 @@ class LockWorld:
             held = before.get(name)
             if (held is None or held.holder != lock.holder) and lock.token <= before.last_token:
                 raise Violation(f"token {lock.token} is no higher than those before it")
-        if keeping is not None and not keeping.is_over and keeping.change == number:
-            self._keep(keeping, keeping.manager.on_chosen(after, self.now))
+        if managed is not None and not managed.is_over and managed.change == number:
+            self._manage(managed, managed.manager.on_chosen(after, self.now))

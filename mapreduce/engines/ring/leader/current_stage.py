@@ -127,7 +127,7 @@ class CurrentStage:
         if self.run is None:
             return
         self.run.suitability.eligible = Eligibility(self._plan, self.run.stage, view)
-        self.run.places_gone()
+        self.run.targets_gone()
         if anyone_gone:
             self._stored = self.run.suitability.locality.inputs = self._located()
         if anyone_gone and (

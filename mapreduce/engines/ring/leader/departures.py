@@ -31,7 +31,7 @@ class Departures:
         self.out.event("restarted", peer.node, "has restarted", now)
         self._take_back(peer)
         if self.stage.run is not None:
-            self.stage.run.places_gone()
+            self.stage.run.targets_gone()
         peer.begin_session(session)
 
     def gone(self, peer: PeerState, view: View, now: float) -> None:

@@ -73,7 +73,7 @@ from mapreduce.engines.ring.leader.stalls import StallWatch, node_set
 from mapreduce.engines.ring.leader.worker_messages import WorkerMessages
 from mapreduce.engines.ring.leader.workers import PeerState, PeerStates, unlogged_deaths
 from mapreduce.engines.ring.replicas.disks import IS_FULL, Disks, full_disks
-from mapreduce.engines.ring.replicas.eligibility import left_out, view_for_places
+from mapreduce.engines.ring.replicas.eligibility import left_out, view_for_targets
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.errors import RanTooLong
 from mapreduce.packing.specs.spec import JobPlan
@@ -138,7 +138,7 @@ class Leader:
         self._graph = self.graph_type(plan)
         self._token = token
         self._view = view
-        self._targets_view = view_for_places(plan, view)
+        self._targets_view = view_for_targets(plan, view)
         self._config = config
         self._counts = LeaderCounts(record.job, record.ballot)
         self.journal = self._counts.journal
@@ -246,7 +246,7 @@ class Leader:
         for peer in [peer for peer in self._peers if peer.node in view.silent - before.silent]:
             self._departures.silent(peer, now)
         self._note_marks(now)
-        self._targets_view = view_for_places(self._plan, view)
+        self._targets_view = view_for_targets(self._plan, view)
         moved = self._tracker.on_view(self._targets_view)
         if self.phase is LeaderPhase.TAKING_OVER:
             return []

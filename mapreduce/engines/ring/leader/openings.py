@@ -110,12 +110,12 @@ def _opening(
         return Failure(kind="JobDefinitionError", message=message)
     if stage.has_shuffle and (message := too_many_runs(plan.steps[stage.step].name, tasks, partitions)):
         return Failure(kind="JobDefinitionError", message=message)
-    places: tuple[tuple[Any, ...], ...] = ()
+    targets: tuple[tuple[Any, ...], ...] = ()
     if stage.kind is StageKind.REDUCE:
-        places = rows(stage.index - 1).rows or tuple(record.places(stage.index - 1))
+        targets = rows(stage.index - 1).rows or tuple(record.targets(stage.index - 1))
     elif stage.kind is StageKind.MAP:
         items = partitions if stage.has_shuffle else tasks
-        places = draw_rows(
+        targets = draw_rows(
             record.job, stage.step, items, plan.replicas, holders_ring(view), shares_of(view)
         ).rows
     borders = None
@@ -130,7 +130,7 @@ def _opening(
         kind=stage.kind,
         tasks=tasks,
         partitions=partitions,
-        places=places,
+        places=targets,
         borders=borders,
         reused=tuple([(one.task, one.bad_records) for one in step.reused]) if stage.is_parts else (),
         tallies=tallies,

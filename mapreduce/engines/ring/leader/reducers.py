@@ -168,7 +168,7 @@ class Reducers:
 
     def shortlist(self, node: NodeId, home: NodeId) -> deque[int]:
         """Return a home's tasks that a worker holds or is invited to. Searching anew is quadratic."""
-        version = self._tracker.places_generation, self._pool.homes_version
+        version = self._tracker.targets_generation, self._pool.homes_version
         if version != self._listed_for:
             self._listed_for = version
             self._shortlists.clear()

@@ -252,15 +252,15 @@ class StageRun:
         return [self.settled(worker, settled)] if settled else []
 
     def _take_finished(self, worker: NodeId, version: int, item: Done, now: float) -> None:
-        places: tuple[NodeId, ...] = ()
+        targets: tuple[NodeId, ...] = ()
         if not item.result.is_empty and self.stage.kind is not StageKind.SAMPLE:
-            places = self._tracker.finished(self.stage.index, item.task, version, worker)
-            if not places:
+            targets = self._tracker.finished(self.stage.index, item.task, version, worker)
+            if not targets:
                 return  # no member holds it; the worker reports it again for a later version
         if item.attempt not in self.pool.attempts:
             self.pool.grant(item.task, item.attempt, worker, 0, now)
             self._journal.granted(item.attempt, item.task, worker)
-        self._journal.finished(item.attempt, item.result.measures, item.pushed_at, item.reported_at, places)
+        self._journal.finished(item.attempt, item.result.measures, item.pushed_at, item.reported_at, targets)
         self._counts.activity.note("pushed", worker, 1, now, size_bytes=item.replica_bytes)
         winner = self.pool.attempts[item.attempt]
         self._end(worker, item.attempt, None if has_read_nothing(item.result) else item.result.took_s)
@@ -275,7 +275,7 @@ class StageRun:
             result=replace(item.result, is_empty=True)
             if self.stage.kind is StageKind.SAMPLE
             else item.result,
-            places=places if self.stage.is_parts else (),
+            places=targets if self.stage.is_parts else (),
             replica_bytes=item.replica_bytes,
         )
 
@@ -320,7 +320,7 @@ class StageRun:
         for number in list(peer.attempts):
             self._lost(peer, number)
 
-    def places_gone(self) -> None:
+    def targets_gone(self) -> None:
         """Requeue the uncommitted tasks whose output has no holder left."""
         for task, commit in list(self.ready.items()):
             if not commit.result.is_empty and not self._tracker.is_held(self.stage.index, task):

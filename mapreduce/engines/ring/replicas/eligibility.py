@@ -56,7 +56,7 @@ __all__ = [
     "left_out",
     "refusal",
     "resources_of",
-    "view_for_places",
+    "view_for_targets",
 ]
 
 MAX_NAMED = 4
@@ -102,7 +102,7 @@ def left_out(plan: JobPlan, view: View) -> dict[NodeId, str]:
     return {node: reason for node, reason in reasons.items() if reason}
 
 
-def view_for_places(plan: JobPlan, view: View) -> View:
+def view_for_targets(plan: JobPlan, view: View) -> View:
     """Return the view from which a job's targets are drawn: members that are left out have weight 0.
 
     They stay in the view, because the outputs that they already hold can still be copied from them.

@@ -19,7 +19,7 @@ arrives.
 
 Map outputs are held by partition: a peer must hold *all* winners of a partition, or it cannot reduce it
 (`mapreduce.engines.ring.replicas.run_places`). Parts are held whole, by any R peers
-(`mapreduce.engines.ring.replicas.placement.output_places`).
+(`mapreduce.engines.ring.replicas.placement.output_targets`).
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from mapreduce.engines.protocol.changes import Change, Lost, LostTask, MovePlaces
+from mapreduce.engines.protocol.changes import Change, Lost, LostTask, MoveTargets
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failures import NOT_HELD
 from mapreduce.engines.protocol.messages import CopyOrder, HeldGroup
@@ -40,7 +40,7 @@ from mapreduce.engines.ring.replicas.placement import (
     Rows,
     holders_ring,
     lacks_room,
-    output_places,
+    output_targets,
     repair_rows,
     zones_of,
 )
@@ -52,8 +52,8 @@ from membership.view import NodeId, View
 
 __all__ = ["OutputTracker"]
 
-KEEPING_LEVEL = 27  # workers of 0.7.0 do not keep their parts, and may run the jobs of that release
-KEEPING_RUNS_LEVEL = 28  # the same for the runs of 0.8.0
+OWN_PARTS_LEVEL = 27  # workers of 0.7.0 do not keep their parts, and may run the jobs of that release
+OWN_RUNS_LEVEL = 28  # the same for the runs of 0.8.0
 
 
 @dataclass(slots=True)
@@ -85,7 +85,7 @@ class OutputTracker:
         self.free_bytes: dict[NodeId, int] = {}
         self.version = 0
         self.generation = 0
-        self.places_generation = 0  # does not count the copies for guests
+        self.targets_generation = 0  # does not count the copies for guests
         self._graph = graph
         self._job = job
         self._config = config
@@ -142,7 +142,7 @@ class OutputTracker:
         attempts = [winner.attempt if winner else 0 for winner in winners]
         need = bits_of(task for task, won in enumerate(winners) if won is not None and not won.is_empty)
         items = opened.partitions if stage.has_shuffle else opened.tasks
-        rows = Rows(tuple(record.places(stage.index)))
+        rows = Rows(tuple(record.targets(stage.index)))
         kept = self._kept[stage.index] = StageOutputs(stage, items, rows, Holdings(), need, attempts)
         self._repair(stage.index)  # members may have come or gone since its targets were drawn
         self.copies.is_dirty = True
@@ -202,8 +202,10 @@ class OutputTracker:
     ) -> list[tuple[NodeId, Coverage]]:
         """Return where a worker has put an output that satisfies a version."""
         if not kept.stage.has_shuffle:
-            places = output_places(offered.rows.of(task), worker, self._graph.plan.replicas, offered.keeping)
-            return [(node, WHOLE) for node in places]
+            targets = output_targets(
+                offered.rows.of(task), worker, self._graph.plan.replicas, offered.keeping
+            )
+            return [(node, WHOLE) for node in targets]
         if worker not in offered.duties:
             duties = run_duties(offered.rows, kept.items, worker, offered.keeping)
             offered.duties[worker] = [(node, kept.holdings.coverage(duty)) for node, duty in duties.items()]
@@ -325,8 +327,8 @@ class OutputTracker:
 
     def _able_to_keep(self, stage: int) -> tuple[Row, ...]:
         level = self._graph.plan.level
-        keeps_runs = self._graph[stage].has_shuffle and level >= KEEPING_RUNS_LEVEL
-        keeps_parts = self._graph[stage].is_parts and level >= KEEPING_LEVEL
+        keeps_runs = self._graph[stage].has_shuffle and level >= OWN_RUNS_LEVEL
+        keeps_parts = self._graph[stage].is_parts and level >= OWN_PARTS_LEVEL
         return zones_of(self._ring) if keeps_runs or keeps_parts else ()
 
     @property
@@ -378,7 +380,7 @@ class OutputTracker:
     def take_moves(self) -> list[Change]:
         """The moves that the record does not know yet; forgets them."""
         moved, self._moved = sorted(self._moved.items()), {}
-        return [MovePlaces(stage=stage, rows=tuple(sorted(rows.items()))) for stage, rows in moved]
+        return [MoveTargets(stage=stage, rows=tuple(sorted(rows.items()))) for stage, rows in moved]
 
     @property
     def copies_possible(self) -> int:
@@ -403,7 +405,7 @@ class OutputTracker:
         elif text:
             self.generation += 1
             if self.copies.is_dirty:
-                self.places_generation += 1
+                self.targets_generation += 1
         return text
 
     def depends_on(self, node: NodeId) -> bool:
@@ -440,7 +442,7 @@ class OutputTracker:
     def _changed(self) -> None:
         self.copies.is_dirty = True
         self.generation += 1
-        self.places_generation += 1
+        self.targets_generation += 1
 
 
 def _cover(duties: Iterable[tuple[NodeId, Coverage]], items: int) -> bool:

@@ -19,7 +19,7 @@ A *silent* target (`membership.view.View.silent`) gets a stand-in by the same ru
 do not wait for its verdict. It gets its position back if it refutes, so a pause leaves the load even.
 
 A peer that accepts copies keeps the parts which it computes, in place of the row's last peer or of the one in
-its own zone (`output_places`). So a part crosses the network once for each further copy.
+its own zone (`output_targets`). So a part crosses the network once for each further copy.
 `mapreduce.engines.ring.replicas.run_places` has the like rule for a shuffle.
 """
 
@@ -54,7 +54,7 @@ __all__ = [
     "failing_disks",
     "holders_ring",
     "lacks_room",
-    "output_places",
+    "output_targets",
     "repair_rows",
     "why_no_holder",
     "with_reserves",
@@ -226,7 +226,7 @@ def zones_of(ring: Ring) -> tuple[Row, ...]:
     return tuple(zones.values())
 
 
-def output_places(row: Row, runner: NodeId, replicas: int, zones: Iterable[Row] = ()) -> Row:
+def output_targets(row: Row, runner: NodeId, replicas: int, zones: Iterable[Row] = ()) -> Row:
     """Return the targets of a part.
 
     The peer that computed it comes first if it is in the row or in `zones`, or if the row is empty.

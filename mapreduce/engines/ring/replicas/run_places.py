@@ -79,15 +79,15 @@ def run_duties(
         zones: the peers that keep the runs which they compute, grouped by zone.
     """
     zone_of = {node: number for number, zone in enumerate(zones) for node in zone}
-    places = Rows(tuple([_places(row, mapper, zone_of) for row in rows.rows]))
+    targets = Rows(tuple([_targets(row, mapper, zone_of) for row in rows.rows]))
     duties: dict[NodeId, list[int]] = {}
     for partition in range(partitions):
-        for node in places.of(partition):
+        for node in targets.of(partition):
             duties.setdefault(node, []).append(partition)
     return {node: tuple(duty) for node, duty in duties.items()}
 
 
-def _places(row: Row, mapper: NodeId, zone_of: Mapping[NodeId, int]) -> Row:
+def _targets(row: Row, mapper: NodeId, zone_of: Mapping[NodeId, int]) -> Row:
     if mapper in row or any(node not in zone_of for node in (mapper, *row)):
         return row
 

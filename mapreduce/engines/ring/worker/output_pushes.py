@@ -42,7 +42,7 @@ class OutputPushes:
     def owe(self, held: Held, stage: StageOffer, now: float) -> None:
         """Push what the stage's targets lack of an output; report it when that is nothing."""
         assert held.output is not None
-        targets = stage.places_of(held)
+        targets = stage.targets_of(held)
         if targets is None:
             held.owed = {}
             return  # there will be targets once a peer that accepts copies joins
@@ -72,7 +72,7 @@ class OutputPushes:
             held.acknowledge(push.to, push.group.partitions)
             held.sent_bytes += sent_bytes
             sent_bytes = 0  # the push's bytes are counted once
-            if held.phase is Phase.PUSHING and not held.owed and stage.places_of(held) is not None:
+            if held.phase is Phase.PUSHING and not held.owed and stage.targets_of(held) is not None:
                 self._finish(held, stage, now)
 
     def retry(self, push: OutPush, reason: str, now: float) -> None:

@@ -11,7 +11,7 @@ from mapreduce.engines.protocol.messages import Offer
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.replicas.eligibility import Eligibility
-from mapreduce.engines.ring.replicas.placement import Rows, output_places
+from mapreduce.engines.ring.replicas.placement import Rows, output_targets
 from mapreduce.engines.ring.replicas.run_places import run_duties
 from mapreduce.engines.ring.worker.held import WHOLE, Held, Partitions
 from mapreduce.packing.specs.spec import InputSplit, JobPlan
@@ -121,12 +121,12 @@ class StageOffer:
             batch=held.batch,
         )
 
-    def places_of(self, held: Held) -> dict[NodeId, Partitions] | None:
+    def targets_of(self, held: Held) -> dict[NodeId, Partitions] | None:
         """Return the targets of an output with their partitions; None while there are no targets."""
         assert held.output is not None
         if held.output.result.is_empty or self.setup.kind is StageKind.SAMPLE:
             return {}
         if self.has_shuffle:
             return self._duties or None
-        places = output_places(self.rows.of(held.task), self._me, self._plan.replicas, self._keeping)
-        return dict.fromkeys(places, WHOLE)
+        targets = output_targets(self.rows.of(held.task), self._me, self._plan.replicas, self._keeping)
+        return dict.fromkeys(targets, WHOLE)

@@ -47,7 +47,7 @@ def lose_an_input_of_the_last_stage(swarm: FakeSwarm, last: int) -> None:
     swarm.duration = lambda order, _: 9.0 if (order.setup.stage, order.task) == (last, 0) else 0.05
     swarm.run_until(lambda: swarm.done(last) == 5)
     record = swarm.record()
-    holders = record.places(0)[0] if last == 1 else swarm.holders(1, 0)
+    holders = record.targets(0)[0] if last == 1 else swarm.holders(1, 0)
     numbers = [int(name[1:]) for name in holders]
     swarm.lead(record.job, next(one for one in range(8) if one not in numbers))
     for number in numbers:

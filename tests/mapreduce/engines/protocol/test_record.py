@@ -21,7 +21,7 @@ from mapreduce.engines.protocol.changes import (
     Finish,
     Lost,
     LostTask,
-    MovePlaces,
+    MoveTargets,
     OpenStage,
     Proposal,
     Redo,
@@ -202,8 +202,8 @@ def test_the_current_stage_is_not_dropped() -> None:
 
 
 def test_places_move_and_new_nodes_get_names() -> None:
-    record = then(led(maps()), MovePlaces(stage=0, rows=((1, (C, A)),)))
-    assert record.places(0) == [(A, B), (C, A)]
+    record = then(led(maps()), MoveTargets(stage=0, rows=((1, (C, A)),)))
+    assert record.targets(0) == [(A, B), (C, A)]
 
 
 # -- the end ------------------------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from mapreduce.engines.protocol.changes import (
     Finish,
     Lost,
     LostTask,
-    MovePlaces,
+    MoveTargets,
     OpenStage,
 )
 from mapreduce.engines.protocol.messages import AttemptResult
@@ -75,8 +75,8 @@ def test_a_job_begins_to_run_with_its_first_stage() -> None:
 @pytest.mark.parametrize(
     "change",
     [
-        MovePlaces(stage=1, rows=((0, (C,)),)),
-        MovePlaces(stage=0, rows=((2, (A,)),)),
+        MoveTargets(stage=1, rows=((0, (C,)),)),
+        MoveTargets(stage=0, rows=((2, (A,)),)),
         Lost(stage=1, tasks=(LostTask(task=0, attempt=100),)),
         Lost(stage=0, tasks=(LostTask(task=3, attempt=100), LostTask(task=-1, attempt=100))),
         Finish(stages=1, at_s=1.0),

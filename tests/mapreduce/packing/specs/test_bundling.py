@@ -16,7 +16,7 @@ from mapreduce.errors import EnvironmentFailed, JobDefinitionError
 from mapreduce.packing.specs import bundling
 from mapreduce.packing.specs.bundling import bundle, digest, unbundle
 from mapreduce.packing.specs.spec import JobCode
-from mapreduce.packing.specs.unpacking import unpack_parcel
+from mapreduce.packing.specs.unpacking import unpack_code_archive
 from mapreduce.packing.specs.user_code_files import Imports
 from mapreduce.packing.user_code.code import replace_job
 from mapreduce.packing.user_code.distributions import write_zip
@@ -254,7 +254,7 @@ def test_a_linked_subpackage_brings_its_data_and_a_script_stays_executable(tmp_p
     write_zip(packed.files, tmp_path / "parcel.zip")
     (tmp_path / "parcel").mkdir()
     with ZipFile(tmp_path / "parcel.zip") as parcel:
-        unpack_parcel(parcel, str(tmp_path / "parcel"))
+        unpack_code_archive(parcel, str(tmp_path / "parcel"))
     assert not [name for name in packed.files if "back" in name]
     for way in ("inline", "parcel"):
         assert subprocess.check_output(tmp_path / way / "ring_app/linked/tool") == b"ran\n"

@@ -194,7 +194,7 @@ def test_an_edit_changes_one_small_parcel(world: World) -> None:
     (new,) = set(after.code.environment.parcels) - set(before)
     members = zipfile.ZipFile(after.archive(new, "any", str(world.root))).infolist()
     assert "shop/m7.py" in [one.filename for one in members]
-    assert sum(one.file_size for one in members) <= shipments.PARCEL_BYTES
+    assert sum(one.file_size for one in members) <= shipments.CODE_ARCHIVE_BYTES
     assert list(after.code.files) == ["job.py"]
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from p2p.blobs import large_blob
-from p2p.blocks import AFTER_BYTES, attempt_of, places
+from p2p.blocks import AFTER_BYTES, attempt_of, targets
 from p2p.client.blobs.planning import Blob, plan_blobs
 from p2p.files.blobs.relatives import equal_block
 from p2p.storage.file_ranges import read_ranges
@@ -120,7 +120,7 @@ def _short_runs(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("_short_runs")
 def test_small_files_lie_in_runs_that_are_spread_evenly(tmp_path: Path) -> None:
-    homes = [places(pack.path.file, 1, 2, ring_of(4))[0][0] for pack in packs_of(tmp_path, 5_000)]
+    homes = [targets(pack.path.file, 1, 2, ring_of(4))[0][0] for pack in packs_of(tmp_path, 5_000)]
     assert len(set(homes)) == 4
     assert sum(one != other for one, other in pairwise(homes)) == 3
 

@@ -206,13 +206,13 @@ def test_the_only_peer_that_comes_back_after_a_power_cut_continues(swarm: Memory
 def test_a_queued_job_stays_queued_on_the_survivor_until_its_turn(
     swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("p2p.jobs.submitting.admission.PLACES", 0)
+    monkeypatch.setattr("p2p.jobs.submitting.admission.MAX_BEGUN_JOBS", 0)
     monkeypatch.setattr("tests.p2p.jobs.test_job_groups.leader", lambda swarm: swarm.nodes["a"])
     a, b = begin(swarm)
     lose(swarm, [b.id])
     swarm.run(3.0)
     assert (keepers(a), view(swarm, a).condition) == ({a.id}, Condition.QUEUED)
-    monkeypatch.setattr("p2p.jobs.submitting.admission.PLACES", 1)
+    monkeypatch.setattr("p2p.jobs.submitting.admission.MAX_BEGUN_JOBS", 1)
     assert swarm.run(5.0, lambda: leads(a))
 
 
@@ -374,7 +374,7 @@ def test_the_loser_of_a_merge_replaces_its_own_submission(swarm: MemorySwarm) ->
 def test_a_branch_does_not_expire_with_the_other_side(
     swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("p2p.jobs.submitting.admission.PLACES", 0)
+    monkeypatch.setattr("p2p.jobs.submitting.admission.MAX_BEGUN_JOBS", 0)
     monkeypatch.setattr("tests.p2p.jobs.test_job_groups.leader", lambda swarm: swarm.nodes["a"])
     a, b = begin(swarm)
     cut(swarm, [a], [b])

@@ -22,12 +22,12 @@ from p2p.storage.segments import SPEC_STAGE
 from tests.p2p.jobs.test_job_groups import PLAN
 from tests.p2p.memory_swarm import WALL_S, Asker, MemorySwarm
 
-PLACES = 2
+MAX_BEGUN_JOBS = 2
 
 
 @pytest.fixture
 def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MemorySwarm]:
-    monkeypatch.setattr(job_turns, "PLACES", PLACES)
+    monkeypatch.setattr(job_turns, "MAX_BEGUN_JOBS", MAX_BEGUN_JOBS)
     made = MemorySwarm(tmp_path)
     made.start(*"abc")
     yield made
@@ -70,25 +70,27 @@ def led(swarm: MemorySwarm) -> dict[str, str]:
 
 
 def test_a_peer_leads_no_more_jobs_than_it_has_places(swarm: MemorySwarm) -> None:
-    jobs = submit(swarm, 5 * PLACES)
+    jobs = submit(swarm, 5 * MAX_BEGUN_JOBS)
     swarm.run(8.0)
     leaders = led(swarm)
-    assert {name: list(leaders.values()).count(name) for name in swarm.nodes} == dict.fromkeys("abc", PLACES)
+    assert {name: list(leaders.values()).count(name) for name in swarm.nodes} == dict.fromkeys(
+        "abc", MAX_BEGUN_JOBS
+    )
     waiting = set(jobs).difference(leaders)
-    assert len(waiting) == 2 * PLACES
+    assert len(waiting) == 2 * MAX_BEGUN_JOBS
     for node in swarm.nodes.values():
         assert {job for job in jobs if node.engine.parts.admission.is_queued(job)} == waiting
 
 
 def test_small_jobs_do_not_wait_behind_large_ones(swarm: MemorySwarm) -> None:
-    submit(swarm, 5 * PLACES, LARGE)
+    submit(swarm, 5 * MAX_BEGUN_JOBS, LARGE)
     swarm.run(8.0)
-    small = submit(swarm, PLACES, first=1_000)
+    small = submit(swarm, MAX_BEGUN_JOBS, first=1_000)
     assert swarm.run(2.0, lambda: led(swarm).keys() >= set(small))
 
 
 def test_a_queued_job_can_be_cancelled_and_its_end_is_told(swarm: MemorySwarm) -> None:
-    jobs = submit(swarm, 4 * PLACES)
+    jobs = submit(swarm, 4 * MAX_BEGUN_JOBS)
     swarm.run(8.0)
     waiting = next(job for job in jobs if job not in led(swarm))
     seen = Asker(swarm).ask(swarm.nodes["a"], q.Follow(number=1, job=waiting, lease_s=1.0))
@@ -105,7 +107,7 @@ def test_a_queued_job_survives_losses_one_after_another(swarm: MemorySwarm) -> N
     for name in "de":
         swarm.add(name, join=[swarm.nodes["a"].peer.swim.me.address])
     assert swarm.run(20.0, swarm.agreed)
-    jobs = submit(swarm, 5 * PLACES, LARGE)
+    jobs = submit(swarm, 5 * MAX_BEGUN_JOBS, LARGE)
     swarm.run(10.0)
     for name in "ab":
         swarm.crash(name, wipe=True)
@@ -122,7 +124,7 @@ def test_a_queued_job_survives_losses_one_after_another(swarm: MemorySwarm) -> N
 def test_the_new_keepers_of_a_queued_job_get_its_spec(
     swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(job_turns, "PLACES", 0)
+    monkeypatch.setattr(job_turns, "MAX_BEGUN_JOBS", 0)
     (job,) = submit(swarm, 1)
     spec = pack_spec(JobSpec(plan=SMALL, code=JobCode(job=b"", files={}, file=None, digest="")))
     for node in swarm.nodes.values():
@@ -137,10 +139,10 @@ def test_the_new_keepers_of_a_queued_job_get_its_spec(
 @pytest.mark.slow
 @pytest.mark.gate
 def test_a_peer_that_starts_again_knows_what_waits(swarm: MemorySwarm) -> None:
-    jobs = submit(swarm, 4 * PLACES)
+    jobs = submit(swarm, 4 * MAX_BEGUN_JOBS)
     swarm.run(8.0)
     count = len(swarm.nodes["b"].engine.parts.admission)
-    assert count == PLACES
+    assert count == MAX_BEGUN_JOBS
     for name in "abc":
         swarm.crash(name)
     for name in "abc":
@@ -148,5 +150,5 @@ def test_a_peer_that_starts_again_knows_what_waits(swarm: MemorySwarm) -> None:
     for node in swarm.nodes.values():
         for job in jobs:
             node.engine.parts.table.take_plan(job, SMALL)
-    assert swarm.run(30.0, lambda: len(led(swarm)) >= 3 * PLACES)
+    assert swarm.run(30.0, lambda: len(led(swarm)) >= 3 * MAX_BEGUN_JOBS)
     assert set(led(swarm)) <= set(jobs)

@@ -14,7 +14,7 @@ from mapreduce.packing.specs.spec import JobEnvironment
 from mapreduce.packing.user_code.package_store import PackageStore
 from p2p.files import history
 from p2p.files.catalogue import Catalogue, archive_name, supersedes
-from p2p.jobs.submitting.code_cache import PARCEL, PARCEL_TTL_S, CodeCache
+from p2p.jobs.submitting.code_cache import CODE_ARCHIVE, CODE_ARCHIVE_TTL_S, CodeCache
 from p2p.messages.entries import Entry
 from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store
@@ -36,7 +36,7 @@ class Peer:
     """Has just started, with parcels that were last used so many seconds ago. `jobs` are unfinished."""
 
     def __init__(
-        self, directory: Path, ages_s: dict[str, float], bound_bytes: int, file: str = PARCEL
+        self, directory: Path, ages_s: dict[str, float], bound_bytes: int, file: str = CODE_ARCHIVE
     ) -> None:
         self.archives = PackageStore(str(directory / "packages"))
         self.sets = PackageStore(str(directory / "environments"))
@@ -73,7 +73,7 @@ class Peer:
 
 
 def test_unused_own_files_expire_also_after_a_restart_and_packages_stay(tmp_path: Path) -> None:
-    peer = Peer(tmp_path, {OLD: PARCEL_TTL_S + 1, NEWER: PARCEL_TTL_S + 1, NEWEST: 0}, 1 << 30)
+    peer = Peer(tmp_path, {OLD: CODE_ARCHIVE_TTL_S + 1, NEWER: CODE_ARCHIVE_TTL_S + 1, NEWEST: 0}, 1 << 30)
     peer.archives.build("package", lambda _directory: None).close()
     held = peer.archives.find(key_of(NEWER))
     for key in ("package", key_of(NEWER)):
@@ -119,7 +119,7 @@ def test_nothing_goes_for_room_while_the_peer_may_not_know_what_jobs_need(tmp_pa
     assert peer.after_review() == set()
 
 
-@pytest.mark.parametrize("file", [PARCEL, "module.py"])
+@pytest.mark.parametrize("file", [CODE_ARCHIVE, "module.py"])
 def test_idle_code_yields_under_pressure_unless_a_job_has_just_come(tmp_path: Path, file: str) -> None:
     peer = Peer(tmp_path, {OLD: 0, NEWER: 0}, 1 << 30, file)
     assert peer.after_review() == {OLD, NEWER}

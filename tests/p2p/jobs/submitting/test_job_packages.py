@@ -72,7 +72,7 @@ def test_two_jobs_share_a_build_and_a_peer_that_can_fetch_no_archive_gives_up(tm
 def test_jobs_that_share_a_directory_fill_it_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     peer, begun = Peer(tmp_path), list[object]()
     choice = choose(JobEnvironment(parcels=("cd" * 16,)))
-    peer.archives.build(choice.parcels[0].key, lambda _directory: None)
+    peer.archives.build(choice.code_archives[0].key, lambda _directory: None)
     monkeypatch.setattr(JobPackages, "_start", lambda *arguments: begun.append(arguments))
     for job, place in [("one", "session/"), ("two", "session/"), ("three", "other/")]:
         opened: Any = SimpleNamespace(choice=choice, private=(place,))

@@ -86,9 +86,9 @@ def inputs(ring: Ring, users: Users) -> None:
     users.needed = list(users.writes)
     users.finish()
     TASKS.gate = 0
-    places = admission.PLACES
+    limit = admission.MAX_BEGUN_JOBS
     if random.random() < 0.75:  # the job stays queued, as if other jobs had all places
-        ring.interception.replace(admission, "PLACES", 0)
+        ring.interception.replace(admission, "MAX_BEGUN_JOBS", 0)
     # One split holds both files, or each file has several.
     users.submit("logs/", split_bytes=random.choice((2 * LINE_BYTES, 1 << 20)))
     ring.wait(random.choice((0.0, 3.0)))
@@ -119,7 +119,7 @@ def inputs(ring: Ring, users: Users) -> None:
             ring.heal()
     users.needed = []
     TASKS.gate = inf
-    ring.interception.replace(admission, "PLACES", places)
+    ring.interception.replace(admission, "MAX_BEGUN_JOBS", limit)
     users.read_everything()
 
 

@@ -12,7 +12,7 @@ from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import CancelPush, Push, RunTask, TaskOutput
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.ring.leader.reducers import Reducers
-from mapreduce.engines.ring.replicas.output_tracker import KEEPING_RUNS_LEVEL
+from mapreduce.engines.ring.replicas.output_tracker import OWN_RUNS_LEVEL
 from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.reports.traces.journal import MEASURES
 from mapreduce.reports.traces.live import Live
@@ -70,7 +70,7 @@ def report(swarm: FakeSwarm, name: NodeId, live: Live) -> None:
         swarm.peers[name].worker.on_task_progress(job, attempt, live.packed(), b"")
 
 
-@pytest.mark.parametrize("level", [KEEPING_RUNS_LEVEL - 1, LEVEL])
+@pytest.mark.parametrize("level", [OWN_RUNS_LEVEL - 1, LEVEL])
 def test_small_machines_do_not_delay_slow_reducers(level: int) -> None:
     swarm = shuffling(16, 1, 1, 1, partitions=64, task_s=2.5, level=level)
     record = swarm.commit(limit_s=1.1 * 64 * 2.5 / 16)
@@ -88,7 +88,7 @@ def test_a_peer_that_joins_during_the_stage_reduces_and_keeps_its_parts() -> Non
     assert reducers(swarm)[joiner] >= 10
 
 
-@pytest.mark.parametrize("level", [KEEPING_RUNS_LEVEL - 1, LEVEL])
+@pytest.mark.parametrize("level", [OWN_RUNS_LEVEL - 1, LEVEL])
 def test_equal_links_send_equally_many_large_parts_whatever_the_slots(level: int) -> None:
     swarm = shuffling(8, 2, 1, 1, partitions=16, task_s=0.2, part_bytes=10 * MB, level=level)
     swarm.push_s = lambda push, sender: PUSH_S if push.to == sender else 1.0

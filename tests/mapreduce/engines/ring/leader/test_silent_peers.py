@@ -14,7 +14,7 @@ def half_done(tasks: int = 120) -> tuple[FakeSwarm, int]:
     swarm.task_s = 0.3
     swarm.submit(plan(tasks=tasks, partitions=4))
     swarm.run_until(lambda: swarm.done() >= 20)
-    return swarm, next(int(one[1:]) for row in swarm.record().places(0) for one in row if one != node(0))
+    return swarm, next(int(one[1:]) for row in swarm.record().targets(0) for one in row if one != node(0))
 
 
 def test_commits_go_on_and_all_outputs_get_two_other_holders() -> None:
@@ -26,19 +26,19 @@ def test_commits_go_on_and_all_outputs_get_two_other_holders() -> None:
     assert swarm.done() >= 35
     assert not swarm.leader().lacks_copies
     for task in [task for task, winner in enumerate(record.stages[0].winners) if winner is not None]:
-        assert all(len(set(row) & set(swarm.holders(0, task))) == 2 for row in record.places(0))
+        assert all(len(set(row) & set(swarm.holders(0, task))) == 2 for row in record.targets(0))
     assert swarm.commit(limit_s=10.0).totals.maps_run_again == 0
 
 
 def test_a_peer_that_answers_again_gets_its_places_back() -> None:
     swarm, silent = half_done()
-    places = swarm.record().places(0)
+    places = swarm.record().targets(0)
     swarm.silence(silent)
     swarm.run_for(1.0)
-    assert swarm.record().places(0) != places
+    assert swarm.record().targets(0) != places
     swarm.silence()
     swarm.run_for(1.0)
-    assert swarm.record().places(0) == places
+    assert swarm.record().targets(0) == places
     assert not swarm.leader().lacks_copies
 
 

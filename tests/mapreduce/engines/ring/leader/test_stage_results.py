@@ -105,11 +105,11 @@ def test_what_finished_and_lies_nowhere_any_more_before_it_is_written_runs_again
     for task in (0, 1):
         table.claim(A, task)
         finish(table, A, task, attempt_of(table, task), is_empty=task == 1)
-    table.run.places_gone()
+    table.run.targets_gone()
     assert not table.run.pool.waits(0)
     for place in (A, B, C):
         table.tracker.forget(place)
-    table.run.places_gone()
+    table.run.targets_gone()
     assert [table.run.pool.waits(task) for task in (0, 1)] == [True, False]
     assert [commit.task for commit in table.run.take_ready(9)] == [1]
 

@@ -61,7 +61,7 @@ def test_map_outputs_lie_at_r_places_and_parts_too() -> None:
     swarm.submit(plan(tasks=10, partitions=4, replicas=3))
     swarm.run_until(lambda: swarm.record().stage == 1)
     for task in range(10):
-        assert set(swarm.holders(0, task)) == {n for row in swarm.record().places(0) for n in row}
+        assert set(swarm.holders(0, task)) == {n for row in swarm.record().targets(0) for n in row}
     swarm.commit()
     for part in range(4):
         assert len(swarm.holders(1, part)) == 3
@@ -71,7 +71,7 @@ def test_reduces_run_where_their_input_lies() -> None:
     swarm = FakeSwarm(6)
     swarm.submit(plan(tasks=10, partitions=8))
     swarm.commit()
-    places = swarm.record().places(0)
+    places = swarm.record().targets(0)
     assert all(peer in places[part] for part, peer in swarm.runs(REDUCE))
 
 

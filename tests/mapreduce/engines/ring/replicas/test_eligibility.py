@@ -142,7 +142,7 @@ def test_an_older_peer_that_joins_a_job_runs_no_task_and_stores_no_output() -> N
     swarm.change(1, meta=(("level", str(LEVEL - 1)),))
     new = replace(plan(), level=LEVEL)
     assert eligibility.left_out(new, swarm.view) == {node(1): "runs an earlier release"}
-    assert [one.id for one in eligibility.view_for_places(new, swarm.view) if not one.weight] == [node(1)]
+    assert [one.id for one in eligibility.view_for_targets(new, swarm.view) if not one.weight] == [node(1)]
     assert "ringreduce up" in eligibility.refusal(new, swarm.view)
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.changes import Lost, LostTask, MovePlaces
+from mapreduce.engines.protocol.changes import Lost, LostTask, MoveTargets
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import HeldGroup
 from mapreduce.engines.protocol.record import Winner
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
-from mapreduce.engines.ring.replicas.placement import FULL, output_places
+from mapreduce.engines.ring.replicas.placement import FULL, output_targets
 from membership.view import NodeId, Status
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan, plan_with, step
 
@@ -145,7 +145,7 @@ def test_places_that_move_are_told_to_the_record_once() -> None:
     moved = [(number, row) for number, row in enumerate(tracker.rows(0).rows) if row != before.rows[number]]
     assert gone not in tracker.rows(0).nodes
     assert gone not in tracker.finished(0, 0, 1, node(0))
-    assert tracker.take_moves() == [MovePlaces(stage=0, rows=tuple(moved))]
+    assert tracker.take_moves() == [MoveTargets(stage=0, rows=tuple(moved))]
     assert tracker.take_moves() == []
 
 
@@ -203,7 +203,7 @@ def test_only_what_the_record_still_needs_is_kept() -> None:
     dropped = replace(record.stages[0], is_dropped=True, winners=())
     tracker.follow(replace(record, stages=(dropped, record.stages[1])))
     assert tracker.rows(0).rows == ()
-    assert {move.stage for move in tracker.take_moves() if isinstance(move, MovePlaces)} <= {1}
+    assert {move.stage for move in tracker.take_moves() if isinstance(move, MoveTargets)} <= {1}
 
 
 def test_places_that_have_gone_before_a_leader_came_are_replaced_when_it_reads_the_record() -> None:
@@ -221,14 +221,14 @@ def test_who_holds_a_part_is_said_in_the_order_of_its_places() -> None:
     runner = next(node(number) for number in range(4) if node(number) not in tracker.rows(0).of(0))
     first, second = tracker.rows(0).of(0)
     assert tracker.finished(0, 0, 1, runner) == (first, second)
-    assert tracker.finished(0, 1, 1, second) == output_places(tracker.rows(0).of(1), second, 2)
+    assert tracker.finished(0, 1, 1, second) == output_targets(tracker.rows(0).of(1), second, 2)
     tracker.committed(0, 0, 10, is_empty=False)
     held = HeldGroup(stage=0, partitions=(), tasks=(0,), attempts=(10,))
     tracker.inventory(runner, [held])
     assert tracker.holders(0, 0) == (first, second, runner)
     assert tracker.holders(0, 2) == tracker.holders(7, 0) == ()
     assert not tracker.is_held(7, 0)
-    assert output_places((), runner, 2) == (runner,)
+    assert output_targets((), runner, 2) == (runner,)
 
 
 @pytest.mark.parametrize("is_map_only", [False, True])

@@ -13,7 +13,7 @@ from mapreduce.engines.ring.replicas.placement import (
     can_work,
     draw_rows,
     failing_disks,
-    output_places,
+    output_targets,
     repair_rows,
 )
 from membership.ring import Ring
@@ -60,17 +60,17 @@ def test_a_full_peer_stays_the_place_where_there_is_no_other() -> None:
 
 def test_a_part_lies_in_its_row_and_first_where_it_was_computed() -> None:
     a, b, c, d, _ = NODES
-    assert output_places((), d, 3) == (d,)
-    assert output_places((a, b, c), b, 3) == (b, a, c)
-    assert output_places((a, b, c), d, 3) == (a, b, c)
+    assert output_targets((), d, 3) == (d,)
+    assert output_targets((a, b, c), b, 3) == (b, a, c)
+    assert output_targets((a, b, c), d, 3) == (a, b, c)
 
 
 def test_a_peer_that_keeps_its_part_replaces_the_place_in_its_own_zone() -> None:
     a, b, c, d, e = NODES
     zones = ((a, d), (b,), (c,), (e,))
-    assert output_places((a, b), d, 2, zones) == (d, b)
-    assert output_places((b, a, c), d, 3, zones) == (d, b, c)
-    assert output_places((a, b), e, 2, zones) == (e, a)
+    assert output_targets((a, b), d, 2, zones) == (d, b)
+    assert output_targets((b, a, c), d, 3, zones) == (d, b, c)
+    assert output_targets((a, b), e, 2, zones) == (e, a)
 
 
 def test_a_stage_with_more_items_than_rows_uses_them_in_turn() -> None:

@@ -33,7 +33,7 @@ def test_an_output_is_pushed_again_to_a_place_that_began_anew_before_all_have_it
     swarm.task_s = 0.5
     swarm.submit(plan(tasks=1, partitions=1, replicas=3))
     swarm.run_until(lambda: swarm.record().stage == 0)
-    silent, *others = swarm.record().places(0)[0]
+    silent, *others = swarm.record().targets(0)[0]
     swarm.blocked = {silent}
     swarm.run_for(1.0)
     (runner,) = [name for name, peer in swarm.peers.items() if peer.done]
@@ -86,7 +86,7 @@ def finished_by_another_than(leader: int) -> tuple[Lagging, NodeId, list[NodeId]
     swarm.submit(plan(tasks=1, partitions=1, replicas=2), leader=leader)
     swarm.run_until(lambda: bool(swarm.late))
     assert swarm.late
-    return swarm, swarm.late[0][0], list(swarm.record().places(0)[0])
+    return swarm, swarm.late[0][0], list(swarm.record().targets(0)[0])
 
 
 def test_what_a_wiped_place_acknowledged_in_its_former_life_does_not_count_however_late_it_is_reported() -> (
@@ -132,7 +132,7 @@ def test_what_a_place_held_that_began_anew_does_not_count_even_before_its_new_pr
     swarm.duration = lambda order, _: 5.0 if order.task else 0.05
     swarm.submit(plan(tasks=2, partitions=1, replicas=2))
     swarm.run_until(lambda: swarm.record().stage == 0)
-    wiped = next(name for name in swarm.record().places(0)[0] if name != node(0))
+    wiped = next(name for name in swarm.record().targets(0)[0] if name != node(0))
     swarm.mute = frozenset({wiped})
     swarm.run_until(lambda: swarm.done() == 1)
     swarm.peers[wiped].stored.clear()
@@ -153,7 +153,7 @@ def test_what_a_former_process_says_that_it_holds_does_not_count() -> None:
     swarm.duration = lambda order, _: 5.0 if order.task else 0.05
     swarm.submit(plan(tasks=2, partitions=1, replicas=2))
     swarm.run_until(lambda: swarm.done() == 1)
-    wiped = next(name for name in swarm.record().places(0)[0] if name != node(0))
+    wiped = next(name for name in swarm.record().targets(0)[0] if name != node(0))
     winner = next(winner for winner in swarm.record().stages[0].winners if winner is not None)
     swarm.blocked = {wiped}  # its new copy does not arrive
     swarm.peers[wiped].stored.clear()

@@ -10,7 +10,7 @@ from mapreduce.engines.protocol.effects import Push
 from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, StageKind
 from mapreduce.engines.ring.replicas.holdings import bits_of
-from mapreduce.engines.ring.replicas.output_tracker import KEEPING_RUNS_LEVEL
+from mapreduce.engines.ring.replicas.output_tracker import OWN_RUNS_LEVEL
 from mapreduce.engines.ring.replicas.placement import DRAINING, FULL, Row, Rows
 from mapreduce.engines.ring.replicas.run_places import lacking_runs, run_duties, with_ample_room
 from membership.features import LEVEL, said_of_us
@@ -88,8 +88,8 @@ def test_a_run_crosses_once_for_each_further_copy_and_a_new_leader_adds_none(rep
 
 
 def test_the_runs_of_an_earlier_releases_job_go_to_their_whole_rows() -> None:
-    swarm = mapped(level=KEEPING_RUNS_LEVEL - 1)
-    rows = swarm.record().places(0)
+    swarm = mapped(level=OWN_RUNS_LEVEL - 1)
+    rows = swarm.record().targets(0)
     for name, peer in swarm.peers.items():
         duty = tuple(partition for partition, row in enumerate(rows) if name in row)
         assert list(peer.stored.values()) == [{duty}] * MAPS

@@ -22,12 +22,12 @@ def test_spare_places_are_asked_for_once_and_only_when_needed(
     for name in dead:
         peers[name].loses = lambda _message: True
 
-    def spare_places(block: int) -> str:
+    def further_targets(block: int) -> str:
         asked.append(block)
         return "abc"
 
     sending = Linked(monkeypatch, **peers)._sent(
-        iter([Block(0, lambda: (b"header", TEXT))]), [("a",)], 1, 1, spare_places
+        iter([Block(0, lambda: (b"header", TEXT))]), [("a",)], 1, 1, further_targets
     )
     if dead == "abc":
         with pytest.raises(NoPeerReached):
@@ -41,16 +41,16 @@ def test_spare_places_are_asked_for_once_and_only_when_needed(
 def test_a_file_with_one_copy_is_put_although_its_holder_has_just_died(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    places = FileClient._places
+    targets = FileClient._targets
     with LocalSwarm(peers=3, slots=1, quiet=True) as swarm:
 
         def killing(client: FileClient, *arguments: Any) -> Any:
-            rows = places(client, *arguments)
+            rows = targets(client, *arguments)
             monkeypatch.undo()
             swarm.kill(rows[0][0])
             return rows
 
-        monkeypatch.setattr(FileClient, "_places", killing)
+        monkeypatch.setattr(FileClient, "_targets", killing)
         with FileClient(swarm._keys, swarm.peers) as client:
             entry, copies = client.put(io.BytesIO(b"text"), "file", replicas=1)
             assert (client.block(entry, 0), copies) == (b"text", 1)
