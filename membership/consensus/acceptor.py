@@ -114,8 +114,6 @@ class Acceptor:
         """Handle a request and reply to it.
 
         Args:
-            message: what is asked.
-            sender: the node that asks.
             _now: gives the time in seconds; no promise expires.
         """
         if not isinstance(message, Group) and message.to != self.me:

@@ -27,11 +27,7 @@ class Oversized:
 
 
 class Changes:
-    """A bounded queue of numbered changes, and a round's batch of them.
-
-    Args:
-        config: `proposals_max`, `batch_max`, `payload_bytes_max`.
-    """
+    """A bounded queue of numbered changes, and a round's batch of them."""
 
     __slots__ = ("_config", "_last", "_under_way", "_waiting")
 

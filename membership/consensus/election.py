@@ -93,7 +93,6 @@ class Election:
 
     Args:
         key: names the register.
-        me: identifies this node.
         place: gives the group's generation and epoch.
         members: lists the group in ring order.
         now: gives the time in seconds; silence is counted from here.

@@ -87,7 +87,6 @@ class Proposer:
     Args:
         group: the key's latest known group; its members redirect to a later one.
         ballots: this process's ballot source, shared by all its proposers.
-        config: times and bounds.
         rng: randomises the backoff.
         absorbs: whether a payload is terminal.
         before: a group that stored the key before, if one is known.

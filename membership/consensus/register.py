@@ -144,9 +144,9 @@ class Ballot(Struct, frozen=True, order=True, array_like=True):
     """One attempt of one proposer; of two, the greater outbids the other.
 
     Attributes:
-        round: counts attempts; a proposer outbids others by a higher one.
-        node: whose attempt; makes ballots of equal rounds differ.
-        life: one start of that node's process (`Member.session`, or any number no other start of it has).
+        round: It counts attempts. A proposer outbids others by a higher round.
+        node: It names the proposer, so that ballots of equal rounds differ.
+        life: It identifies one start of that node's process, as `Member.session` does.
     """
 
     round: UInt
@@ -292,7 +292,6 @@ def derive(record: Record, change: Change, absorbs: Callable[[bytes], bool]) -> 
 
     Args:
         record: what the register holds.
-        change: what is wanted.
         absorbs: whether a payload is terminal.
     """
     if record.sealed or record.terminal:

@@ -74,7 +74,6 @@ class Registers:
     Args:
         me: our acceptor's id.
         life: a number that no other start of this node has or had (`Member.session`).
-        config: times and bounds.
         rng: the only source of randomness.
         absorbs: whether a payload of this key is terminal.
         is_led: whether a key has a leader.
@@ -219,7 +218,6 @@ class Registers:
         """Handle a message.
 
         Args:
-            message: the decoded message.
             sender: the node that sent it, as authenticated by the connection.
             now: gives the time in seconds.
         """

@@ -36,7 +36,6 @@ class RollCall:
     Args:
         group: the present group.
         members: form the next group.
-        me: identifies this node.
         number: was never used in a question of this node.
         now: gives the time in seconds.
     """

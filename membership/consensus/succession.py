@@ -30,7 +30,7 @@ class Succession:
         before: a group that stored the key before, if one is known.
 
     Attributes:
-        group: the present one.
+        group: It is the register's current group.
         birth: the current group's first record, while it may still have to be sent.
         is_founder: whether we are creating this group without a predecessor.
         must_open: we sealed the previous epoch and must open this one.

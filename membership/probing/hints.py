@@ -49,7 +49,7 @@ class Hints:
     """The members that have not been probed since their connections closed, oldest first.
 
     Args:
-        hints_max: further ones are ignored.
+        hints_max: Hints beyond this number are ignored.
     """
 
     __slots__ = ("_hints_max", "_nodes")

@@ -128,7 +128,6 @@ class Relay:
     Attributes:
         number: identifies the requester's probe.
         requester, reply_to: the requesting node and its address.
-        target_address: the address to ping.
         nack_at_s: when we say that the target is silent; infinity once we did. A later ack is still passed
             on.
         drop_at_s: when we forget it.

@@ -123,7 +123,6 @@ class Send(Struct, frozen=True):
     Attributes:
         to_address: where to, "host:port".
         to: the node expected there, or None if only the address is known (a seed).
-        message: the message to send.
     """
 
     to_address: str

@@ -52,7 +52,6 @@ class Identity:
         admitted: whether other peers already hold our record at start.
 
     Attributes:
-        challenges: the pending challenges.
         refused: whether our id belongs to another process; if so, we must send nothing more.
         leaving: whether we have announced our leave; if so, we refute nothing.
     """

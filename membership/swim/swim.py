@@ -157,7 +157,6 @@ class Swim:
         """Handle a message.
 
         Args:
-            message: the decoded message.
             sender: the node that sent it, as authenticated by the connection.
             now: gives the time in seconds.
         """

@@ -68,7 +68,8 @@ class Index(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         stage: the one that writes its parts.
-        task_keys: of a per-file first step, by task; "" for those that the job does not run.
+        task_keys: A per-file first step has a key for each task. It is "" for a task that the job does not
+            run.
         reads: as `PlannedStep.reads`.
         unkept: the stages of its segment, and its own before `stage`.
         brings: a digest of the job's modules and parameters, which keys leave to the records.

@@ -67,7 +67,7 @@ class _Watch:
     """A job that clients of this peer follow.
 
     Attributes:
-        followers: by client and number of its question.
+        followers: The key is a client and the number of its question.
         cancels: the clients that wait for the job to end.
         unknown_at: when followers are told that nobody knows the job.
         rounds: questions since the leader has answered.

@@ -36,7 +36,7 @@ class Run:
     """The environment of one run.
 
     Attributes:
-        folder: for its answer.
+        folder: The run's answer is stored there.
         is_held: the turnstile delays its tasks, so the user's time limits must not apply.
         ring_files: what `take_ring_files` has fetched.
     """
@@ -169,8 +169,8 @@ class ScriptProgram:
     """`ringreduce python`, in a copy of the project.
 
     Attributes:
-        options, script: its own words, and those of Python.
-        limits: those of the flags for time limits that are set.
+        options, script: They are the arguments of `ringreduce python` and of Python itself.
+        limits: The user has set these flags for time limits. A held run overrides them.
         ignores: whether a file does not count.
     """
 

@@ -30,7 +30,7 @@ class ChaosRing:
     """A context manager that starts `size` peers, and kills them at its end. Its turnstile is shut at first.
 
     Attributes:
-        peers: those that have not been killed.
+        peers: A peer leaves this list when it is killed.
     """
 
     def __init__(self, scratch: Scratch, size: int) -> None:

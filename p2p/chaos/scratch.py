@@ -37,7 +37,7 @@ class Scratch:
     """A trial's directory, as a context manager.
 
     Attributes:
-        environment: for all processes of the trial.
+        environment: All processes of the trial get these variables.
         holding: descriptors that keep the directory for as long as a process has them.
     """
 

@@ -66,7 +66,7 @@ class Passages:
 
     Attributes:
         repeats: None in a calm run.
-        open: by the number of their connection.
+        open: The key is the number of the attempt's connection.
         begun_on: the peers of each task's attempts, in order.
         takers: process ids of the peers that have taken submissions, the latest last.
         before_last_stage: the units that had passed before the first task of the latest stage.

@@ -211,7 +211,7 @@ class Where:
     """Which ring, and by which peers: what the options of a command about jobs say.
 
     Attributes:
-        peer: their addresses.
+        peer: It gives the addresses of the peers to contact.
         timeout: how long each has to answer, in seconds.
         keys, cluster, token: see `key_source`.
     """

@@ -100,9 +100,9 @@ class LeftHere(Struct, frozen=True, kw_only=True):
 
     Attributes:
         tasks: attempts that run here, or wait.
-        jobs: of which tasks run here, or whose record this peer helps to keep.
-        results: of finished jobs, and their records, that are still to be handed on.
-        blocks: of files, with too few copies elsewhere.
+        jobs: So many jobs have tasks that run here, or a record that this peer helps to keep.
+        results: So many results of ended jobs, with their records, are yet to be handed over.
+        blocks: So many blocks of files have too few copies elsewhere.
         replicas: the most copies that a job or file is to have; 0 where there is none.
     """
 

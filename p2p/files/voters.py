@@ -104,7 +104,7 @@ class Voters:
 
     Attributes:
         own: its list; empty until it has founded or adopted one.
-        partings: of the voters that were dropped, the latest `MAX_PARTINGS`.
+        partings: They record the latest `MAX_PARTINGS` voters that were dropped.
         returned_s: it has caught up with its own partings until this ring time.
         former: the voters in the backup that it has started from. It founds no list without most of them.
         is_settled: it has passed a whole check since its start.

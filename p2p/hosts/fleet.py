@@ -34,7 +34,7 @@ class Host:
     Attributes:
         facts: what `Agent.open` has returned.
         own_sshd: what `Agent.describe_sshd` has returned.
-        ip: by which other hosts reach it.
+        ip: Other hosts reach it at this address.
         target: the IP on which its peer should listen, if that is another one.
         over_ssh: its peer should dial through SSH.
         digest: names the environment that its peer should run.
@@ -122,12 +122,11 @@ class Fleet:
 
     Attributes:
         saved: the ring, with the hosts that this command leaves alone.
-        keys: the ring's.
         ring_id: tells it from other rings on a host.
         tell: takes a line of progress.
         warn: takes a line about a failure.
         may_ask: a person may be asked for the hosts themselves, not only for jump hosts.
-        hosts: those of `log_in`.
+        hosts: `log_in` fills this list with the hosts of the command.
     """
 
     def __init__(

@@ -72,7 +72,7 @@ class Wishes:
     Attributes:
         named: the hosts that it names.
         parent: where new hosts get their directory; "" for the user's state directory.
-        port: of the peers; None if it is not given.
+        port: The peers listen on this port. It is None if the user gave none.
         via: the SSH host for clients; "" to find out whether they need one.
         over_ssh: whether peers dial each other through SSH; None for as before.
         prefers_new_ring: without keys, take up only a ring that holds the wanted port.
@@ -128,7 +128,7 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
         """Have an up-to-date peer run on each of these saved or new hosts; return those where one does.
 
         Raises:
-            TakenUp: see there.
+            TakenUp: The keys or `ring.json` were replaced, so the command must begin again.
         """
         scratch = Path(self._stack.enter_context(tempfile.TemporaryDirectory(prefix="ringreduce-up-")))
         packages = Packages(self.saved.packages, scratch)
@@ -189,7 +189,7 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
 
         Raises:
             DataWouldBeLost: the hosts that stay lack something, or a person says no; unless `is_forced`.
-            TakenUp: see there.
+            TakenUp: The keys or `ring.json` were replaced, so the command must begin again.
         """
         others = [saved for saved in self.saved.hosts if saved not in hosts]
         stop = partial(self._stop_host, others, deletes_data=deletes_data)
@@ -240,7 +240,7 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
         """Drop hosts that are gone from the list and from the ring, without logging in to them.
 
         Raises:
-            TakenUp: see there.
+            TakenUp: The keys or `ring.json` were replaced, so the command must begin again.
         """
         others = [saved for saved in self.saved.hosts if saved not in hosts]
         staying = self._consult(others)

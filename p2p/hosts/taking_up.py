@@ -112,7 +112,7 @@ def meet_hosts(
     """Look for the user's rings on the hosts of an `up`. The last arguments are those of its `Wishes`.
 
     Raises:
-        TakenUp: see there.
+        TakenUp: The keys or `ring.json` were replaced, so the command must begin again.
         UsageError: more hosts must be named, or another computer has replaced all keys.
     """
     found = _rings_on(fleet, parent)

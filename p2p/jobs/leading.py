@@ -72,7 +72,8 @@ class JobLeading(JobPart):
         absent_for: It tells which absent peers a job waits for (`p2p.files.absent_blocks`).
 
     Attributes:
-        paces: of the workers, as the last job's end has told them; see `mapreduce.engines.ring.leader.paces`.
+        paces: They say how fast the workers were at the last job's end; see
+            `mapreduce.engines.ring.leader.paces`.
     """
 
     _context: Context

@@ -63,7 +63,7 @@ class Packet(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         sender, receiver: the ids of the channel's ends; `receiver` is 0 until the sender has heard it.
-        offset: of `data` in the sender's stream.
+        offset: `data` begins at this position in the sender's stream.
         round: begins at 1, and grows each time the sender goes back to repeat lost bytes.
         received: how many bytes of the opposite stream have arrived.
         gap_round: the latest round of the opposite stream in which bytes were lost; 0: none.

@@ -24,7 +24,7 @@ class Deliver(Struct, frozen=True, kw_only=True, array_like=True):
     Attributes:
         delivery: a random id; the same one is begun once.
         output: a URL or "ring:NAME".
-        style: of the files, see `mapreduce.records.outputs.styles`; "": the job's own.
+        style: It names the files' format (`mapreduce.records.outputs.styles`). "" means the job's own.
         folder, token: see `mapreduce.records.outputs.staging.Staging`.
         is_detached: continue even if the client stops polling.
         promised: this is the output that the job's spec names.

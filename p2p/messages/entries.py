@@ -53,7 +53,7 @@ class OutputParts(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         hides: the last parts of plain names that it has replaced.
-        job, style: whose result it is, and in which form; "" once it is amended. After a job has
+        job, style: The output is this job's result in this format; "" once it is amended. After a job has
             replaced one folder, `style` names that job and the folder.
         changed: the part that was put or removed by the latest amendment.
         replaced: short hashes of the plain files that it has replaced, as in `Earlier`.
@@ -74,10 +74,10 @@ class Entry(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         name: parts with "/" between them.
-        version: of the name; the greater one wins.
+        version: Of two entries for one name, the one with the greater version wins.
         file: the id under which the blocks are stored, 40 hexadecimal digits; for a removal, just an id.
         is_removal: the name has been deleted.
-        size_bytes, block_bytes: of the content, and of each block but the last.
+        size_bytes, block_bytes: They are the sizes of the content, and of each block but the last.
         digests: the xxh3-128 digests of the blocks, concatenated.
         replicas: how many peers shall hold each block.
         made_at_s, expires_at_s: ring time; 0 in the latter: never.

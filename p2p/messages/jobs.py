@@ -111,15 +111,15 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
     """A job as a peer knows it.
 
     Attributes:
-        ballot: of the last leadership.
-        epoch: of the job's group, `members`.
+        ballot: It is the number of the last leadership.
+        epoch: It is the epoch of the job's group, which consists of `members`.
         input_bytes: what its splits hold together.
         waiting_for: why nothing moves, "" while something does.
         is_fresh: the leader says so, or it is final; otherwise the leader may know more.
         age_s: from its birth to its end, or to this answer; -1: the peer does not say.
         condition: what `waiting_for` says, as a code.
-        left_out: of a job that has ended: the first records that it has left out, each its location, a tab,
-            and the reason; `counters["bad_records"]` says how many there were.
+        left_out: Once the job has ended, it lists the first records that were left out, each as its location,
+            a tab, and the reason. `counters["bad_records"]` says how many there were.
         task_status: the last line that a task of the running stage gave to `task.status`.
         reused_tasks: -1 unless it keeps steps under a name.
         running: the oldest attempts of that stage, if the leader says so.

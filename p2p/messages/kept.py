@@ -45,7 +45,8 @@ class KeptJobIs(Struct, frozen=True, kw_only=True, array_like=True):
     """What one peer has of a job.
 
     Attributes:
-        attempts: those whose parts it holds, each a little-endian number of `ATTEMPT_BYTES`.
+        attempts: The peer holds the parts of these attempts. Each is a little-endian number of
+            `ATTEMPT_BYTES`.
         record: the newest record that it knows, packed; empty if it has none.
         idle_s: since a client has last asked to keep the job; -1 if none has.
     """

@@ -124,8 +124,8 @@ class Node(Struct, frozen=True, array_like=True):
 
     Attributes:
         mtime_ns: a folder's is that of some moment in this run: no `Stale` follows it.
-        version: of a file.
-        target, is_rooted: of a link, as in `p2p.messages.shares.Link`.
+        version: It is set for a file.
+        target, is_rooted: They are set for a link, as in `p2p.messages.shares.Link`.
         changed_ns: the change time, or 0. It tells a file's new state from a new version of the same one.
     """
 

@@ -43,10 +43,10 @@ class AskResultCopies(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         number: the answer repeats it.
-        stage: whose outputs are the result.
-        left_s: of the job's time to live.
+        stage: The outputs of this stage are the result.
+        left_s: The result expires after this time.
         record: the number of the sender's final record (`p2p.jobs.results.result_records`); 0 if it has none.
-        kept_stages: whose outputs are kept like the result.
+        kept_stages: The outputs of these stages are kept like the result.
     """
 
     number: UInt

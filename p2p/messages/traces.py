@@ -58,9 +58,9 @@ class TracePiece(Struct, frozen=True, kw_only=True, array_like=True):
     """What the sender has of a trace, and perhaps some bytes of one part.
 
     Attributes:
-        number: of a client's question.
+        number: It repeats the number of a client's question.
         is_current: the sender leads the job, or knows of its end; then it has most likely the whole trace.
-        is_answer: to a peer's question or piece.
+        is_answer: This piece answers a peer's question or piece.
     """
 
     number: UInt

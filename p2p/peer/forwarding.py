@@ -51,7 +51,7 @@ class Forward(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         to: the final receiver.
-        frame: as that peer is to receive it.
+        frame: The final receiver gets these bytes unchanged.
     """
 
     to: MemberId

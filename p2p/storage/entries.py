@@ -36,7 +36,8 @@ class Entry(Struct, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         offset, length: its bytes in the body.
-        keys, values, is_sorted, saved_bytes: of a run; see `mapreduce.records.shuffle.run_ranges.RunRange`.
+        keys, values, is_sorted, saved_bytes: They describe a run; see
+            `mapreduce.records.shuffle.run_ranges.RunRange`.
         digest: the xxh3-128 of its bytes, as their producer made it; of a run, the first half. May be empty.
     """
 

@@ -25,7 +25,7 @@ class Found:
     """The files of a store, classified.
 
     Attributes:
-        segments: with their headers.
+        segments: Each item is a segment's header and path.
         unknown: segments that another release wrote, or that cannot be read, and why.
         unfinished: what was being written when its writer died.
         damaged: files that are no longer valid segments.

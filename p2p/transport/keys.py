@@ -180,7 +180,8 @@ class Token:
     """The keys and initial addresses for a new peer or client.
 
     Attributes:
-        ssh_hosts: those of a ring of `up --over-ssh`. The holder logs in with their own account.
+        ssh_hosts: They are set for a ring of `up --over-ssh`. The token's holder logs in with their own
+            account.
     """
 
     keys: KeySet

@@ -210,7 +210,7 @@ class RouteFinder(Route):
 
     Attributes:
         saved: the file's latest readable content.
-        hosts: by the addresses of their peers.
+        hosts: The key is the address of the host's peer.
         jump: returns the host through which the user wants to log in to each host; "" for the saved ones.
     """
 

@@ -101,13 +101,13 @@ class SavedRing(Struct, kw_only=True):
     """The content of the file.
 
     Attributes:
-        hosts: in the order in which clients try them.
+        hosts: Clients try them in this order.
         packages: what peers get besides ringreduce and its dependencies.
         via: the SSH host through which clients reach the peers; "" if they connect directly.
         over_ssh: each peer is reached through its host's sshd.
         identity: the file of the ring's SSH key, beside this one; "" if there is none.
         revision: orders this list and its copies on the hosts (`p2p.hosts.taking_up`).
-        keys_digest: of the keys that the hosts have.
+        keys_digest: It identifies the keys that the hosts have.
     """
 
     format: int = FORMAT

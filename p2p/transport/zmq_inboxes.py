@@ -69,7 +69,6 @@ class Inboxes:
     """Binds and tests both inboxes. They are closed with `sockets`, and report to `notices`.
 
     Attributes:
-        control, bulk: the sockets.
         port, bulk_port: where they listen.
 
     Raises: as `ZmqTransport`.

@@ -16,11 +16,11 @@ class CallNews(Struct, frozen=True, kw_only=True, array_like=True):
     """The state of a carrier's calls.
 
     Attributes:
-        serial: grows with each news.
+        serial: It grows with each message.
         at_s: the script's clock, by which the spans are timed.
         calls, ended, failed: how many were submitted, have ended, and have ended with an error.
         spans_before: how many spans have ended before `ended_spans`.
-        ended_spans, open_spans: packed.
+        ended_spans, open_spans: Each item is one span, as `pack_span` encodes it.
         stacks: sampled since the last news.
         status: what holds the calls up, in words.
     """

@@ -112,12 +112,13 @@ class Piece(Struct, frozen=True, kw_only=True, array_like=True):
     """A range of an earlier step's part, which a map task of a later step reads.
 
     Attributes:
-        stage, part, attempt: whose output it is.
-        start, end: bytes of the part.
-        name: the part as it is named in messages to people.
-        holders: the part's holders when the message was sent, best first.
-        job: the earlier job that has kept it; "" for a part of this one. With attempt 0 a piece is empty.
-        quotas: are set for a task of a spread sample, as in `InputSplit`.
+        stage, part, attempt: They identify the attempt that wrote the part.
+        start, end: They are byte offsets in the part.
+        name: Messages to the user call the part by this name.
+        holders: These peers held the part when the message was sent. The best source is first.
+        job: This earlier job kept the part; it is "" for a part of the current job. A piece with attempt 0 is
+            empty.
+        quotas: They are set for a task of a spread sample, as in `InputSplit`.
     """
 
     stage: Stage
@@ -154,17 +155,18 @@ class Offer(Struct, frozen=True, kw_only=True, array_like=True):
     """Everything that the tasks of a stage share.
 
     Attributes:
-        version: numbers the versions of the targets. It grows under one ballot.
-        kind, tasks, partitions, borders: as in `mapreduce.engines.protocol.record.StageRecord`.
-        nodes: the names behind the indexes below.
-        sessions: identify the nodes' processes, where known. What one has acknowledged before may be lost.
-        places: rows of the outputs' intended holders, see `mapreduce.engines.ring.replicas.placement`.
-        homes: names for each task the node that should run it, because it holds the data; empty if the
-            ring decides (a stage whose inputs no peer stores).
-        reads: holds, in a reduce stage, the winning attempt of each map task; 0 for one without output. In a
-            stage that reads parts: their attempts.
-        members: the job's group, which a worker asks when the leader is silent.
-        keeping: the peers that keep a copy of the outputs which they compute, by zone.
+        version: It is the version of the targets, and grows under one ballot.
+        kind, tasks, partitions, borders: See `mapreduce.engines.protocol.record.StageRecord`.
+        nodes: The fields below name peers by their indexes in this list.
+        sessions: They identify the nodes' processes, where known. What an earlier process acknowledged may be
+            lost.
+        places: Each row lists intended holders of outputs; see `mapreduce.engines.ring.replicas.placement`.
+        homes: It names for each task the node that should run it, because that node holds the data. It is
+            empty if no peer stores the stage's inputs; then the ring decides.
+        reads: In a reduce stage, it holds the winning attempt of each map task, or 0 for one without output.
+            In a stage that reads parts, it holds their attempts.
+        members: They form the job's group, which a worker asks when the leader is silent.
+        keeping: These peers, grouped by zone, keep a copy of the outputs that they compute.
     """
 
     job: JobId
@@ -293,10 +295,10 @@ class Claim(Struct, frozen=True, kw_only=True, array_like=True):
     """The worker has room for so many attempts and prefers these tasks; without tasks it takes any.
 
     Attributes:
-        session: identifies the worker's process; a new one means that it has restarted.
-        seen: number of the last grant that this room takes into account.
-        idle: how many of them could begin at once; the others would wait for a free slot.
-        link_bytes_per_s: how fast the worker's peer has lately sent; 0 if that is not measured.
+        session: It identifies the worker's process. A new one means that the worker has restarted.
+        seen: It is the number of the last grant that `room` takes into account.
+        idle: So many attempts could begin at once. The rest of `room` would wait for a free slot.
+        link_bytes_per_s: The worker's peer has lately sent at this rate. It is 0 if that is not measured.
     """
 
     job: JobId
@@ -354,15 +356,16 @@ class AttemptResult(Struct, frozen=True, kw_only=True, array_like=True):
     """What a successful attempt produced. It travels unchanged from the task's peer to the commit.
 
     Attributes:
-        is_empty: there is no output at all.
-        cuts, digest, size_bytes, records: as in `mapreduce.engines.protocol.record.Winner`.
-        sample: holds the keys that a sampling task has drawn.
-        took_s: how long the child was busy with it.
-        left_out: the first of the records that it has left out, as lines
+        is_empty: The attempt has no output at all.
+        cuts, digest, size_bytes, records: See `mapreduce.engines.protocol.record.Winner`.
+        sample: It holds the keys that a sampling task has drawn.
+        took_s: The child process was busy with the attempt for this long.
+        left_out: These lines describe the first records that the attempt left out
             (`mapreduce.engines.protocol.left_out`).
-        measures: go into the job's trace.
-        notices: are shown to the user, see `mapreduce.tasks.noticing.notices`.
-        uses: what a task of a named keep has used (`mapreduce.engines.kept.uses`); None if that is unknown.
+        measures: They go into the job's trace.
+        notices: They are shown to the user; see `mapreduce.tasks.noticing.notices`.
+        uses: It says what a task of a named keep has used (`mapreduce.engines.kept.uses`). None means that
+            this is unknown.
     """
 
     is_empty: bool = False
@@ -386,8 +389,9 @@ class Done(Struct, frozen=True, kw_only=True, array_like=True):
     """A finished attempt, its output acknowledged by every target.
 
     Attributes:
-        replica_bytes: what was sent to other peers.
-        pushed_at, reported_at: for the job's trace, by the worker's monotonic clock.
+        replica_bytes: So many bytes of the output were sent to other peers.
+        pushed_at, reported_at: These times go into the job's trace. They are from the worker's monotonic
+            clock.
     """
 
     task: Index
@@ -446,8 +450,8 @@ def most_attempts(batch: int, partitions: int) -> int:
     """Return how many attempts go in one transfer: a batch, or as many as its list of ranges has room for.
 
     Args:
-        batch: so many in any case.
-        partitions: how many of each attempt are sent; 0: the whole output.
+        batch: A transfer has at most this many attempts.
+        partitions: So many partitions of each attempt are sent. 0 means the whole output.
     """
     return max(1, min(batch, MAX_TRANSFER_ROWS // max(1, partitions)))
 

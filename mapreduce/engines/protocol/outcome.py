@@ -70,7 +70,7 @@ class Failure(Struct, frozen=True, kw_only=True, array_like=True):
         left_out: records that the attempt had left out before, as lines
             (`mapreduce.engines.protocol.left_out`).
         measures: describe the attempt in the job's trace.
-        stated_cause: read it as `cause`.
+        stated_cause: Readers use `cause` instead.
     """
 
     kind: Text

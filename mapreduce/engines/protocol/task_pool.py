@@ -69,7 +69,8 @@ class GrantedAttempt:
         input_due_at: if its worker fetches the input, it should have it by then.
         waited_until: says when the attempt was last known to wait for a link.
         advances, advanced_at: its last count of progress, and when that grew.
-        running_s, left_s: for how long it had run at its last report, and would go on; 0 if unknown.
+        running_s, left_s: At its last report, it had run and expected to go on for this long. 0 means
+            unknown.
     """
 
     number: int

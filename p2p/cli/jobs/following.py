@@ -37,7 +37,7 @@ class FollowOptions:
     """What a command wants of the job that it follows.
 
     Attributes:
-        where: the ring.
+        where: It says how to reach the ring.
         output: the result's directory or URL; None: standard output.
         is_output_temporary: the command made the directory for itself, so messages do not name it.
         overwrite, report, bad_records, timeout_s, quiet: the command's options.

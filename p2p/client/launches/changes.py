@@ -63,8 +63,8 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unkno
         is_edit: the file or folder is the one of the start, and not a successor under its name.
         other_name: a hard link to the same file, which comes earlier or has not changed.
         moved_from: the path at which the start had this file.
-        moved_to: of a folder that is gone: where all its files are now.
-        is_emptied: of a folder that is gone: it had files, and none of them was moved.
+        moved_to: If the path is a folder that is gone, all its files are now there.
+        is_emptied: The path is a folder that is gone. It had files, and none of them was moved.
     """
 
     path: RelativePath
@@ -104,9 +104,10 @@ class Start:
     """The files of a life's folder, before a checkpoint is restored and the script runs.
 
     Args:
-        top: that folder. A *name* is relative to it.
+        top: It is the path of the folder. A *name* is relative to it.
         project: the script's working directory, at or below `top`.
-        states: by name, the states that the user's machine had. Other files are read for theirs.
+        states: It maps names to their states on the user's machine. Other files are read to find their
+            states.
         ignores: takes a name. Nothing below an ignored folder counts.
     """
 

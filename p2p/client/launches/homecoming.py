@@ -62,7 +62,7 @@ class PassResult:
 
     Attributes:
         settled: the names that it has dealt with.
-        pending: those that a later pass must try again.
+        pending: A later pass must try these names again.
         unshared: the changed paths that the user has not named, relative to the project.
         edited_inputs: the paths that only the user has changed since the start, likewise.
         error: tells of conflicts, and why names are pending.

@@ -58,7 +58,7 @@ class Resubmission:
         prints: The result goes to a stream, so a delivery cannot be repeated.
 
     Attributes:
-        draft: for `submit_job`.
+        draft: Each call of `submit_job` gets it.
     """
 
     def __init__(

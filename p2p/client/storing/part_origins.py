@@ -28,9 +28,11 @@ class Nearby:
     """Where the bytes of a file are before it is put.
 
     Attributes:
-        address: of a peer on this machine. It gets the first copy of a block that no peer has.
+        address: The peer at this address is on this machine. It gets the first copy of a block that no peer
+            has.
         job, parts: the stored parts whose bytes, in order, are the file's; none if it was converted.
-        output_bytes: of all files of its output. One entry lists all their blocks, so they decide the length.
+        output_bytes: It is the size of all files of the output. One entry lists all their blocks, so this
+            size decides the length of a block.
         digests: If these are given for each block, the file is read only for a peer that lacks the part.
         is_doubted: A copy of the part is damaged, so its holders must verify the bytes that they take.
     """

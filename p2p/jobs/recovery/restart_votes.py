@@ -40,9 +40,9 @@ class VoteIs(Struct, frozen=True, kw_only=True, array_like=True):
         group: the latest group that it knows.
         accepted, record: its vote, if it is a member.
         ballot: the highest leadership that it has seen.
-        keepers: of the job's record, as its leader said.
+        keepers: These peers hold the job's record, as its leader said.
         has_ended: it was notified of the job's end.
-        spec_digest: of the job's spec, if it has a copy.
+        spec_digest: It is set if the sender has a copy of the job's spec.
         has_final_record: it stores the job's chosen final record (`p2p.jobs.results.result_records`).
     """
 
@@ -82,8 +82,7 @@ class Left:
         record: the newest that is left of its register; None: nothing is.
         lost: the keepers that do not answer, or have lost their disks.
         highest: the highest generation or leadership that any peer knows.
-        spec_digest: of the job's spec.
-        keepers: how many there were.
+        keepers: So many peers held the job's record.
     """
 
     record: Record | None

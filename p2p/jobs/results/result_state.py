@@ -28,11 +28,12 @@ class Check:
     """One check of a result: first the pending replies, then the pending copies.
 
     Attributes:
-        awaited: the peers that were awaited when it began.
-        held, records, room_bytes: from the replies: each peer's attempts, record number and room for repairs.
-        may_drop: no leaving peer can be involved.
-        orders: the pending copies by (attempt, to): the peer that was asked, and the request.
-        again_at: when to repeat the orders.
+        awaited: These peers were awaited when the check began.
+        held, records, room_bytes: They hold each peer's reply: its attempts, record number and room for
+            repairs.
+        may_drop: No leaving peer can be involved.
+        orders: It maps each pending copy's (attempt, target) to the peer that was asked and the request.
+        again_at: The orders are repeated at this time.
     """
 
     number: int

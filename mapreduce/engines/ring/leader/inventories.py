@@ -29,7 +29,6 @@ class Inventories:
     """The inventories that a job's workers have reported.
 
     Args:
-        job: identifies the job.
         tracker: records the reported holdings.
         absent: is told which outputs are awaited.
 

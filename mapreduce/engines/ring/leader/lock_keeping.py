@@ -57,12 +57,7 @@ class _Peer:
 
 
 class LockManager:
-    """The locks of one job under one leadership.
-
-    Args:
-        job: identifies the job.
-        config: `lock_lease_s`, `lock_renew_s`, `retry_s`.
-    """
+    """The locks of one job under one leadership."""
 
     def __init__(self, *, job: str, config: JobsConfig) -> None:
         self._job = job

@@ -42,9 +42,9 @@ class Response(NamedTuple):
     """What to do about a failed attempt.
 
     Attributes:
-        pauses: wait before the task is granted again.
-        moves: prefer another worker.
-        final: the job fails with this.
+        pauses: The leader waits before it grants the task again.
+        moves: The next attempt should go to another worker.
+        final: If it is set, the job fails with it.
     """
 
     pauses: bool = False

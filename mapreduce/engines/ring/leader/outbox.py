@@ -22,7 +22,6 @@ class Outbox:
     """The effects of one leadership.
 
     Args:
-        job: identifies the job.
         wall_offset_s: what to add to `now` for the wall clock that events show.
         note: queues an event for the event log.
     """

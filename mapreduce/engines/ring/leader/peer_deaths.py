@@ -59,7 +59,7 @@ class PeerDeaths:
     """The crashes that one leader knows of.
 
     Args:
-        plan, record: the job's, at the takeover.
+        plan, record: They describe the job as this leader took it over.
     """
 
     def __init__(self, plan: JobPlan, record: JobRecord, view: View) -> None:

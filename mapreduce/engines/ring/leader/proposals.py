@@ -57,10 +57,8 @@ class Proposals:
     """The proposals of one leadership.
 
     Args:
-        leader, token: whose, and which leadership's.
-        graph: the job's stages.
+        leader, token: They name this peer and its leadership in each proposal.
         tracker: tracks the holders of outputs and the moved targets.
-        counts: what the leadership counts.
         wall_offset_s: what to add to `now` for the wall clock.
     """
 

@@ -48,8 +48,8 @@ class Setback(NamedTuple):
     """What a failed attempt means for its task.
 
     Attributes:
-        tried: how many of the task's attempts have counted.
-        counts: whether this one does.
+        tried: So many of the task's attempts have counted against its limit.
+        counts: This attempt counts against that limit.
         is_refused: its worker cannot load the job, but another one may.
         lost_input: why the job must fail, if no worker can get the task's input.
     """

@@ -44,17 +44,17 @@ class Held:
     """One attempt.
 
     Attributes:
-        number: how often its task was tried.
-        is_here: what it reads is stored here.
-        awaits_link: it has a slot and waits for blocks; or it is being pushed, and no push of it has failed.
-        is_extra: it was begun in an extra slot.
-        read_waits: how often it has waited for a block in the middle of its input.
-        acked: maps each target to what it has acknowledged.
-        owed: maps each target to what it has yet to acknowledge; a push of it waits or is under way.
-        version: says which version of the targets has acknowledged the whole output, once it is FINISHED.
-        reported_at: says when the attempt was last reported.
-        pushed_at: when its targets first had acknowledged it all.
-        batch: holds the calls that an attempt of a carrier job runs.
+        number: Its task has been granted this often, this attempt included.
+        is_here: Its input is stored on this peer.
+        awaits_link: It has a slot and waits for blocks; or it is being pushed, and no push of it has failed.
+        is_extra: It was begun in an extra slot.
+        read_waits: It has waited this often for a block in the middle of its input.
+        acked: Each target has acknowledged these partitions.
+        owed: Each target has yet to acknowledge these partitions. Their push waits or is under way.
+        version: Once it is FINISHED, this version of the targets has acknowledged the whole output.
+        reported_at: It was last reported to the leader at this time.
+        pushed_at: At this time its targets had first acknowledged the whole output.
+        batch: An attempt of a carrier job runs these calls.
     """
 
     task: int
@@ -109,10 +109,10 @@ class HeldAttempts:
     """All attempts in hand, by number, and how many there are of each phase.
 
     Attributes:
-        attempts: is keyed by attempt number.
-        queue: lists the attempts that could begin now, the next one first; some may be gone by then.
-        queued: how many have not begun, whether their input is stored here or not.
-        running, pushing: how many are in these phases.
+        attempts: The keys are attempt numbers.
+        queue: These attempts could begin now, the next one first. Some may be gone before their turn.
+        queued: So many attempts have not begun, whether their input is stored here or not.
+        running, pushing: So many attempts are in these phases.
     """
 
     def __init__(self) -> None:

@@ -60,7 +60,6 @@ class LockClaims:
 
     Args:
         session: identifies the peer's process.
-        config: `lock_renew_s`, `lock_hold_s`, `lock_wait_s`.
     """
 
     def __init__(self, *, session: int, config: JobsConfig) -> None:
@@ -73,7 +72,7 @@ class LockClaims:
         """A task asks for a lock.
 
         Args:
-            job, attempt: which task.
+            job, attempt: They identify the attempt that wants the lock.
             ticket: echoed in the answer.
             now: gives the time in seconds.
         """

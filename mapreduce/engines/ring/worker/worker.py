@@ -81,7 +81,6 @@ class Worker:
     """Works for all jobs on this peer.
 
     Args:
-        me: identifies this peer.
         session: identifies this process; it grows with each restart.
         slots: how many tasks run at a time.
     """

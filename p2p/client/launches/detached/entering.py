@@ -27,7 +27,7 @@ class Entrance:
     Attributes:
         work: the task's directory, which stays visible.
         directory: where the command begins.
-        variables: those of the command that this process must not have itself.
+        variables: The command gets these variables, which this process must not have itself.
     """
 
     folder: str

@@ -52,15 +52,15 @@ class Plan:
         words: Python's. They end with `arguments`.
         script: the name of the word before those; "" for `-m` and `-c`.
         command_start: the words before Python's, for advice.
-        options: of the stand-in, without `share` and the values of `env`.
-        fixed_variables: those of `env` for which the user has given a value.
+        options: They are the stand-in's options, without `share` and the values of `env`.
+        fixed_variables: The user has given a value for these variables of `env`.
         shared: what the script's pools share.
         seen: what the script sees. It is wide, and also has the program's own files.
         module_path: the folders from which the user's machine imports the program's own modules.
         items: each folder precedes its content.
         left_behind: the names in those folders that have not travelled.
-        variables: those that travel unasked. None is a secret.
-        variable_marks: of the user's environment; see `mapreduce.tasks.noticing.this_machine`.
+        variables: These variables are sent without being asked for. No secret is among them.
+        variable_marks: They describe the user's environment; see `mapreduce.tasks.noticing.this_machine`.
     """
 
     format: int = FORMAT

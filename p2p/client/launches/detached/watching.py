@@ -44,7 +44,7 @@ class Situation:
 
     Attributes:
         file, misses_file: take the notices.
-        share: that of the script's pools.
+        share: The script's pools share these paths.
         folder: the life's, at its own path.
         own: the host's folders that serve the life.
         unreached: the places to which absolute paths do not lead; `obstacle` says why.
