@@ -170,9 +170,9 @@ class RingPath:
     """What a split's path says of a file of the ring.
 
     Attributes:
-        file: its id.
-        block_bytes, size_bytes: of its blocks, and of all of it.
-        name: by which its ending is known.
+        file: It is the file's id.
+        block_bytes, size_bytes: They are the sizes of one block and of the whole file.
+        name: Readers take the file's extension from it.
         span: the bytes of an extent; None for the whole file. Offsets of splits count from its start.
     """
 

@@ -100,7 +100,6 @@ class Beliefs:
 
     Attributes:
         me: our own record.
-        members, roster, queue, suspicions, history: see their modules.
         tombstones: the last records of reaped members and of dead nodes never seen alive; oldest first.
         reap_at: a lower bound on the time at which the next member must be reaped.
     """

@@ -75,9 +75,9 @@ class Peers(Struct, frozen=True, kw_only=True):
     """What the rule needs to know of the peers.
 
     Attributes:
-        ring: of all members, for the ranks.
-        zones: of the peers that name one, absent ones too.
-        present: their copies count.
+        ring: It has all members, and gives the ranks.
+        zones: It has the zone of each peer that names one, even if the peer is absent.
+        present: The copies on these peers count.
         takers: they answer and accept copies, but may not have reported yet.
         failing: no drop relies on their disks.
         awaited: they are absent or leaving, and expected back.

@@ -72,9 +72,9 @@ class _Waiting:
     """A task that waits for blocks.
 
     Attributes:
-        lacking: the numbers in `blocks` that are being fetched.
-        later: those that wait for their turn, in order.
-        awaited: those of them that no peer has yet, and that a client is expected to send.
+        lacking: The blocks with these numbers in `blocks` are being fetched.
+        later: These blocks wait for their turn, in order.
+        awaited: No peer has these waiting blocks yet, and a client is expected to send them.
         read: the request of a task that is running; None if it has not begun.
     """
 

@@ -150,9 +150,9 @@ class FileRow(Struct, frozen=True, kw_only=True, array_like=True):
     """A line of the list of files.
 
     Attributes:
-        copies: of the block with the fewest (`replicas` if none).
-        age_s: since it was put; -1: the peer does not say.
-        left_s: of its time to live; -1: it has none, or the peer does not say.
+        copies: The block with the fewest copies has this many. For a file without blocks, it is `replicas`.
+        age_s: The file was put this long ago. -1 means that the peer does not say.
+        left_s: The file expires after this time. -1 means never, or that the peer does not say.
         output: the version of the output that lists it; 0: it has an entry of its own.
     """
 
@@ -539,7 +539,7 @@ class VoterReport(Struct, frozen=True, kw_only=True, array_like=True):
     Attributes:
         state: the digest of its catalogue.
         returned_s: it has caught up with its own partings until then.
-        parting: the receiver's, if the sender has one.
+        parting: It is the sender's record of dropping the receiver as a voter, if there is one.
         forgets_before_s: the sender may have forgotten removals from before this ring time.
     """
 
@@ -594,9 +594,9 @@ class ClaimName(Struct, frozen=True, kw_only=True, array_like=True):
     """Let this put have the name for a while; it may take the place of a file only if it `replaces`.
 
     Attributes:
-        least_version: the highest that the coordinator has heard of.
-        removes_version: of a removal: a later file must stay. 0: any may go.
-        follows: of an output: refuse if any later version is known.
+        least_version: It is the highest version that the coordinator has heard of.
+        removes_version: A removal must leave a file of a later version. With 0, it may remove any.
+        follows: An output's claim is refused if a later version than this is known.
     """
 
     number: UInt
@@ -612,7 +612,7 @@ class NameClaimed(Struct, frozen=True, kw_only=True, array_like=True):
     """Granted (`reason` NONE), or not; `version` is that of the name as far as it is known here.
 
     Attributes:
-        earlier, has_whole_history: for the put's entry, see `Entry`.
+        earlier, has_whole_history: They go into the put's `Entry`.
         is_replaced: the put has taken effect before, and a later entry has replaced it.
     """
 
@@ -690,7 +690,7 @@ class HoldsBlocks(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         room_bytes: how much repairs may add to its store; None from release 0.8.0.
-        session: of the sender's process; 0 from release 0.8.0.
+        session: It identifies the sender's process. It is 0 if the sender runs release 0.8.0.
     """
 
     rows: Annotated[tuple[HeldFile, ...], Meta(max_length=FILES_AT_A_TIME)]

@@ -98,9 +98,9 @@ class OwnLimits:
     """What this peer gives to jobs.
 
     Attributes:
-        slots: attempts at a time.
-        memory_bytes: for each of them.
-        resources: for steps with needs.
+        slots: So many attempts run at a time.
+        memory_bytes: Each attempt may use this much memory.
+        resources: Steps that declare needs draw on these.
         short_circuits: peers on one machine read each other's outputs from disk.
     """
 

@@ -59,10 +59,8 @@ class OpenedJob:
     """A job whose code and side files are unpacked on this peer.
 
     Attributes:
-        plan: the job's.
-        code: for children, see `mapreduce.tasks.loads.packed_code`.
-        params: by name.
-        side_files: {name: local path}.
+        code: Child processes load it; see `mapreduce.tasks.loads.packed_code`.
+        side_files: It maps each name to a local path.
         private: the ways to write the directory of the code, each with a "/" at the end, the longest first.
         root: the code directory on the user's machine; "" if unknown.
         environment: its variables, time zone and packages.

@@ -63,7 +63,7 @@ class _Stage:
     """The stored segments of one stage.
 
     Attributes:
-        segments: by path.
+        segments: The key is the segment's path.
         by_attempt: the segments that cover each attempt, the preferred one first.
         partitions: what segments cover, each set of partitions once.
     """
@@ -87,8 +87,8 @@ class SegmentIndex:
     """The segments of one store, by what they hold.
 
     Attributes:
-        bytes_held: of all their files.
-        file_bytes_held: of those that hold blocks of ring files, without blobs.
+        bytes_held: It is the size of all segment files.
+        file_bytes_held: It is the size of the segments that hold blocks of ring files, without blobs.
     """
 
     def __init__(self) -> None:

@@ -120,8 +120,8 @@ class OwnFile(Struct, frozen=True, kw_only=True):
     """A file that holds only one attempt's output, after `HEAD_BYTES` of free space.
 
     Attributes:
-        size_bytes: of the output.
-        digest: of the output, computed by the writer from the bytes it meant to write.
+        size_bytes: It is the size of the output alone.
+        digest: The writer computed it from the bytes that it meant to write.
     """
 
     size_bytes: int
@@ -165,9 +165,9 @@ class Header(Struct, frozen=True, kw_only=True):
     """A segment's parsed header.
 
     Attributes:
-        size: bytes of the body.
-        digest: of the body; empty if each entry has its own.
-        checksum: of the header; detects a different segment at the same path.
+        size: The body has this many bytes.
+        digest: It covers the body. It is empty if each entry has its own.
+        checksum: It covers the header, and so detects a different segment at the same path.
         bytes_before: where the body begins in a file.
         file_bytes: the length of such a file.
         hole_bytes: how much of that file is freed. `covers` then omits the freed partitions.

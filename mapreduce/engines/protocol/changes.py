@@ -261,7 +261,7 @@ class Proposal(Struct, frozen=True, kw_only=True):
     """Changes that happen together.
 
     Attributes:
-        leader, token: whose; a token names one leadership and is never used again.
+        leader, token: They name the proposing peer and its leadership. A token is never used again.
         number: counts the proposals of a leadership; the first is its takeover.
     """
 

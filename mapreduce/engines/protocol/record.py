@@ -161,7 +161,7 @@ class StageRecord(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         kind: what its tasks do.
-        tasks: how many there are.
+        tasks: The stage has this many tasks.
         partitions: reduce tasks of the step.
         places: rows of the outputs' intended holders, as indexes into `JobRecord.nodes`; see
             `mapreduce.engines.ring.replicas.placement` for which row an output belongs to.
@@ -214,7 +214,6 @@ class JobRecord(Struct, frozen=True, kw_only=True, array_like=True):
     """Everything that is agreed about a job.
 
     Attributes:
-        job: identifies the job.
         spec_digest: covers the encoded `mapreduce.packing.specs.spec.JobSpec`.
         leader, token, ballot: the last leader; the name of its leadership; its number, from 1.
         applied: number of the last proposal of that leadership.

@@ -71,19 +71,19 @@ class Draft:
         sources, items_file: all inputs, if none is on peers, and the values of those from memory.
         originals: the local inputs and side files.
         obstacle: why the job must not be submitted again, or "".
-        plan: of the last job that was accepted.
-        whole_plan: the same, with the tasks that it left out.
-        uploads: the ring files that were put for that job alone.
-        blobs: those that it reads.
+        plan: It is the plan of the last job that was accepted.
+        whole_plan: It is that plan with the tasks that the job left out.
+        uploads: These ring files were put for that job alone.
+        blobs: That job reads these blobs.
         is_followed: a `Resubmission` follows each job to its end, so its blobs may arrive after it.
-        upload: sends them then.
+        upload: It sends the blobs that arrive after the job.
         mapped: It knows which of their blocks the job no longer needs.
         own_paths: the user's files that travel with its code.
         began_at_ns: a time of day before they were read.
         arrived: the tasks that the next job leaves out.
         has_rival: an abandoned job may still run.
         writes_output: this client is to publish the option `output`, so tasks may upload their parts.
-        task_folder: where those of the last job do.
+        task_folder: The last job's tasks upload their parts there.
     """
 
     stack: ExitStack

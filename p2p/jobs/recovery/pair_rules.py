@@ -117,9 +117,9 @@ class Standing(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         acceptor: the sender's acceptor id.
-        group: of its vote; None if it keeps no record of the job.
+        group: The sender votes in this group. It is None if the sender has no record of the job.
         ballot: the highest leadership or generation that it has seen.
-        done: committed tasks.
+        done: So many tasks are committed.
         absent: as in the job's record.
         uses_locks: the record names the group that stores its locks.
         is_reply: it answers a `Standing`, and is not answered in turn.

@@ -40,9 +40,7 @@ class CurrentStage:
     """The current stage of a job that is led.
 
     Args:
-        plan, graph: belong to the job.
         tracker: tracks the holders of outputs.
-        counts: what the leadership counts.
         run_type: what runs a stage.
         locate: tells where the blocks of splits are stored.
         absent: tells which peers the job waits for.

@@ -41,7 +41,6 @@ def changes_after(
     """Return the changes that follow from a record.
 
     Args:
-        graph: the job's stages.
         record: includes everything that is to be proposed now.
         view: supplies the members from which new stages draw their targets.
         rows: the rows of an opened stage, as repaired.
