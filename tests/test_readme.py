@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[1]
-BESIDE_CODE = ("tools/README.md", "membership/README.md")
+BESIDE_CODE = ("tools/README.md", "tools/benchmarks/README.md", "membership/README.md")
 PAGES = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
     for path in (

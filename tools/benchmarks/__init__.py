@@ -16,6 +16,7 @@
 ``plots``          pictures
 ``whole_runs/``    a real project on separate machines: its first, an unchanged and an edited run
 ``cost/``          CPU time and bytes of four large jobs, beside the best tool for one machine
+``speedup``        time against machines, each with a share of a core
 ``links/``         six jobs on separate machines over slow links, beside the least that two copies need
 ``growth/``        how the cost grows with input, tasks and peers, real or simulated; lost peers
 ``rounds``         the measuring loop; ``processes``: what one run of a command costs

@@ -1,10 +1,11 @@
 """Measure the tables of docs/reference/benchmarks.md, and print each as Markdown when it is complete.
 
+    python -m tools.benchmarks --prepare
     python -m tools.benchmarks > figures.md
-    python -m tools.benchmarks calls public --rounds 5
+    python -m tools.benchmarks scripts public --rounds 5
 
 Each command runs alone, in a process of its own. If one fails, the others still run, and the exit code is 1.
-Progress goes to standard error.
+Progress goes to standard error. tools/benchmarks/README.md has the methods, and lists the other tables.
 
 This module runs processes.
 """
@@ -24,6 +25,8 @@ from pathlib import Path
 from mapreduce.system.machine import usable_cores
 from tools.benchmarks.arguments import positive, size
 from tools.benchmarks.checkouts import Checkout
+from tools.benchmarks.cost.data import input_fingerprint, make_inputs
+from tools.benchmarks.environments import ENGINES, EngineMissing, interpreter_of
 from tools.benchmarks.sides import REPOSITORY
 
 _RECORDS = (
@@ -34,17 +37,33 @@ _PUBLIC_OPTIONS = "--rounds {rounds} --rows {rows} --cache {cache}"
 _WHOLE_RUNS = "tools.benchmarks.whole_runs --rounds {rounds}"
 _LINKS = "tools.benchmarks.links --rounds {rounds} --cache {cache}"
 _OVERLAP = f"{_LINKS} --sources laptop --rate 10 --jobs convert --peers 4 --upload-seconds 60"
-_GROWTH = f"{_LINKS} --sources laptop --rate 0 --jobs sort --peers 2"
+_SORT_SIZE, _LARGE_SIZE, _SQL_SIZE = "1GB", "12GB", "200MB"
+# The tables of the page, with the minutes that each takes on two cores. The long ones come first, so that
+# only short ones are left over if the time runs out.
+PAGE_MINUTES = {"machines": 10, "large-sort": 11, "duckdb": 1.5, "spark": 2, "small-work": 1.5, "losses": 2}
+LIMIT_MINUTES = 30
+_SINGLE_ROUND = PAGE_MINUTES.keys() - {"small-work"}
 # The commands of each table, as they follow `python -m`.
 TABLES: Mapping[str, Sequence[str]] = {
-    "small-work": ["tools.benchmarks.small_work --rounds {rounds} --rows tasks one imports items"],
+    "machines": [
+        f"tools.benchmarks.speedup --size {_SORT_SIZE} "
+        "--rounds {rounds} --cache {cache} --plot docs/images/machines.svg"
+    ],
+    "large-sort": [f"tools.benchmarks.large_sort --sizes {_LARGE_SIZE} --cache {{cache}}"],
+    "duckdb": [
+        f"tools.benchmarks.cost --jobs convert group join --sides rival ring --size {_SQL_SIZE} "
+        "--rounds {rounds} --cache {cache}"
+    ],
+    "spark": [
+        f"{_LINKS} --sides ringreduce spark --jobs sort --sources ring --peers 2 --size 64MB --rate 20 "
+        "--label ringreduce"
+    ],
+    "small-work": ["tools.benchmarks.small_work --rounds {rounds} --rows one call calls"],
+    "losses": ["tools.chaos churn --runs {rounds} --ways killed,silent --tasks 480"],
     # More peers than eight only show how many cores the machine has.
     "busy-slots": ["tools.benchmarks.busy_slots --rounds {rounds} --at-least 0 --peers 2 4 8"],
     "slow-rows": ["tools.benchmarks.busy_slots --rounds {rounds} --at-least 0 --dataset"],
-    "calls": [
-        "tools.benchmarks.small_work --rounds {rounds} --rows call calls",
-        "tools.benchmarks.call_rounds --rounds {rounds}",
-    ],
+    "calls": ["tools.benchmarks.call_rounds --rounds {rounds}"],
     "scripts": ["tools.benchmarks.whole_scripts --rounds {rounds}"],
     "whole-runs": [
         f"{_WHOLE_RUNS} --sides ringreduce --links lan",
@@ -54,10 +73,6 @@ TABLES: Mapping[str, Sequence[str]] = {
         f"{_WHOLE_RUNS} --sides python ray --runs unchanged",
     ],
     "cost": ["tools.benchmarks.cost --rounds {rounds} --cache {cache} --jobs sort"],
-    "links": [
-        f"{_LINKS} --sides ringreduce spark --jobs sort --sources ring --rate 20 --label ringreduce "
-        "--json {cache}/sort.jsonl"
-    ],
     "unlike": [
         f"{_LINKS} --sources ring --rate 30 --rings slow-link --size 48MiB",
         f"{_LINKS} --sources ring --rate 30 --rings slow-link --size 48MiB --jobs slow-map --slowdown 4",
@@ -70,13 +85,10 @@ TABLES: Mapping[str, Sequence[str]] = {
         f"{_LINKS} --peers 4 --sources laptop --size 96MiB --rate 200 --jobs search sort index",
     ],
     "overlap": [f"{_OVERLAP} --peer-factor 5", _OVERLAP],
-    "growth": [f"{_GROWTH} --size 200MB", f"{_GROWTH} --size 2GB"],
-    "losses": ["tools.chaos churn --runs {rounds} --ways killed,silent"],
     "records": [
         _RECORDS + " --apart 2x2 --with ray --books {books} "
         "--rows sort,log-hits,log-visitors,similarity,join,wordcount"
     ],
-    "records-warm": [f"{_RECORDS} --warm-client --rows log-hits,log-visitors"],
     "parsed-log": ["tools.benchmarks.parsed_log --rounds {rounds} --at-most inf"],
     "public": [f"tools.benchmarks.public {_PUBLIC_OPTIONS} --markdown"],
     "verbs": [
@@ -110,11 +122,25 @@ def report(arguments: Sequence[str]) -> bool:
     return finished.returncode == 0
 
 
+def _prepare(cache: Path) -> None:
+    """Generate the page's large inputs and install Spark, which the tables would otherwise do themselves."""
+    make_inputs(cache, size(_SQL_SIZE), None)
+    make_inputs(cache, size(_SORT_SIZE), None)
+    lines, _ = make_inputs(cache, size(_LARGE_SIZE), None)
+    input_fingerprint(lines)
+    try:
+        interpreter_of(ENGINES["spark"], cache)
+    except EngineMissing as error:
+        sys.exit(str(error))
+
+
 def _parse(arguments: Sequence[str] | None, names: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tools.benchmarks", description=__doc__.splitlines()[0])
     add = parser.add_argument
-    add("tables", nargs="*", default=names, metavar="TABLE", help=f"{', '.join(names)}  [all]")
-    add("--rounds", type=positive, default=3, help="figures are medians of so many  [3]")
+    listed = f"{', '.join(names)}  [the first {len(PAGE_MINUTES)}]"
+    add("tables", nargs="*", metavar="TABLE", help=listed)
+    add("--prepare", action="store_true", help="only fill --cache for the default tables")
+    add("--rounds", type=positive, help="figures are medians of so many  [1 or 3, by the table]")
     add("--size", type=size, default="256MB", help="of each input of the records  [256MB]")
     add("--rows", type=positive, default=10_000_000, help="of the public questions  [10000000]")
     add("--books", type=Path, help="a folder of text files for the word count  [Python's standard library]")
@@ -132,15 +158,25 @@ def _parse(arguments: Sequence[str] | None, names: Sequence[str]) -> argparse.Na
 def main(arguments: Sequence[str] | None = None, tables: Mapping[str, Sequence[str]] = TABLES) -> int:
     """Run the command line; return its exit code."""
     options = _parse(arguments, list(tables))
+    if options.prepare:
+        _prepare(options.cache)
+        return 0
     checkout = Checkout()
     state = checkout.prepare()
     machine = f"{usable_cores()} cores, Python {platform.python_version()}"
     print(f"{time.strftime('%Y-%m-%d')}: {machine}; {state['version']}; bytecode {state['bytecode']}.\n")
     failed = set()
-    for name in options.tables:
+    has_limit = not options.tables and not options.rounds
+    deadline = time.monotonic() + 60 * LIMIT_MINUTES
+    for name in options.tables or PAGE_MINUTES:
+        if has_limit and time.monotonic() + 60 * PAGE_MINUTES[name] > deadline:
+            print(f"**No time is left for {name}.** `python -m tools.benchmarks {name}` measures it.\n")
+            failed.add(name)
+            continue
         print(f"## {name}, at {checkout.label}\n", flush=True)
+        values = vars(options) | {"rounds": options.rounds or (1 if name in _SINGLE_ROUND else 3)}
         for command in tables[name]:
-            words = [word.format_map(vars(options)) for word in command.split()]
+            words = [word.format_map(values) for word in command.split()]
             if not report(words):
                 failed.add(name)
     if failed:
@@ -150,4 +186,5 @@ def main(arguments: Sequence[str] | None = None, tables: Mapping[str, Sequence[s
 
 
 if __name__ == "__main__":
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # an installed package has its bytecode
     sys.exit(main())

@@ -15,14 +15,13 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
-from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from p2p.client.jobs import JobClient
 from p2p.transport.key_source import KeySource
 from tools.benchmarks.arguments import positive, size
 from tools.benchmarks.checkouts import Checkout
-from tools.benchmarks.cost.data import fingerprint, make_inputs
+from tools.benchmarks.cost.data import fingerprint, input_fingerprint, make_inputs
 from tools.benchmarks.cost.runs import peer_pid
 from tools.benchmarks.cost.usage import peaks, used_so_far
 from tools.benchmarks.links.machines import Machines, Server, machines
@@ -69,11 +68,12 @@ def _cpu_s(peers: Sequence[int]) -> float:
     return sum(value for name, value in used_so_far(peers).items() if name.endswith("_s"))
 
 
-def _is_right(lines: Path, parts: Sequence[Path]) -> bool:
-    with ProcessPoolExecutor(2) as pool:
-        given, found = pool.map(fingerprint, ["in any order"] * 2, [[lines], parts])
+def is_right(lines: Path, parts: Sequence[Path]) -> bool:
+    """Return whether the parts hold exactly the input's lines, in order."""
     check = ["sh", "-c", 'cat "$@" | sort --check --stable --key=1,1', "sh", *sorted(map(str, parts))]
-    return given == found and subprocess.call(check, env=os.environ | {"LC_ALL": "C"}) == 0
+    with subprocess.Popen(check, stdin=subprocess.DEVNULL, env=os.environ | {"LC_ALL": "C"}) as order:
+        has_same_lines = fingerprint("in any order", parts) == input_fingerprint(lines)
+    return has_same_lines and order.returncode == 0
 
 
 def _measure(made: Machines, lines: Path, given: argparse.Namespace) -> None:
@@ -101,7 +101,7 @@ def _measure(made: Machines, lines: Path, given: argparse.Namespace) -> None:
     cells = [size_gb, wall_s, cpu_s, cpu_s / size_gb, peak["disk"] / 1e9 / size_gb, peak["memory"] / 1e6]
     print("| " + " | ".join(f"{cell:.2f}" for cell in cells) + " |", flush=True)
     ring.command("get", "out/", "-o", "out")
-    if not _is_right(lines, list((made.laptop.disk / "out").glob("part-*"))):
+    if not is_right(lines, list((made.laptop.disk / "out").glob("part-*"))):
         sys.exit("the output is wrong")
 
 

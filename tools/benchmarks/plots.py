@@ -100,6 +100,26 @@ def draw_links(curves: Mapping[Setting, Sequence[Point]], folder: Path) -> list[
     return found
 
 
+def draw_speedup(times: Mapping[str, Mapping[int, float]], title: str, file: Path) -> None:
+    """Draw each side's seconds against its machines, as SVG. A side on one machine is a level line."""
+    pyplot = _pyplot(file.parent)
+    figure, axes = pyplot.subplots(figsize=(7, 4), layout="constrained")
+    for number, (name, points) in enumerate(times.items()):
+        is_alone = list(points) == [1]
+        colour, marker = f"C{number}", "s^oD"[number % 4]
+        style, label = ("--", f"{name}, on one machine") if is_alone else ("-", name)
+        axes.plot(list(points), list(points.values()), marker + style, color=colour, label=label)
+        if is_alone:
+            axes.axhline(points[1], color=colour, linestyle=style, linewidth=1)
+    axes.set(title=title, xlabel="machines", ylabel="seconds (lower is better)")
+    axes.set_xticks(range(1, max(map(max, times.values())) + 1))
+    axes.set_ylim(0, 1.1 * max(max(points.values()) for points in times.values()))
+    figure.legend(loc="outside lower center", ncols=2, frameon=False)
+    # An opaque background keeps the black text legible on a dark page.
+    figure.savefig(file, format="svg", facecolor="white", metadata={"Date": None})
+    pyplot.close(figure)
+
+
 def _bars(path: Path, lines: Sequence[Line], value: Any, label: str, mark: float = 0.0) -> list[Path]:
     """Draw a group of bars a question, one a side, on a logarithmic scale: ratios go from 0.2 to 200."""
     if not lines:

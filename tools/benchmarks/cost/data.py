@@ -17,10 +17,12 @@ from pathlib import Path
 
 import xxhash
 
-__all__ = ["fingerprint", "make_inputs"]
+__all__ = ["fingerprint", "input_fingerprint", "make_inputs"]
 
 LETTERS = string.ascii_letters + string.digits + "+/"
 BATCH_LINES = 10_000
+ID_BYTES = 10
+LINE_BYTES = 100
 
 
 def make_inputs(cache: Path, size_bytes: int, log: Path | None) -> list[Path]:
@@ -41,13 +43,34 @@ def _write_lines(path: Path, size_bytes: int, logged: Sequence[bytes]) -> None:
     chance = random.Random(0)
     with path.open("wb") as file:
         while file.tell() < size_bytes:
-            texts = chance.choices(logged, k=BATCH_LINES) if logged else _random_words(chance, 88)
-            file.writelines(b"%s %s\n" % pair for pair in zip(_random_words(chance, 10), texts, strict=True))
+            file.write(_logged_lines(chance, logged) if logged else _random_lines(chance))
+
+
+def _logged_lines(chance: random.Random, logged: Sequence[bytes]) -> bytes:
+    texts = chance.choices(logged, k=BATCH_LINES)
+    return b"".join(b"%s %s\n" % pair for pair in zip(_random_words(chance, ID_BYTES), texts, strict=True))
+
+
+def _random_lines(chance: random.Random) -> bytes:
+    lines = bytearray(base64.b64encode(chance.randbytes(BATCH_LINES * LINE_BYTES * 3 // 4)))
+    lines[ID_BYTES::LINE_BYTES] = b" " * BATCH_LINES
+    lines[LINE_BYTES - 1 :: LINE_BYTES] = b"\n" * BATCH_LINES
+    return bytes(lines)
 
 
 def _random_words(chance: random.Random, length: int) -> list[bytes]:
     letters = base64.b64encode(chance.randbytes(BATCH_LINES * length * 3 // 4))
     return [letters[at : at + length] for at in range(0, len(letters), length)]
+
+
+def input_fingerprint(lines: Path) -> str:
+    """Return the digest of an input's lines in any order. It is computed once, and stored beside them."""
+    stored = lines.with_name("fingerprint")
+    if not stored.exists():
+        partial = lines.with_name("partial")
+        partial.write_text(fingerprint("in any order", [lines]))
+        partial.rename(stored)
+    return stored.read_text()
 
 
 def fingerprint(job: str, parts: Sequence[Path]) -> str:
@@ -59,7 +82,7 @@ def fingerprint(job: str, parts: Sequence[Path]) -> str:
         return str(rows.aggregate("count(*), sum(hash(id, text, size))").fetchall())
     ordered, unordered = xxhash.xxh3_64(), 0
     for part in sorted(parts):
-        with part.open("rb") as file:
+        with part.open("rb", buffering=1 << 20) as file:
             if job == "sort":
                 while chunk := file.read(1 << 20):
                     ordered.update(chunk)

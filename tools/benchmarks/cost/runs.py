@@ -8,10 +8,12 @@ from __future__ import annotations
 import shutil
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 
 from tools.benchmarks.checkouts import Checkout
 from tools.benchmarks.cost.data import fingerprint
+from tools.benchmarks.cost.quotas import Quotas
 from tools.benchmarks.cost.usage import peaks, used_so_far
 from tools.benchmarks.links.machines import Machines, Server, machines, place
 from tools.benchmarks.links.rings import equal
@@ -27,14 +29,28 @@ COPIES = 2
 
 
 def measure(
-    job: str, side: str, checkout: Checkout, inputs: Sequence[Path], *, peers: int, checks: bool
+    job: str,
+    side: str,
+    checkout: Checkout,
+    inputs: Sequence[Path],
+    *,
+    peers: int,
+    checks: bool,
+    cores: float = 0,
 ) -> tuple[dict[str, float], str]:
-    """Return a run's figures and its answer's fingerprint. That and the minimums need `checks`."""
+    """Return a run's figures and its answer's fingerprint. That and the minimums need `checks`.
+
+    With `cores`, each machine has only that share of a core while the job runs.
+    """
     peers = peers if side in ("ring", "laptop") else 0
-    with machines(peers, None) as made:
+    with closing(Quotas(cores)) as quotas, machines(peers, None) as made:
+        made.laptop = quotas.add(made.laptop)
+        made.peers = [quotas.add(host) for host in made.peers]
         home = made.laptop.disk
         place(inputs, home / "in")
         variables = checkout.environment | {"TMPDIR": str(made.hosts.home)}
+        if cores:
+            variables["OMP_NUM_THREADS"] = "1"  # GNU sort would start threads for cores that it cannot use
         pids = []
         if peers:
             ring = Ring(made, checkout, equal(peers, 1), source=side, memory="1G", limit_s=LIMIT_S)
@@ -51,7 +67,7 @@ def measure(
         if prefix:
             run("-m", "ringreduce", "put", "in", "in")
         before = _totals(made, pids)
-        with peaks([host.disk for host in made.peers] or [home]) as figures:
+        with peaks([host.disk for host in made.peers] or [home]) as figures, quotas.enforced():
             began = time.monotonic()
             run("project/script.py", job, *(prefix + name for name in ("out", "in/lines", "in/names")))
             figures["wall_s"] = time.monotonic() - began

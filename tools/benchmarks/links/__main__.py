@@ -9,7 +9,7 @@
     python -m tools.benchmarks.links --show links.jsonl --plot pictures/
 
 Each round of each side, source and number of peers gets a new ring, which runs all jobs. Its rows are printed
-when it ends, and their medians at the end. docs/reference/benchmarks.md explains the columns.
+when it ends, and their medians at the end. tools/benchmarks/README.md explains the columns.
 Each unlike ring also runs without its added machines or its silence, except with --kill or --no-plain.
 
 It needs root. This module runs processes and writes files.
