@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from mapreduce.reports.report.progress import BAR_AFTER_S, Progress, line
+from mapreduce.reports.report.progress import BAR_AFTER_S, Progress, line, shown_fraction
 
 __all__ = ["shown_in_notebook"]
 
@@ -40,7 +40,7 @@ def shown_in_notebook(
         if (elapsed_s := time.monotonic() - started_s) < BAR_AFTER_S:
             return
         text = line(progress, elapsed_s)
-        bar = f'<progress value="{progress.fraction:.3f}"></progress> {escape(text)}'
+        bar = f'<progress value="{shown_fraction(progress):.3f}"></progress> {escape(text)}'
         if shown is None:
             shown = display({"text/plain": text, "text/html": bar}, raw=True, display_id=True)
         else:

@@ -101,6 +101,16 @@ def task_line(one: RunningTask) -> str:
     return plain(f"{name}: {', '.join(facts)}" + (f" [{live.status}]" if live.status else ""))
 
 
+def shown_fraction(progress: Progress) -> float:
+    """Return how full the bar is. A ring reports a stage before it has planned any task."""
+    return progress.fraction if progress.total or progress.bytes_total else 0.0
+
+
+def _count_text(progress: Progress) -> str:
+    is_starting = not (progress.total or progress.done)
+    return "starting" if is_starting else f"{progress.done}/{progress.total} {progress.unit}"
+
+
 def _longest_first(progress: Progress) -> list[RunningTask]:
     shown = (one for one in progress.tasks if one.live.running_s >= SHOWN_AFTER_S)
     return sorted(shown, key=lambda one: -round(one.live.running_s))
@@ -127,7 +137,7 @@ def line(progress: Progress, elapsed_s: float) -> str:
     """Return a job's progress as one line of text."""
     records = f"{progress.records:,} records" if progress.records else ""
     running = f"{progress.running} running" if progress.running else ""
-    parts = [f"{progress.done}/{progress.total} {progress.unit}", f"{progress.fraction:.0%}"]
+    parts = [_count_text(progress), f"{shown_fraction(progress):.0%}"]
     parts += _stage_facts(progress, elapsed_s, records, running)
     text = f"{progress.stage} {progress.step}: {', '.join([*parts, *_job_facts(progress)])}"
     longest = _longest_first(progress)[:1]
@@ -235,7 +245,7 @@ class _Bar:
         self._task = self._bar.add_task("", total=1.0, visible=False)
 
     def update(self, progress: Progress, elapsed_s: float) -> None:
-        facts = [f"{progress.done}/{progress.total} {progress.unit}", *_stage_facts(progress, elapsed_s)]
+        facts = [_count_text(progress), *_stage_facts(progress, elapsed_s)]
         tasks = _longest_first(progress)
         if progress.status and not any(one.live.status for one in tasks[:TASKS_SHOWN]):
             facts.append(plain(progress.status))
@@ -245,7 +255,7 @@ class _Bar:
             self._below.append(f"and {counted(len(tasks) - TASKS_SHOWN, 'more task')}")
         stage = f"{progress.stage} {progress.step}"
         self._bar.update(self._task, description=stage, visible=True)
-        self._bar.update(self._task, completed=progress.fraction, facts=", ".join(facts))
+        self._bar.update(self._task, completed=shown_fraction(progress), facts=", ".join(facts))
         if self._console.is_dumb_terminal:
             return
         with self._console.capture() as rendered:

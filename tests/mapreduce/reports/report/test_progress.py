@@ -164,3 +164,8 @@ def test_the_default_stream_is_stderr(capsys: pytest.CaptureFixture[str]) -> Non
     Reporter(clock=Clock()).message("to stderr")
     out, err = capsys.readouterr()
     assert (out, err) == ("", "to stderr\n")
+
+
+def test_a_stage_whose_tasks_are_not_known_is_not_shown_as_done() -> None:
+    unplanned = Progress(stage="map", step="main", done=0, total=0)
+    assert line(unplanned, 1.0) == "map main: starting, 0%, 1 s"
