@@ -130,6 +130,9 @@ class _ViewDiffer:
 
     def __init__(self) -> None:
         self.waiting_for = ""
+        self._ballot_at_wait = 0
+        self._done_at_wait = 0
+        self._is_stalled = False
         self._line = ""
         self._shortfall: Shortfall | None = None
         self._told: set[EventRecord] = set()
@@ -141,15 +144,29 @@ class _ViewDiffer:
         self._told = self._told.union(fresh) if len(self._told) < MAX_TOLD else set(view.events)
         for event in fresh:
             yield JobEvent(kind=event.kind, text=event.text, node=event.node, at_s=event.at_s, view=view)
-        if view.waiting_for != self.waiting_for:
+        done = sum(stage.done for stage in view.stages)
+        if not self.waiting_for:
+            self._ballot_at_wait = view.ballot
+            self._done_at_wait = done
+        if view.waiting_for != self.waiting_for and (text := view.waiting_for or self._wait_end(view, done)):
+            self._is_stalled = view.condition is Condition.STALLED
             self.waiting_for = view.waiting_for
-            yield JobEvent(kind="waiting", text=view.waiting_for or "it makes progress again", view=view)
+            yield JobEvent(kind="waiting", text=text, view=view)
         line = progress_line(view)
         has_changed = line != self._line or view.shortfall != self._shortfall
         if has_changed or view.task_status or view.running:  # displays skip early events
             self._shortfall = view.shortfall
             self._line = line
             yield JobEvent(kind="progress", text=line, at_s=time.time(), view=view)
+
+    def _wait_end(self, view: q.JobView, done: int) -> str:
+        """Say how a wait has ended; "" if it may go on. Only the leader that saw a stall knows of it."""
+        if done <= self._done_at_wait and not view.state.is_final:
+            if view.ballot > self._ballot_at_wait > 0:
+                return "its leader has changed; no task has finished meanwhile"
+            if self._is_stalled and not view.is_fresh:
+                return ""
+        return "it makes progress again"
 
 
 class JobHandle(AbstractContextManager["JobHandle"]):

@@ -109,6 +109,8 @@ class Follower:
             self._logs.poll(now)
 
     def _tell_of(self, event: JobEvent) -> None:
+        if event.kind == "failed" and not event.node:  # of the whole job, whose error has the same text
+            return
         line = f"{event.node} {event.text}".strip()
         if event.kind == "leader" and not self._had_leader:
             self._had_leader = True  # only a change of leader is news

@@ -2,12 +2,16 @@
 
 from types import SimpleNamespace
 
+from msgspec.structs import replace
+
 from p2p.client.contact import Contact
-from p2p.client.jobs import JobEvent
+from p2p.client.jobs import JobEvent, _ViewDiffer
 from p2p.client.receiving.follower import QUEUED_FOR_S, Follower
 from p2p.client.shortfall import FORGET_ADVICE, NO_MAJORITY
+from p2p.messages.jobs import StageView
 from p2p.messages.shortfall import PeerRow, Shortfall
 from p2p.reasons import Condition
+from tests.p2p.answers.test_job_watches import view as job_view
 
 
 def waiting(text, condition=Condition.QUORUM_LOST):
@@ -60,3 +64,26 @@ def test_the_same_change_of_peer_is_told_once():
     for text in ("a to b", "a to b", "b to a"):
         follower.show(JobEvent(kind="moved", text=text))
     assert told == ["a to b", "b to a"]
+
+
+def test_a_takeover_alone_is_not_called_progress():
+    def last_line(*views):
+        differ = _ViewDiffer()
+        views = (job_view(leads=True, waiting_for="hangs"), *views)
+        return [one.text for view in views for one in differ.events_of(view) if one.kind == "waiting"][-1]
+
+    taken_over = job_view(leads=True, ballot=2)
+    assert last_line(taken_over) == "its leader has changed; no task has finished meanwhile"
+    assert last_line(replace(taken_over, waiting_for="no quorum"), taken_over) == last_line(taken_over)
+    assert last_line(job_view(leads=False)) == "hangs"
+    advanced = replace(taken_over, stages=(StageView(name="map main", done=1, total=2),))
+    assert last_line(advanced) == last_line(job_view(leads=True)) == "it makes progress again"
+
+
+def test_a_failure_of_the_whole_job_is_left_to_its_error():
+    told = []
+    handle = SimpleNamespace(id="a" * 32, client=SimpleNamespace(contact=Contact()), warnings=())
+    follower = Follower(handle, told.append, kinds={"failed"})
+    follower.show(JobEvent(kind="failed", text="map-00001: disk full", node="b"))
+    follower.show(JobEvent(kind="failed", text="the job does not fit on the ring"))
+    assert told == ["b map-00001: disk full"]
