@@ -321,7 +321,10 @@ class FileClient(FileReader, BlockSender):
         """Return the partitioned output of which a name such as `sales/day=7` is, or would be, a folder."""
         for outer in outputs_around(name):
             known = self.stored(outer)
-            if known and known.output and any("/" in part.name for part in known.output.parts):
+            if known is None or (output := known.output) is None:
+                continue
+            # Without rows it has no folders, and only its style tells.
+            if output.style.endswith("+in-folders") or any("/" in part.name for part in output.parts):
                 return known
         return None
 

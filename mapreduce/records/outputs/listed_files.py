@@ -4,7 +4,8 @@ They are those that `_SUCCESS` lists. If it lists parts in folders such as `day=
 *partitioned*, and a later job may add or replace one such folder as an output of its own. So:
 
 - A folder without `_SUCCESS` is a job's if the partitioned output around it lists its files.
-- A partitioned output also owns the outputs in such folders.
+- A partitioned output also owns the outputs in such folders. So does an output without any files, which
+  `partition_by` writes if there are no rows.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from mapreduce.records.inputs.value_folders import is_value_folder, outputs_arou
 from mapreduce.records.outputs.styles import is_part
 
 __all__ = [
+    "is_empty_output",
     "is_folder_part",
     "is_value_folder",
     "listed_around",
@@ -45,6 +47,11 @@ def is_folder_part(name: str) -> bool:
     """Whether a relative name is like `day=1/part-00000`."""
     folder, _, last = name.rpartition("/")
     return is_value_folder(folder) and is_part(last)
+
+
+def is_empty_output(listed: Collection[str], found: Collection[str]) -> bool:
+    """Whether the job that wrote an output gave it no file but `_SUCCESS`."""
+    return _SUCCESS in found and not listed and not any(map(is_part, found))
 
 
 def listed_around(path: str, success_of: Read) -> set[str]:
@@ -76,7 +83,7 @@ def unfinished_folder(found: Collection[str]) -> str:
 
 def with_inner_outputs(listed: set[str], found: Collection[str], read: Read) -> set[str]:
     """Return the listed names and, in a partitioned output, those of the outputs among the found files."""
-    if not any(map(is_folder_part, listed)):
+    if not (any(map(is_folder_part, listed)) or is_empty_output(listed, found)):
         return listed
     split = [name.rpartition("/") for name in found]
     inner = {folder for folder, _, last in split if last == _SUCCESS and is_value_folder(folder)}
