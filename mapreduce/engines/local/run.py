@@ -200,6 +200,10 @@ def _run_in(
             warn=lambda line: tell(f"warning: {line}"),
             here=options["inline"],
         )
+        if options["overwrite"] and (output := options["output"]) is not None:
+            from mapreduce.packing.specs.folder_guard import check_job_reads_folders
+
+            check_job_reads_folders(job, sources, os.fspath(output))
         for line in remarks.lines():
             tell(f"warning: {line}")
         if options["bad_records"] is not None:

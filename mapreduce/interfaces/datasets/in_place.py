@@ -1,63 +1,43 @@
-"""Refuses a job that would replace folders such as `day=1/` with rows that lack their column.
+"""Finds the reads of a dataset that ignore folders such as `day=1/` in the output that it replaces.
 
-`partition_by` stores that column only in the folders' names, and readers of CSV and JSON add it only on
-request. If such rows replace their own input, nothing can bring the column back.
+`mapreduce.packing.specs.folder_guard` judges their files. A dataset may take several jobs, and the one that
+writes need not be the one that reads.
 
 Shell: lists inputs.
 """
 
 from __future__ import annotations
 
-import os
+from contextlib import suppress
 
-from mapreduce.errors import InputError, OutputError
-from mapreduce.interfaces.datasets.columns.known import columns_of
-from mapreduce.interfaces.datasets.nodes import Node, Read, in_order
+from mapreduce.errors import InputError
+from mapreduce.interfaces.datasets.nodes import Mapped, Node, Read, in_order
+from mapreduce.interfaces.datasets.verb_functions import with_path
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.records import readers
+from mapreduce.packing.specs.folder_guard import check_no_column_is_lost, omits_folder_columns
 from mapreduce.records.columns.plain_rows import Names
-from mapreduce.records.inputs.names import shown
 from mapreduce.records.outputs.repeats import may_read
-from mapreduce.records.outputs.styles import is_part
-from mapreduce.records.readers.folders import folder_columns
 
 __all__ = ["check_folder_columns_are_read"]
 
 
-def check_folder_columns_are_read(session: Session, end: Node, output: str, partition_by: Names) -> None:
+def check_folder_columns_are_read(session: Session, end: Node, output: str, partition_by: Names = ()) -> None:
     """Raise `OutputError` if replacing `output` with these rows would lose a column of its folders."""
     nodes = in_order([end])
-    asked = {read for node in nodes for read in node.needs_folders_of}
+    asked: set[Node] = {read for node in nodes for read in node.needs_folders_of}
+    asked.update(in_order(list(filter(_reads_path, nodes))))
+    hidden = bool(session.options.get("hidden"))
     for read in nodes:
-        if not isinstance(read, Read) or read in asked or not _omits_folder_columns(read):
+        if not isinstance(read, Read) or read in asked or read.adds_folder_columns:
             continue
-        lost = _columns_below(session, read, output).difference(partition_by)
-        if lost and (stored := columns_of(read)):
-            lost -= stored.types.keys()
-        if lost:
-            raise OutputError(
-                f"{shown(output)}: replacing it would lose the column {min(lost)!r}, which is only in its "
-                "folders' names; give read_csv or read_json folder_columns=True"
-            )
+        paths = [path for path in read.inputs.paths if may_read(path, output)]
+        if paths and omits_folder_columns(read.reader):
+            # The job reports an `InputError`, if it needs these files.
+            with suppress(InputError), session.engine.sources(paths, hidden=hidden) as files:
+                check_no_column_is_lost(files, output, partition_by)
 
 
-def _omits_folder_columns(read: Read) -> bool:
-    if not isinstance(read.reader, readers.Csv | readers.JsonLines | readers.Json):
-        return False
-    has_chosen_columns = getattr(read.reader, "columns", None) is not None
-    return not (read.adds_folder_columns or has_chosen_columns)
-
-
-def _columns_below(session: Session, read: Read, output: str) -> set[str]:
-    """Return the columns that folders inside an output name, on the way to parts that are read."""
-    paths = [path for path in read.inputs.paths if may_read(path, output)]
-    if not paths:
-        return set()
-    try:
-        with session.engine.sources(paths, hidden=bool(session.options.get("hidden"))) as files:
-            names = [file.name.rpartition("/") for file in files]
-    except InputError:  # the job reports it, if it needs these files
-        return set()
-    folders = {folder for folder, _, last in names if is_part(last) and may_read(f"{folder}/{last}", output)}
-    columns = {column for folder in folders for column in folder_columns(f"{folder}/")}
-    return columns.difference(folder_columns(f"{output}/"), folder_columns(f"{os.path.realpath(output)}/"))
+def _reads_path(node: Node) -> bool:
+    if isinstance(node, Mapped) and node.stage.call.function is with_path:
+        return True
+    return any(definition.asks_for_path for definition in node.definitions)

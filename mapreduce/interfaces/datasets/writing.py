@@ -507,6 +507,8 @@ def write_files(session: Session, node: Node, directory: str, *, overwrite: bool
 
     actions.check_gives_rows(node)
     output = NamedFiles(directory, overwrite=overwrite, inputs=_inputs_of([node]))
+    if overwrite:
+        check_folder_columns_are_read(session, node, with_home(directory))
     _announce_detour(session, [directory], "write parts, or let your function upload each file")
     output.write(actions.rows(session, own(node, "map", checked_file, "write_files()")))
     freeze_overwritten_keeps([with_home(directory)], [node])

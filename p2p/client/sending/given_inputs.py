@@ -154,6 +154,10 @@ class GivenInputs:
             )
             if self.ring is None and self.peers is None:
                 draft.sources = tuple(self.sources)
+        if self._options["overwrite"] and (output := self._options["output"]) is not None:
+            from mapreduce.packing.specs.folder_guard import check_job_reads_folders
+
+            check_job_reads_folders(job, self.sources, os.fspath(output))
         if items := list(filter(is_from_memory, self.sources)):
             from p2p.client.sending.packed_items import PackedItems
 

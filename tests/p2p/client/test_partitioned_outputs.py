@@ -116,3 +116,22 @@ def test_a_killed_peer_changes_no_byte(tmp_path: Path, right: Any, is_on_ring: b
         days(*ODD).map(kill_once).write_parquet(output, partition_by="day")
         assert victim.wait(timeout=10) == -signal.SIGKILL
         assert (on_ring(peers, "out/") if is_on_ring else files_at(output)) == right
+
+
+def test_no_job_on_a_ring_drops_a_folder_column_in_place(ring: LocalSwarm, tmp_path: Path) -> None:
+    for output in ("ring:guarded", str(tmp_path / "out")):
+        with rr.session(on=ring):
+            days(1).write_json(output, partition_by="day")
+            with pytest.raises(OutputError, match="would lose the column"):
+                rr.read(output).write(output, overwrite=True)
+        with pytest.raises(OutputError, match="would lose the column"):
+            rr.Job(mapper=lambda line: [(None, line)]).run(output, on=ring, output=output, overwrite=True)
+
+
+def test_an_empty_output_on_the_ring_is_replaced_with_its_added_days(ring: LocalSwarm) -> None:
+    with rr.session(on=ring):
+        days(1).filter(lambda _: False).write_json("ring:empty", partition_by="day")
+        rr.items([{"n": 7}]).write_json("ring:empty/day=1")
+        assert rr.read_json("ring:empty", folder_columns=True).collect() == [{"n": 7, "day": 1}]
+        days(2).write_json("ring:empty", partition_by="day", overwrite=True)
+    assert on_ring(ring, "empty/").keys() == {"_SUCCESS", "day=2/part-00000"}

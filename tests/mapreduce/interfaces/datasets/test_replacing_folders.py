@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -82,3 +83,68 @@ def test_overwrite_names_the_unfinished_job_of_a_day(out: str) -> None:
         write(days(2), "json", out)
     rr.items([{"n": 9}]).write_json(f"{out}/day=1", overwrite=True)
     assert list(write(days(2), "json", out)) == ["day=2/part-00000"]
+
+
+def only_record(record: Any) -> Any:
+    yield None, record
+
+
+def with_day(record: Any) -> Any:
+    yield Path(rr.task.input_path).parent.name, record
+
+
+@pytest.mark.parametrize("form", ["csv", "json"])
+def test_no_reader_drops_a_folder_column_in_place(out: str, form: str) -> None:
+    write(rr.items([{"day": 2, "unit": "day"}]), form, out)
+    write(rr.items([{"day": 1, "unit": "day"}]), form, f"{out}/day=1", partition_by=None)
+    before = files_at(out)
+    reader = rr.Csv() if form == "csv" else rr.JsonLines()
+    to: Any = {"output": out, "overwrite": True, "inline": True}
+    for rewrite in (
+        lambda: rr.read(out).write(out, overwrite=True),
+        lambda: rr.read(out).map(lambda line: ("a", line)).limit(1).write_files(out, overwrite=True),
+        lambda: getattr(rr, f"read_{form}")(out).write_json(out, overwrite=True),
+        lambda: rr.Job(mapper=only_record).run(f"{out}/*/part-*", **to),
+        lambda: rr.Job(mapper=only_record, reader=reader).run(out, **to),
+        lambda: rr.Job(steps={"own": rr.Step(mapper=only_record, inputs=out)}).run([], **to),
+    ):
+        with pytest.raises(OutputError, match="would lose the column 'day'"):
+            rewrite()
+        assert files_at(out) == before
+
+
+def test_a_job_that_gets_the_folder_column_runs_in_place() -> None:
+    to: Any = {"output": "out", "overwrite": True, "inline": True}
+    for rewrite in (
+        lambda: rr.read("out", with_path=True).write("out", overwrite=True),
+        lambda: rr.read_json("out").flat_map(with_day).write("out", overwrite=True),
+        lambda: rr.read_json("out", types={"day": int}).write_json("out", overwrite=True),
+        lambda: rr.Job(mapper=with_day).run("out", **to),
+        lambda: rr.steps.count(by="day", reader=rr.JsonLines()).run("out", **to),
+    ):
+        write(days(77), "json")
+        rewrite()
+        assert b"77" in files_at("out")["part-00000"]
+
+
+@pytest.mark.parametrize("text", ['n;"day"\r\n2;1', json.dumps({"day": 1})])
+@pytest.mark.parametrize("out", ["directory"], indirect=True)
+def test_files_that_hold_their_folders_column_are_rewritten_in_place(out: str, text: str) -> None:
+    rr.items([("day=1/part-00000", text)]).write_files(out)
+    rr.read(out).write(out, overwrite=True)
+    assert rr.read(out).collect() == text.splitlines()
+
+
+def test_an_empty_output_is_replaced_with_the_days_that_were_added(out: str) -> None:
+    write(days(1).filter(lambda _: False), "json", out)
+    rr.items([{"n": 9}]).write_json(f"{out}/day=1")
+    assert list(write(days(2), "json", out)) == ["day=2/part-00000"]
+
+
+@pytest.mark.parametrize("others", [[], ["part-00000", "day=1/_SUCCESS"], ["day=1/_SUCCESS", "day=1/mine"]])
+def test_an_empty_success_file_owns_no_other_folders(out: str, others: list[str]) -> None:
+    for name in ("_SUCCESS", "day=1/part-00000", *others):
+        with fsspec.open(f"{out}/{name}", "wb"):
+            pass
+    with pytest.raises(OutputError, match="no job has written"):
+        write(days(2), "json", out)
