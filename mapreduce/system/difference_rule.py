@@ -10,7 +10,7 @@ it is noticed                            then
 =======================================  ==================================================================
 before a pool's first call               `trial` collects it. The pool runs here, and one line says why.
 later                                    `catching` collects it. The pool goes on here, and one line says
-                                         why (`mapreduce.interfaces.stand_in.coming_home`).
+                                         why (`mapreduce.interfaces.stand_in.fallback_rule`).
 later, and the pool cannot fall back     The pool stops. Its unfinished calls raise `ShareFailed`, and so
                                          does its end (`mapreduce.system.sharing.share_errors`).
 later, but a right program may meet it   It is a warning. A guess must neither repeat calls nor fail them.
@@ -72,7 +72,8 @@ class Difference(NamedTuple):
         options: those that remove the difference.
         kind: as in `warn`.
         may_be_harmless: it is a guess, or the code seems to be written for both cases.
-        follows_home: running the unfinished calls here does not mend it, if others have finished on the ring.
+        outlasts_fallback: running the unfinished calls here does not mend it, if others have finished
+            on the ring.
     """
 
     finding: str
@@ -80,7 +81,7 @@ class Difference(NamedTuple):
     options: Options = Options()  # a tuple
     kind: str = ""
     may_be_harmless: bool = False
-    follows_home: bool = False
+    outlasts_fallback: bool = False
 
     @property
     def text(self) -> str:

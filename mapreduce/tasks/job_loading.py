@@ -16,7 +16,7 @@ from mapreduce.packing.user_code.code import Code, carried_module, executing_use
 from mapreduce.packing.user_code.inherited.preamble import setup_in, without_setup
 from mapreduce.packing.user_code.inherited.script_setup import adopt
 from mapreduce.packing.user_code.pickles import opened
-from mapreduce.packing.user_code.repeated_imports import sparing_files
+from mapreduce.packing.user_code.repeated_imports import protecting_files
 from mapreduce.packing.user_code.revised import updating
 from mapreduce.packing.user_code.revised.revisions import Revision
 from mapreduce.system.difference_rule import Difference, report_prevented
@@ -30,7 +30,7 @@ __all__ = ["load", "load_as_the_script"]
 
 def load_as_the_script(code: Code, revision: Revision | None) -> Job | JobError:
     """Return the job or its error, in a process of its own. Its imports protect the user's files."""
-    with sparing_files(partial(_is_users, code), hooks.unheard) as findings:
+    with protecting_files(partial(_is_users, code), hooks.unheard) as findings:
         job = _load_with_setup(code, revision)
     for finding in findings:
         report_prevented(Difference(finding))
@@ -48,7 +48,7 @@ def _is_users(code: Code, location: str) -> bool:
 
     folder = current_folder()
     if folder is not None and (name := folder.name_of(location)) is not None:
-        return folder.shared.brings_home(name)
+        return folder.shared.copies_back(name)
     if any(own and is_below(location, os.path.realpath(own)) for own in (code.work_folder, code.sys_path[0])):
         return False
     with hooks.unheard():

@@ -296,7 +296,7 @@ def _claim(given: object = None, *_: object, act: Act = Act.CHANGE, follows: boo
 def _shared_name(given: object, *, follows: bool) -> str | None:
     """Return a path's name in the folder, if its changes are copied back."""
     path = _name_of(given, follows=follows)
-    return path if _current is not None and path is not None and _current.shared.brings_home(path) else None
+    return path if _current is not None and path is not None and _current.shared.copies_back(path) else None
 
 
 def _name_of(given: object, *, follows: bool) -> str | None:

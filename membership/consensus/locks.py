@@ -2,7 +2,7 @@
 
 A job's code may acquire locks by name. All locks of a job form one table in a register separate from the
 job's record, so the payload stays small however large the job is. This module defines the changes
-(`membership.consensus.register.Change`); `mapreduce.engines.ring.leader.lock_keeping` proposes them.
+(`membership.consensus.register.Change`); `mapreduce.engines.ring.leader.lock_manager` proposes them.
 
 *A lock is a queue.* The first claimant holds it, and new claimants are appended. A lock without claimants is
 not in the table.

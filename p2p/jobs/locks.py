@@ -54,7 +54,7 @@ from mapreduce.engines.protocol.lock_protocol import (
     WantLocks,
 )
 from mapreduce.engines.protocol.record import JobRecord, with_lock_members
-from mapreduce.engines.ring.leader.lock_keeping import LockManager, ManagerEffect
+from mapreduce.engines.ring.leader.lock_manager import LockManager, ManagerEffect
 from mapreduce.engines.ring.worker.lock_claims import ClaimsEffect, LockClaims
 from mapreduce.tasks.orders import LockAnswer
 from membership.consensus import effects as reg

@@ -42,7 +42,7 @@ from p2p.messages.readonly import Mounted, NeedsCopy
 from p2p.shares.blobs import BlobSource, SourceChanged
 from p2p.shares.gate import Gate, Look
 from p2p.shares.harvests import MAX_NAMED, Harvest
-from p2p.shares.kept.keeping import Keeping, KeptFolder
+from p2p.shares.kept.folder_reuse import FolderReuse, KeptFolder
 from p2p.shares.readonly.mounts import MAX_FAILURES, Mounts
 from p2p.shares.tree import FolderFailed, Tree
 from p2p.shares.updates import Update
@@ -71,7 +71,7 @@ class Folder:
     """A peer's working folder for one session, with its channel to the client.
 
     Args:
-        keeping: begins and ends the tree.
+        reuse: begins and ends the tree.
         interrupt: cancels attempts, so that they run again, for this reason and cause.
         predecessor: the closing of an earlier folder at the same location.
 
@@ -83,7 +83,7 @@ class Folder:
     """
 
     _tree: Tree
-    keeping: Keeping
+    reuse: FolderReuse
     channel: Channel[s.FromFolder, s.ToFolder]
     workers: ShareWorkers
     _copies: ExtentCopies
@@ -179,14 +179,14 @@ class Folder:
             self.mounts.disconnect()
             self._thread.submit(self.mounts.stop)
         # The next run may mount where the copies are.
-        sealing = self._thread.submit(partial(self.keeping.close, keeps=keeps and not self._tree.has_copies))
+        sealing = self._thread.submit(partial(self.reuse.close, keeps=keeps and not self._tree.has_copies))
         self._thread.shutdown(wait=False)
         return sealing
 
     def _live(self) -> Steps[None]:
         if self._predecessor is not None:
             yield from self._on_thread(self._predecessor.result)
-        stock = yield from self._on_thread(self.keeping.open)
+        stock = yield from self._on_thread(self.reuse.open)
         self.channel.send(stock)
         if self.mounts is not None:
             yield from self._mount_or_copy(self.mounts)
@@ -315,7 +315,7 @@ class Folder:
         self._problem = generation.problem
         self.problem_cause = Cause.OTHER
         if self._confirmed is not None:
-            entries |= yield from self._on_thread(partial(self.keeping.corrections, entries, self._confirmed))
+            entries |= yield from self._on_thread(partial(self.reuse.corrections, entries, self._confirmed))
             self._confirmed = None
         update = Update(self._tree, entries.values(), generation, frozenset(self.gate.running))
         try:

@@ -30,7 +30,7 @@ from p2p.messages import readonly as r
 from p2p.messages import shares as s
 from p2p.messages.calls import ChannelClosed, Packet
 from p2p.shares.folder import Folder, FolderFailed, relative_path
-from p2p.shares.kept.keeping import KeptFolder
+from p2p.shares.kept.folder_reuse import KeptFolder
 from p2p.shares.kept.shelf import Key, Shelf, key_of
 from p2p.shares.misplaced import Misplaced
 from p2p.shares.places import Places
@@ -169,7 +169,7 @@ class ShareHost:
 
     def _room_for(self, folder: Folder | None) -> int:
         """A file arrives in a blob, and is copied. One that is cached needs neither, or gives way."""
-        offered_bytes = 0 if folder is None else folder.keeping.offered_bytes
+        offered_bytes = 0 if folder is None else folder.reuse.offered_bytes
         return (self._room() + self._shelf.held_bytes) // 2 + offered_bytes
 
     def _open(self, client: _Client, request: s.OpenFolder) -> None:

@@ -72,7 +72,7 @@ _WITH_ANY_JOB = (
     "mapreduce.tasks.in_place_checks",
     "mapreduce.tasks.noticing.observer",
     "mapreduce.tasks.noticing.started_programs",
-    "mapreduce.tasks.noticing.work_place",
+    "mapreduce.tasks.noticing.worker_scope",
     *("binascii", "base64", "mapreduce.records.inputs.positions", "mapreduce.records.inputs.partial_files"),
     *("mapreduce.records.outputs.cells", "zstandard", "zstandard.backend_c"),
 )

@@ -223,7 +223,7 @@ def _gossip(parsed: argparse.Namespace) -> int:
 
 
 def _locks(parsed: argparse.Namespace) -> int:
-    from mapreduce.engines.ring.leader.lock_keeping import LockManager
+    from mapreduce.engines.ring.leader.lock_manager import LockManager
     from tools.simulation.registers.locks import FAULTS, LockWorld
     from tools.simulation.registers.planted_locks import PLANTS
     from tools.simulation.world import Violation

@@ -72,7 +72,7 @@ def write_index(store: Store, first_partition: int, by_partition: Sequence[Seque
     root = store.path("")
     slots = []
     for partition, runs in enumerate(by_partition, first_partition):
-        assert all(run.path.startswith(root) for run in runs), "published runs lie in the store"
+        assert all(run.path.startswith(root) for run in runs), "published runs are in the store"
         rows = [(run.path.removeprefix(root), *run[1:]) for run in runs]
         packed = msgpack.packb(rows, unicode_errors="surrogatepass")
         slots.append(_HEAD.pack(_checksum(name, partition, packed), len(packed)) + packed)

@@ -95,7 +95,7 @@ class Checker:
         path = os.path.join(self._shared.project, use.name) if self._shared else use.name
         if use.state == u.NOT_SHARED:  # it would stay on the peer again, unless it is shared by now
             shared = self._shared
-            return shared is not None and not shared.brings_home(os.path.relpath(path, shared.root))
+            return shared is not None and not shared.copies_back(os.path.relpath(path, shared.root))
         if use.kind == u.WRITTEN:
             return (
                 os.path.exists(path) if use.state == u.PRESENT else self._state_of(u.FILE, path) == use.state

@@ -292,11 +292,11 @@ class KeptDirectory:
             raise UsageError(f"{name!r} is in use by a run; remove it when that has ended") from None
         return True
 
-    def trim(self, max_bytes: int, spared: Collection[str] = ()) -> int:
+    def trim(self, max_bytes: int, protected: Collection[str] = ()) -> int:
         """Remove what has expired, and what was used longest ago beyond a size; return the bytes of that.
 
         Args:
-            spared: paths of parts that stay.
+            protected: paths of parts that stay.
         """
         self.has_grown = False
         entries = sorted(entry for name in names_in(self._root) for entry in self._entries(name))
@@ -307,7 +307,7 @@ class KeptDirectory:
             if excess_bytes <= 0 and entry.used_at_s >= expired_at_s:
                 break
             has_expired = entry.used_at_s < expired_at_s
-            if any(path in spared for path in entry.paths) or not (has_expired or entry.has_part):
+            if any(path in protected for path in entry.paths) or not (has_expired or entry.has_part):
                 continue
             with suppress(OSError, EnvironmentFailed), self.locked(entry.name, fcntl.LOCK_EX | fcntl.LOCK_NB):
                 for path in entry.paths:

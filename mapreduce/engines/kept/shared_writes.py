@@ -70,7 +70,7 @@ class SharedWrites:
             path = os.path.join(self._folder.path, name)
             is_complete = self._replaced.get(name, False) and name not in changes.being_written
             shown = self._folder.shared.shown(name)
-            if not self._folder.shared.brings_home(name):
+            if not self._folder.shared.copies_back(name):
                 yield Use(u.WRITTEN, shown, u.NOT_SHARED)
             elif os.path.exists(path):
                 yield Use(u.WRITTEN, shown, u.state_of(u.FILE, path) if is_complete else u.PRESENT)

@@ -4,7 +4,7 @@ Theory of operation
 -------------------
 `task.lock(name)` asks the peer that runs the task. That peer keeps a list of its tasks' claims
 (`mapreduce.engines.ring.worker.lock_claims`) and sends it to the job's leader. There the manager
-(`mapreduce.engines.ring.leader.lock_keeping`) writes it to the job's lock register
+(`mapreduce.engines.ring.leader.lock_manager`) writes it to the job's lock register
 (`membership.consensus.locks`), a table of queues. Only chosen values count: no token is handed out before a
 majority has stored it.
 

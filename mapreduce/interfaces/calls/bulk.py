@@ -87,7 +87,7 @@ class BulkFinder:
         self._unrelated_calls = 0  # big ones, since a search found something common
         self._unsearched_bytes = 0
         self._streaks: dict[_Key, _Streak] = {}
-        self._spared: set[int] = set()
+        self._excluded: set[int] = set()
 
     @property
     def expects_bulk(self) -> bool:
@@ -112,11 +112,11 @@ class BulkFinder:
         self._unsearched_bytes += size_bytes
         return self._unrelated_calls >= VAIN_SEARCHES and size_bytes < LARGE_BYTES
 
-    def spare(self, value: object) -> None:
+    def exclude(self, value: object) -> None:
         """Leave an object out of later results."""
-        if len(self._spared) >= MAX_REMEMBERED:
-            self._spared.clear()
-        self._spared.add(id(value))
+        if len(self._excluded) >= MAX_REMEMBERED:
+            self._excluded.clear()
+        self._excluded.add(id(value))
 
     def of_arguments(self, values: Iterable[object]) -> BulkObjects:
         """Search the functions or the arguments of a call."""
@@ -135,7 +135,7 @@ class BulkFinder:
             fruitless += 1
             for part, size_bytes in _big_parts(value):
                 key = id(part), size_bytes
-                if id(part) in self._spared or key in parts:
+                if id(part) in self._excluded or key in parts:
                     continue
                 parts[key] = part
                 if key in self._streaks:

@@ -194,7 +194,7 @@ class CallWriter:
                 stream.write(parts)
                 return stream.pickled()
             except _NotMovable as refusal:
-                finder.spare(refusal.value)
+                finder.exclude(refusal.value)
             except Exception:  # in plain order it gets the error that the standard pool would raise, or none
                 break
         return self._in_plain_order(parts, table, beginnings, None)

@@ -74,7 +74,7 @@ def open_calls(
             keep,
             initializer,
             share_memmaps=share_memmaps and can_share,
-            home=session.home,
+            lazy_share=session.lazy_share,
             shared=shared,
         )
         packer.stores_globals = is_direct

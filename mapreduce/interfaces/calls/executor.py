@@ -306,7 +306,7 @@ class Executor(concurrent.futures.Executor):
 
     def _raise_failures(self, raised: type[BaseException] | None) -> None:
         """After the end, raise what the script has not noticed, unless its block has `raised`."""
-        self._session.home.failures.end_block(raised)
+        self._session.lazy_share.failures.end_block(raised)
         self._calls.unread.end_block(raised)
 
 

@@ -219,7 +219,7 @@ class Calls:
     ) -> CallFuture:
         """Pack a call and `check`, or raise. Return the future of `trial`, which loads its program."""
         with self._packing:
-            self._session.home.open()  # peers prepare their folders while the program is packed
+            self._session.lazy_share.open()  # peers prepare their folders while the program is packed
             with warning_on_success():
                 self.packer.prepare(values, keywords)
                 check()
@@ -237,7 +237,7 @@ class Calls:
         self._watch_failures()
         self.packer.on_program = earlier.packer.on_program
         self.packer.stands_in = earlier.packer.stands_in
-        self.packer.spare_modules = earlier.packer.spare_modules
+        self.packer.extra_modules = earlier.packer.extra_modules
         self.packer.has_one_worker = earlier.packer.has_one_worker
         self.packer.names_workers = earlier.packer.names_workers
         self.resize(
@@ -288,10 +288,10 @@ class Calls:
         series = self._burst.series
         if dispatcher.has_left:
             self._check_open()
-        if dispatcher.has_left and dispatcher.way_home is not None:
+        if dispatcher.has_left and dispatcher.fallback is not None:
             if series is not None:
                 series.last = None
-            submission.for_home = dispatcher.way_home.prepared(values, keywords)
+            submission.for_fallback = dispatcher.fallback.prepared(values, keywords)
             return
         if dispatcher.has_unloadable_program:
             dispatcher.has_unloadable_program = False
@@ -299,20 +299,20 @@ class Calls:
         is_busy = dispatcher.unfinished > 0
         if not is_busy:
             self.packer.expire()
-        home = self._session.home
+        lazy_share = self._session.lazy_share
         shared = self.packer.shared
         if series is None or series.program is None:  # within a series, the script writes nothing
             self._check_open()  # a pool that has ended must not open its folder again
             shared.baselines.compare()
-            home.sync(is_busy=is_busy)
+            lazy_share.sync(is_busy=is_busy)
         self._pack(submission, values, keywords)
-        if not is_busy and home.share is not None and shared.baselines.add_new(shared.objects.copy()):
-            home.sync()  # a baseline must be older than the files
+        if not is_busy and lazy_share.share is not None and shared.baselines.add_new(shared.objects.copy()):
+            lazy_share.sync()  # a baseline must be older than the files
 
     def _pack(self, submission: Submission, values: Sequence[Any], keywords: Mapping[str, Any]) -> None:
         dispatcher = self._dispatcher
         series = self._burst.series
-        if dispatcher.way_home is None:
+        if dispatcher.fallback is None:
             submission.program, submission.pickled = self.packer.prepare(values, keywords, series)
             return
         with difference_rule.catching() as met:

@@ -58,7 +58,7 @@ from mapreduce.packing.user_code.state.shared_memory import (
     shares_memmaps,
 )
 from mapreduce.reports.report.waits import Wait
-from mapreduce.system.sharing.homes import Home
+from mapreduce.system.sharing.homes import LazyShare
 from mapreduce.system.warning_lines import warn
 
 __all__ = ["Packer", "Pickled", "Program", "Series"]
@@ -112,7 +112,7 @@ class Packer:
         stores_globals: large globals become large values, which only direct calls can load.
         shared: the locks, queues and the like that its calls have held.
         on_program: gets the capture of each new program, and may refuse it by raising.
-        spare_modules: as in `Code`.
+        extra_modules: as in `Code`.
         has_one_worker: so later calls may count on its state.
         names_workers: its code asks which worker runs it.
         stands_in: its pool takes the place of a standard one.
@@ -125,14 +125,14 @@ class Packer:
         initializer: Sequence[Any],
         *,
         share_memmaps: bool = False,
-        home: Home | None = None,
+        lazy_share: LazyShare | None = None,
         shared: Registry | None = None,
     ) -> None:
-        self._home = home or Home()
+        self._lazy_share = lazy_share or LazyShare()
         self.shared = shared or Registry(is_local=True, is_direct=False)
         self.stores_globals = False
         self.on_program: Callable[[Capture], None] = lambda _: None
-        self.spare_modules: tuple[str, ...] = ()
+        self.extra_modules: tuple[str, ...] = ()
         self.has_one_worker = False
         self.names_workers = False
         self.stands_in = False
@@ -256,7 +256,7 @@ class Packer:
 
         Asking the system releases the GIL, so the calls of a burst would leave in many small batches.
         """
-        return "" if self._home.share is None else self._home.directory
+        return "" if self._lazy_share.share is None else self._lazy_share.directory
 
     def _postpone_comparison(self, began_at: float) -> None:
         self._good_until = began_at + (time.monotonic() - began_at) / PACKING_SHARE
@@ -273,7 +273,7 @@ class Packer:
         if self.stands_in and runner.may_come_home:
             runner.is_unedited = True
         step = Step(mapper=runner, reader=Records(), backups=False, keep=self._keep)
-        with self._home.submitting(), packed_captures() as captures:
+        with self._lazy_share.submitting(), packed_captures() as captures:
             try:
                 job = Job(steps={"calls": step}, name=str(self._loads))
                 code, stream = self._code_of(job)
@@ -293,7 +293,7 @@ class Packer:
         self._postpone_comparison(began_at)
         if self._program is not None and _is_same(code, self._program.code):
             return self._program
-        with self._home.submitting():
+        with self._lazy_share.submitting():
             self.on_program(captures[-1])
         return Program(step, code, self._initializer, stream)
 
@@ -317,7 +317,7 @@ class Packer:
         context.run(is_revised.set, self._versions is not None)
         if self.stores_globals:
             context.run(new_stream.set, add_stream)
-        code = replace(context.run(pack, job), spare_modules=self.spare_modules)
+        code = replace(context.run(pack, job), extra_modules=self.extra_modules)
         if not is_incomplete(code):
             return code, None
         return code, next(

@@ -5,6 +5,6 @@ mappers are `chains` of the user's `functions`. `actions` and `writing` run the 
 (`mapreduce.interfaces.sessions`). `node_building` makes maps, groups and joins, and `verbs` sorts and the
 like from those.
 
-`sample_places` chooses the parts of an input that a sample reads. `lost_order` warns of a sort that a shuffle
-has undone.
+`sample_positions` chooses the parts of an input that a sample reads. `lost_order` warns of a sort that
+a shuffle has undone.
 """

@@ -31,7 +31,7 @@ from typing import Any
 
 from mapreduce.errors import InputError, JobError
 from mapreduce.interfaces.datasets.columns.known import Columns, columns_of_rows
-from mapreduce.interfaces.datasets.sample_places import (
+from mapreduce.interfaces.datasets.sample_positions import (
     BATCH_BYTES,
     SAMPLE_FILES,
     beginnings,

@@ -1,4 +1,4 @@
-"""Samples CSV files to settle how a dataset reads them; `sample_places` says where.
+"""Samples CSV files to settle how a dataset reads them; `sample_positions` says where.
 
 The result is part of the reader. So all tasks agree, wherever they run and however the files are cut, and
 kept tasks run again if a type changes. This process reads local files and URLs itself. Files that only peers
@@ -24,7 +24,7 @@ from typing import Any
 from mapreduce.context import task
 from mapreduce.errors import InputError
 from mapreduce.interfaces.datasets.chains import Chain
-from mapreduce.interfaces.datasets.sample_places import (
+from mapreduce.interfaces.datasets.sample_positions import (
     BATCH_BYTES,
     Beginning,
     Stretch,

@@ -21,7 +21,7 @@ from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.json_sampling import has_lines, is_output_on_ring, sampled_fields
 from mapreduce.interfaces.datasets.nodes import Read
 from mapreduce.interfaces.datasets.other_keywords import check_keywords
-from mapreduce.interfaces.datasets.sample_places import evenly_spaced, needs_peers
+from mapreduce.interfaces.datasets.sample_positions import evenly_spaced, needs_peers
 from mapreduce.interfaces.datasets.sampling import folder_examples, readable_files, settled_csv
 from mapreduce.interfaces.datasets.source_nodes import format_ending
 from mapreduce.interfaces.sessions.remedies import respell_remedies

@@ -42,7 +42,7 @@ from mapreduce.job import Job, identity
 from mapreduce.packing.specs.options import checked
 from mapreduce.packing.user_code.state.job_pickles import packed_captures
 from mapreduce.plan import DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S
-from mapreduce.system.sharing.homes import Home
+from mapreduce.system.sharing.homes import LazyShare
 from mapreduce.system.sharing.paths import SharedPaths, configured_paths, shared_paths
 from mapreduce.system.sharing.readonly_paths import configured_readonly, readonly_paths, with_readonly
 
@@ -112,7 +112,7 @@ class Session:
         """The worker processes that last from one job to the next."""
         self.watch = Watch(self.options)
         """Names its jobs, and shows their progress and messages."""
-        self.home = self._new_home()
+        self.lazy_share = self._new_lazy_share()
         """This machine's end of the shared paths: it sends changes, and stores those of peers."""
         self._flowing: WeakSet[FlowingJob] = WeakSet()
         self.signals = SignalGuard()
@@ -149,13 +149,13 @@ class Session:
         shared = with_readonly(self._given_share, self._given_readonly)
         return None if shared.is_empty else shared.with_same_path(self._same_path)
 
-    def _new_home(self) -> Home:
+    def _new_lazy_share(self) -> LazyShare:
         if self.shared is None:
-            return Home()
+            return LazyShare()
         shared = self.shared
         open_plain = self.engine.share_opener(shared, self.watch.tell)
         open_wide = self.engine.share_opener(shared.widened(), self.watch.tell)
-        return Home(open_plain, open_wide, shared.project)
+        return LazyShare(open_plain, open_wide, shared.project)
 
     def sibling(self, on: object = None, **options: Any) -> Session:
         """Return a new session with this one's settings, but for the given arguments of `session`."""
@@ -207,7 +207,7 @@ class Session:
                 has_later_readers = options.get("ttl_s") is not None or options.get("job_id")
                 with (
                     nullcontext() if has_later_readers else owning(self._retention),
-                    self.home.action(),
+                    self.lazy_share.action(),
                     packed_captures(reseeds=True) as captures,
                     self.engine.keeping_connections(),
                     self.warm_workers.named(lambda: any(map(leaves_state, captures))),
@@ -288,7 +288,7 @@ class Session:
         self.signals.close()
         kept, self._kept = self._kept, None
         try:
-            self.home.close()
+            self.lazy_share.close()
             self.warm_workers.close()
             self.watch.write_page()
         finally:
@@ -307,7 +307,7 @@ class Session:
 
     def __exit__(self, kind: type[BaseException] | None = None, *_: object) -> None:
         self.close()
-        self.home.failures.end_block(kind)
+        self.lazy_share.failures.end_block(kind)
 
 
 def _merged(own: dict[str, Any], given: dict[str, Any]) -> dict[str, Any]:

@@ -18,13 +18,13 @@ undecided  that fails, or a difference shows (`first_call`)          standard, a
 =========  ========================================================  =======================================
 
 None of the script's calls has run before that decision, so none runs twice because of it. A pool on the ring
-can still fall back to this machine later (`coming_home`).
+can still fall back to this machine later (`fallback_rule`).
 
 Other folders take part in these topics:
 
 - Unshared paths: `script_folders` notes the folders that the script has listed or made. `asking` offers to
   share them, by `mapreduce.system.yes_or_no`, and `mapreduce.system.sharing.kept_answers` stores the answer.
-- Falling back: `way_home` acts on the decision. `mapreduce.interfaces.calls.direct.departure` hands the calls
+- Falling back: `fallback` acts on the decision. `mapreduce.interfaces.calls.direct.departure` hands the calls
   over, and `p2p.client.shares.leaving` takes back their changes.
 - Workers that are told apart: `worker_identity` recognises such a script, and
   `mapreduce.interfaces.calls.direct.headcount` limits its workers. `mapreduce.tasks.beginning_anew` restarts

@@ -29,10 +29,10 @@ from mapreduce.interfaces.stand_in import (
     worker_variables,
 )
 from mapreduce.interfaces.stand_in.backlog_advice import explain_backlog
+from mapreduce.interfaces.stand_in.fallback import open_fallback
+from mapreduce.interfaces.stand_in.fallback_workers import FallbackWorkers
 from mapreduce.interfaces.stand_in.first_call import Rehearsal, rehearse
-from mapreduce.interfaces.stand_in.home_workers import HomeWorkers
 from mapreduce.interfaces.stand_in.installation import current_installation
-from mapreduce.interfaces.stand_in.way_home import open_way_home
 from mapreduce.interfaces.stand_in.wrapping import FirstCall, PoolRequest, RunsHere, say_runs_here
 from mapreduce.packing.user_code.environment import variables_of
 from mapreduce.packing.user_code.state.reach import reach
@@ -58,7 +58,7 @@ def open_on_ring(
     request: PoolRequest,
     call: FirstCall,
     directory: str = "",
-    workers: HomeWorkers | None = None,
+    workers: FallbackWorkers | None = None,
 ) -> Opened | None:
     """Return a pool or executor that can run this call; or say why there is none.
 
@@ -79,7 +79,7 @@ def _opened(
     request: PoolRequest,
     call: FirstCall,
     directory: str,
-    workers: HomeWorkers | None,
+    workers: FallbackWorkers | None,
 ) -> Opened:
     with Wait("preparing the pool", is_span=True), ExitStack() as undo:
         check_ring()
@@ -90,7 +90,7 @@ def _opened(
         limit_workers(executor._calls, request.workers)
         _match_standard_workers(executor._calls, request, call)
         rehearsal = check_first_call(executor._calls, request, call, directory)
-        if workers is not None and not open_way_home(executor._calls, request, rehearsal, workers):
+        if workers is not None and not open_fallback(executor._calls, request, rehearsal, workers):
             workers.close(kills=True)
         undo.pop_all()
         return opened
@@ -163,16 +163,16 @@ def _match_standard_workers(calls: Calls, request: PoolRequest, call: FirstCall)
     calls.packer.has_one_worker = request.workers == 1
     calls.packer.names_workers = "current_process" in found.names
     if request.initializer is not None:  # a program with further files would need new workers
-        calls.packer.spare_modules = tuple(filter(is_users_module, list(sys.modules)))
+        calls.packer.extra_modules = tuple(filter(is_users_module, list(sys.modules)))
 
 
 def check_first_call(calls: Calls, request: PoolRequest, call: FirstCall, directory: str = "") -> Rehearsal:
     """Raise unless workers can run a call as those of the standard pool would. It does not run."""
     if any(map(is_shared_array, [*call.values, *call.keywords.values(), *request.initargs])):
         raise RunsHere("an argument is a writable array in shared memory; open it read-only")
-    home = calls._session.home
-    if request.marks is not None or not home.fixed_directory:  # joblib keeps workers that are no forks
-        home.fixed_directory = directory or current_directory()
+    lazy_share = calls._session.lazy_share
+    if request.marks is not None or not lazy_share.fixed_directory:  # joblib keeps workers that are no forks
+        lazy_share.fixed_directory = directory or current_directory()
     calls.packer.stands_in = True
     rehearsal = rehearse(calls, request, call)
     _warn_of_import_variables(calls._session, call)

@@ -91,7 +91,7 @@ def lost_globals(assigned: inherited_state.SetByCalls, found: Reach) -> list[Dif
     """Return the globals that new functions read, and that earlier calls have set in other workers."""
     names = assigned.missed_by(found)
     findings = (f"calls lack what earlier calls have put into the global `{name}`" for name in names)
-    return [Difference(finding, "set it in the initializer", follows_home=True) for finding in findings]
+    return [Difference(finding, "set it in the initializer", outlasts_fallback=True) for finding in findings]
 
 
 def _differences(
@@ -142,7 +142,7 @@ def _ask_worker(
     except TextRefused as refusal:  # by every peer
         return [Difference(str(refusal))]
     # Sending the program has opened its files. The thread of `imap` would need a process to look at them.
-    calls._session.home.take_events()
+    calls._session.lazy_share.take_events()
     return [*_of_paths(answer, folders), *_of_notices(answer, inherited)] if looks_around else []
 
 

@@ -100,7 +100,7 @@ def _note(given: object, caller: FrameType | None, *, is_made: bool) -> None:
     spelt = os.fsdecode(given)
     path = os.path.abspath(spelt)
     known = _folders.setdefault((module, is_made), {})
-    if len(known) >= MAX_FOLDERS or "/." in path.removeprefix(project()) or _lies_in_one(path, known):
+    if len(known) >= MAX_FOLDERS or "/." in path.removeprefix(project()) or _is_inside_one(path, known):
         return
     from mapreduce.system.sharing.share_advice import is_too_wide, script_folders
 
@@ -111,7 +111,7 @@ def _note(given: object, caller: FrameType | None, *, is_made: bool) -> None:
         script_folders.add(path)
 
 
-def _lies_in_one(path: str, folders: dict[str, Folder]) -> bool:
+def _is_inside_one(path: str, folders: dict[str, Folder]) -> bool:
     while path and path not in folders:
         path = path.rpartition(os.sep)[0]
     return bool(path)

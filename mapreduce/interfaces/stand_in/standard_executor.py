@@ -1,6 +1,6 @@
 """Adapts `ProcessPoolExecutor`. It starts its workers at its first call, so one on the ring starts none.
 
-A second executor waits with its workers in case the pool falls back (`home_workers`).
+A second executor waits with its workers in case the pool falls back (`fallback_workers`).
 
 Shell: runs calls.
 """
@@ -22,7 +22,7 @@ from mapreduce.interfaces.stand_in.wrapping import (
     PoolRequest,
     can_stand_in,
     is_too_late,
-    may_come_home,
+    may_fall_back,
     rare_collections,
     sample_of,
     wrap_method,
@@ -30,7 +30,7 @@ from mapreduce.interfaces.stand_in.wrapping import (
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.calls.executor import Executor
-    from mapreduce.interfaces.stand_in.home_workers import ExecutorWorkers
+    from mapreduce.interfaces.stand_in.fallback_workers import ExecutorWorkers
 
 __all__ = ["adapt"]
 
@@ -41,7 +41,7 @@ def adapt(module: Any) -> None:
     standard_init = kind.__init__
 
     def new_workers(executor: Any) -> ExecutorWorkers:
-        from mapreduce.interfaces.stand_in.home_workers import ExecutorWorkers
+        from mapreduce.interfaces.stand_in.fallback_workers import ExecutorWorkers
 
         return ExecutorWorkers(executor, kind, standard_init)
 
@@ -127,7 +127,7 @@ class _StandIn:
     def _open(self, executor: Any, call: FirstCall) -> Executor | None:
         if is_too_late():
             return None
-        workers = self._new_workers(executor) if may_come_home() else None  # before the engine has threads
+        workers = self._new_workers(executor) if may_fall_back() else None  # before the engine has threads
         ring = None
         try:
             ring = self._open_on_ring(executor, call, workers)

@@ -73,7 +73,7 @@ def _adapt_backend(joblib: Any, kind: Any) -> None:
 
 
 class _StandardBackend:
-    """The `mapreduce.interfaces.stand_in.home_workers.HomeWorkers` of one `Parallel`, which ends them."""
+    """The `FallbackWorkers` of one `Parallel`, which ends them."""
 
     def __init__(self, backend: Any, configure: Callable[[], int]) -> None:
         self.is_started = False
@@ -118,18 +118,18 @@ class _StandIn:
         self._ring: RingreduceBackend | None = None
         self._count = 0  # of the calls that joblib keeps under way; 0 if the ring was not reached
         self._is_decided = False
-        self._home: _StandardBackend | None = None
+        self._fallback_workers: _StandardBackend | None = None
 
     def configure(self, configure_standard: Callable[[], int], given: dict[str, Any]) -> int:
         self._configure_standard = configure_standard
         self._is_decided = False
         self._count = 0
-        self._home = None
+        self._fallback_workers = None
         self._ring = None if is_too_late() else self._open(self._backend.backend_kwargs | given)
         return configure_standard() if self._ring is None else self._count
 
     def effective_n_jobs(self, standard: Any, n_jobs: int | None) -> Any:
-        if self._ring is not None and not self._is_home():
+        if self._ring is not None and not self._has_fallen_back():
             return self._count
         return max(2, standard(n_jobs)) if self._count else standard(n_jobs)  # 1 would mean no workers
 
@@ -145,19 +145,19 @@ class _StandIn:
     def terminate(self, standard: Any) -> None:
         """End a `Parallel`, and raise what the end of a pool would."""
         executor = None if self._ring is None else self._ring._workers
-        if executor is not None and self._is_home():
+        if executor is not None and self._has_fallen_back():
             assert self._ring is not None
             self._ring._workers = None  # no later `Parallel` can use it
             executor._shut_down(wait=True, cancels=True)
             self._ring = None
         elif executor is not None:
-            executor._calls._dispatcher.way_home = None  # the next `Parallel` brings its own
+            executor._calls._dispatcher.fallback = None  # the next `Parallel` brings its own
         self.forward(standard)
         if executor is not None and is_in_force():
-            executor._session.home.failures.end_block(sys.exc_info()[0])
+            executor._session.lazy_share.failures.end_block(sys.exc_info()[0])
 
     def abort_everything(self, standard: Any, ensure_ready: bool = True) -> None:
-        if self._ring is None or not self._is_home():
+        if self._ring is None or not self._has_fallen_back():
             if self._ring is not None and is_in_force():
                 self._is_decided = False  # a new executor needs its own first look and fallback
             self.forward(standard, ensure_ready=ensure_ready)
@@ -166,8 +166,8 @@ class _StandIn:
         ring.abort_everything(ensure_ready=False)
         standard(ensure_ready=ensure_ready)
 
-    def _is_home(self) -> bool:
-        return self._home is not None and self._home.is_started
+    def _has_fallen_back(self) -> bool:
+        return self._fallback_workers is not None and self._fallback_workers.is_started
 
     def forward(self, standard: Any, *more: Any, **named: Any) -> Any:
         method = standard if self._ring is None else getattr(self._ring, standard.__name__)
@@ -193,7 +193,7 @@ class _StandIn:
     @rare_collections()
     def _can_run(self, ring: RingreduceBackend, batch: Any) -> bool:
         from mapreduce.interfaces.stand_in import choosing
-        from mapreduce.interfaces.stand_in.way_home import open_way_home
+        from mapreduce.interfaces.stand_in.fallback import open_fallback
 
         def check() -> None:
             assert ring._workers is not None, "it is configured"
@@ -201,8 +201,8 @@ class _StandIn:
             rehearsal = choosing.check_first_call(calls, request, FirstCall(*ring.call_of(batch)))
             # Within `with Parallel(…)`, the script may change what forks would have had.
             if not (may_fork and self.parallel._managed_backend):
-                self._home = _StandardBackend(self.parallel._backend, self._configure_standard)
-                open_way_home(calls, request, rehearsal, self._home)
+                self._fallback_workers = _StandardBackend(self.parallel._backend, self._configure_standard)
+                open_fallback(calls, request, rehearsal, self._fallback_workers)
 
         def renew() -> None:
             ring.abort_everything(ensure_ready=False)

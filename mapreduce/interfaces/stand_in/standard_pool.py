@@ -25,8 +25,8 @@ from typing import TYPE_CHECKING, Any
 
 from mapreduce.interfaces.calls.map_inputs import PartlyRead, read_ahead
 from mapreduce.interfaces.stand_in import idle_workers
+from mapreduce.interfaces.stand_in.fallback_workers import PoolWorkers, postpone_initializer
 from mapreduce.interfaces.stand_in.fork_marks import ForkMarks
-from mapreduce.interfaces.stand_in.home_workers import PoolWorkers, postpone_initializer
 from mapreduce.interfaces.stand_in.wrapping import (
     STAND_IN,
     FirstCall,
@@ -49,7 +49,7 @@ FIRST_CALL_S = 2.0
 POLL_S = 0.02
 
 
-class _Place(IntEnum):
+class _Venue(IntEnum):
     UNDECIDED = 0
     DECIDING = 1
     HERE = 2
@@ -78,8 +78,8 @@ def adapt(module: Any) -> None:
             stand_in = _StandIn(module, PoolRequest(processes, initializer, arguments, marks))
             setattr(self, STAND_IN, stand_in)
             if callable(initializer):
-                stand_in.shared_place = context.RawValue("b", _Place.UNDECIDED)
-                initializer = partial(_initialize_if_here, stand_in.shared_place, initializer)
+                stand_in.shared_venue = context.RawValue("b", _Venue.UNDECIDED)
+                initializer = partial(_initialize_if_here, stand_in.shared_venue, initializer)
                 initargs = arguments
         standard_init(self, processes, initializer, initargs, maxtasksperchild, context)
         if STAND_IN in vars(self):
@@ -96,14 +96,14 @@ def adapt(module: Any) -> None:
         wrap_method(kind, name, _StandIn.end)
 
 
-def _initialize_if_here(place: Any, initializer: Callable[..., object], *initargs: object) -> None:
+def _initialize_if_here(venue: Any, initializer: Callable[..., object], *initargs: object) -> None:
     parent = os.getppid()
     deadline = time.monotonic() + FIRST_CALL_S
-    while (at := place.value) == _Place.DECIDING or (at == _Place.UNDECIDED and time.monotonic() < deadline):
+    while (at := venue.value) == _Venue.DECIDING or (at == _Venue.UNDECIDED and time.monotonic() < deadline):
         if os.getppid() != parent:
             return
         time.sleep(POLL_S)
-    if at == _Place.RING:
+    if at == _Venue.RING:
         postpone_initializer(partial(initializer, *initargs))
     else:
         initializer(*initargs)
@@ -130,22 +130,22 @@ class _StandIn:
     """
 
     def __init__(self, module: Any, request: PoolRequest) -> None:
-        self.shared_place: Any = None  # the standard workers read it
+        self.shared_venue: Any = None  # the standard workers read it
         self._module = module
         self._request = request
         self._directory = current_directory()
-        self._place = _Place.UNDECIDED
+        self._venue = _Venue.UNDECIDED
         self._ring: Pool | None = None
         self._deciding = threading.RLock()
 
     def is_deciding(self) -> bool:
-        return self._place == _Place.DECIDING
+        return self._venue == _Venue.DECIDING
 
     def runs_here(self) -> bool:
-        return self._place in (_Place.HERE, _Place.BACK)
+        return self._venue in (_Venue.HERE, _Venue.BACK)
 
     def runs_on_ring(self) -> bool:
-        return self._place == _Place.RING
+        return self._venue == _Venue.RING
 
     def apply_async(
         self,
@@ -178,8 +178,8 @@ class _StandIn:
         return results
 
     def end(self, standard: Any) -> None:
-        if self._place == _Place.UNDECIDED and self._request.initializer is not None:
-            self._move(_Place.HERE)
+        if self._venue == _Venue.UNDECIDED and self._request.initializer is not None:
+            self._move(_Venue.HERE)
             say_runs_here("it got no calls, so only its initializer ran")
         pool = standard.__self__
         if standard.__name__ == "terminate" and self._ring is not None:
@@ -198,8 +198,8 @@ class _StandIn:
     def generate_tasks(self, standard: Any, job: int, func: Any, iterable: Iterable[Any]) -> Any:
         """Serve recipes like `istarmap`, which fill the pool's queue themselves and hide their function."""
         with self._deciding:
-            if self._place == _Place.UNDECIDED:
-                self._move(_Place.HERE)
+            if self._venue == _Venue.UNDECIDED:
+                self._move(_Venue.HERE)
                 say_runs_here("its first calls came through private methods, as with istarmap; use imap")
         if self._ring is None:
             return standard(job, func, iterable)
@@ -220,14 +220,14 @@ class _StandIn:
         pool = standard.__self__
         pool._check_running()
         with self._deciding:
-            if self._place == _Place.UNDECIDED:
-                self._move(_Place.DECIDING)
+            if self._venue == _Venue.UNDECIDED:
+                self._move(_Venue.DECIDING)
                 try:
                     self._ring = self._open(pool, call)
                 except BaseException:
-                    self._move(_Place.UNDECIDED)
+                    self._move(_Venue.UNDECIDED)
                     raise
-                self._move(_Place.HERE if self._ring is None else _Place.RING)
+                self._move(_Venue.HERE if self._ring is None else _Venue.RING)
         return standard if self._ring is None else getattr(self._ring, standard.__name__)
 
     @rare_collections()
@@ -254,15 +254,15 @@ class _StandIn:
             pool._cache = ring._cache
         return ring
 
-    def _move(self, place: _Place) -> None:
-        self._place = place
-        if self.shared_place is not None:
-            self.shared_place.value = place
+    def _move(self, venue: _Venue) -> None:
+        self._venue = venue
+        if self.shared_venue is not None:
+            self.shared_venue.value = venue
 
 
 def _come_back(reference: weakref.ref[_StandIn]) -> None:
     if (stand_in := reference()) is not None:
-        stand_in._move(_Place.BACK)
+        stand_in._move(_Venue.BACK)
 
 
 @cache

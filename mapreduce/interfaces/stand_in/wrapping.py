@@ -29,7 +29,7 @@ __all__ = [
     "RunsHere",
     "can_stand_in",
     "is_too_late",
-    "may_come_home",
+    "may_fall_back",
     "rare_collections",
     "sample_of",
     "say_runs_here",
@@ -118,7 +118,7 @@ def is_too_late() -> bool:
     return is_ending
 
 
-def may_come_home() -> bool:
+def may_fall_back() -> bool:
     """Whether a new pool might need its standard workers later. It errs towards yes."""
     installation = current_installation()
     return installation is not None and installation._options["on"] != HERE and is_in_force()

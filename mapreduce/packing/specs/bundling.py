@@ -101,7 +101,7 @@ def collected(
     tops = [top for top, _, _ in packages]
     if code.file is None:
         collector.add_pickled_job(code.job, [*tops, *imports], reached.values())
-        collector.add_spare_modules(code.spare_modules)
+        collector.add_extra_modules(code.extra_modules)
     elif exclusions.covers(code.file):
         raise JobDefinitionError(f"the setting exclude matches the job file {code.file}, which workers need")
     else:
@@ -195,7 +195,7 @@ class _Collector:
             self.guessed = self.paths.keys() - imported
         self.looked_for.update(words.intersection(sys.modules) - {"__main__"})
 
-    def add_spare_modules(self, modules: Collection[str]) -> None:
+    def add_extra_modules(self, modules: Collection[str]) -> None:
         """Add those that are in the root, and what they import from there."""
         if modules and not is_installed(self._root):
             needed = set(self.paths)

@@ -112,7 +112,7 @@ class Code:
         work_folder: without `share`, where tasks run on this peer; "": in the peer's current directory.
         bytecode_folder: where this peer caches the compiled code of jobs; "": it is not cached.
         origins: the submitter's directory of each top-level module that was sent; under "", the job's own.
-        spare_modules: those that later jobs may need. They are sent if they are in the job's own directory.
+        extra_modules: those that later jobs may need. They are sent if they are in the job's own directory.
         sources: the modules that workers get as they were, whatever their files hold now.
     """
 
@@ -128,7 +128,7 @@ class Code:
     work_folder: str = ""
     bytecode_folder: str = ""
     origins: tuple[tuple[str, str], ...] = ()
-    spare_modules: tuple[str, ...] = ()
+    extra_modules: tuple[str, ...] = ()
     sources: tuple[Source, ...] = ()
 
     def with_variables(self, given: Any) -> Code:
@@ -349,10 +349,10 @@ def own_modules() -> list[str]:
         return []
     new = (name for name in list(sys.modules) if name not in _process.modules_before)
     real_folder = cache(os.path.realpath)  # resolving links is slow
-    return [name for name in new if _lies_in(root, name, real_folder)]
+    return [name for name in new if _is_inside(root, name, real_folder)]
 
 
-def _lies_in(root: str, name: str, real_folder: Callable[[str], str]) -> bool:
+def _is_inside(root: str, name: str, real_folder: Callable[[str], str]) -> bool:
     file = source_file(name)
     if file is None or name.partition(".")[0] in OUR_PACKAGES:
         return False

@@ -46,7 +46,7 @@ from typing import IO, Any
 from mapreduce.packing.user_code.whose_code import OUR_FOLDERS, is_users_file
 from mapreduce.system.like_built_in import LikeBuiltIn
 
-__all__ = ["sparing_files"]
+__all__ = ["protecting_files"]
 
 _CACHES = {".cache", "__pycache__"}
 _REMOVERS = ("mv", "rm", "rmdir", "shred", "truncate", "unlink")
@@ -57,7 +57,7 @@ _Block = Callable[[], AbstractContextManager[object]]
 
 
 @contextmanager
-def sparing_files(
+def protecting_files(
     is_users: Callable[[str], bool] = lambda _: True, unheard: _Block = nullcontext
 ) -> Iterator[list[str]]:
     """Guard the imports of the block. After it, the list has a message for each module with a finding.
@@ -145,7 +145,7 @@ class _Guard:
             return os.path.normpath(os.path.join(os.path.realpath(folder), name)) if name else None
         return None
 
-    def _is_spared(self, location: str | None) -> bool:
+    def _is_protected(self, location: str | None) -> bool:
         """Whether the user's module is about to change a path of the user's that it has not made."""
         if location is None or _importing_frame() is None:
             return False
@@ -154,7 +154,7 @@ class _Guard:
         except (OSError, ValueError):
             return False
         is_data = stat.S_ISREG(mode) or stat.S_ISDIR(mode) or stat.S_ISLNK(mode)
-        is_disposable = _lies_in(location, self._made) or not _CACHES.isdisjoint(_below_project(location))
+        is_disposable = _is_inside(location, self._made) or not _CACHES.isdisjoint(_below_project(location))
         return is_data and not is_disposable and self._is_users(location)
 
     def _is_diverted(self, location: str | None, *, truncates: bool) -> bool:
@@ -164,12 +164,12 @@ class _Guard:
         if not posix.access(location, os.F_OK):
             self._made.add(location)
             return False
-        if not truncates and not _lies_in(location, self._gone):
+        if not truncates and not _is_inside(location, self._gone):
             return False
         with self._unheard():
             target = os.path.realpath(location)
             is_file = os.path.isfile(target)
-        return is_file and self._is_spared(target)
+        return is_file and self._is_protected(target)
 
     def _finding(self, verb: str) -> Callable[[], object]:
         """Return what notes a finding for the line that is running."""
@@ -227,7 +227,7 @@ class _Guard:
 
     def _remove(self, function: Any, path: Any, *more: Any, **named: Any) -> None:
         location = self._location(path, named.get("dir_fd"))
-        if location is None or not self._is_spared(location):
+        if location is None or not self._is_protected(location):
             function(path, *more, **named)
             return
         self._gone.add(location)
@@ -240,10 +240,10 @@ class _Guard:
         )
         if source is None or target is None:
             function(src, dst, **named)
-        elif self._is_spared(source):
+        elif self._is_protected(source):
             self._gone.add(source)
             self._finding("moves a file")()
-        elif not self._is_spared(target):
+        elif not self._is_protected(target):
             function(src, dst, **named)
             self._made.add(target)
         elif os.path.isdir(source):
@@ -258,7 +258,7 @@ class _Guard:
         location = self._location(path, named.get("dir_fd"))
         if location is None:
             function(path, *more, **named)
-        elif not (_lies_in(location, self._gone) and os.path.lexists(location)):
+        elif not (_is_inside(location, self._gone) and os.path.lexists(location)):
             function(path, *more, **named)
             self._made.add(location)
 
@@ -294,26 +294,26 @@ class _Guard:
                 path = os.path.join(
                     os.fsdecode(directory or ""), os.path.expanduser(os.path.expandvars(word))
                 )
-                spared = set(filter(self._is_spared, map(self._location, (path, *glob(path)))))
-                if spared:
-                    self._gone.update(filter(None, spared))
+                protected = set(filter(self._is_protected, map(self._location, (path, *glob(path)))))
+                if protected:
+                    self._gone.update(filter(None, protected))
                     self._finding(f"changes files with {program}")()
                     return True
         return False
 
     def _connect(self, function: Any, database: Any, *more: Any, **named: Any) -> Any:
         location = self._location(database)
-        is_spared = self._is_spared(location)
+        is_protected = self._is_protected(location)
         connection = function(database, *more, **named)
-        if location is not None and is_spared:
-            from mapreduce.packing.user_code.spared_tables import SparedTables
+        if location is not None and is_protected:
+            from mapreduce.packing.user_code.protected_tables import ProtectedTables
 
-            tables = SparedTables(
+            tables = ProtectedTables(
                 connection,
                 is_importing=lambda: _importing_frame() is not None,
                 on_finding=lambda table: self._finding(f"changes the table {table}")(),
                 cleared=self._cleared_tables.setdefault(location, set()),
-                is_removed=_lies_in(location, self._gone),
+                is_removed=_is_inside(location, self._gone),
             )
             self._undo.callback(tables.release)
         return connection
@@ -344,7 +344,7 @@ def _below_project(location: str) -> list[str]:
     return location.split(os.sep)
 
 
-def _lies_in(location: str, folders: set[str]) -> bool:
+def _is_inside(location: str, folders: set[str]) -> bool:
     while location not in folders and location != os.path.dirname(location):
         location = os.path.dirname(location)
     return location in folders

@@ -61,7 +61,7 @@ class RunTable(Sequence[tuple[int, RunRange]]):
             return NO_RUNS
         partitions, ranges = zip(*runs, strict=True)
         paths, *columns = zip(*ranges, strict=True)
-        assert len(set(paths)) == 1, "an attempt's runs lie in one file"
+        assert len(set(paths)) == 1, "an attempt's runs are in one file"
         return cls(paths[0], partitions, *columns)
 
     @property

@@ -18,7 +18,7 @@ from mapreduce.system.next_command import advised_by
 from mapreduce.system.sharing.paths import SharedPaths, is_below
 from mapreduce.system.sharing.share_errors import Failures
 
-__all__ = ["Home", "Progress", "Share", "ShareTicket", "check_action", "current_share", "planning_with"]
+__all__ = ["LazyShare", "Progress", "Share", "ShareTicket", "check_action", "current_share", "planning_with"]
 
 
 class ShareTicket(NamedTuple):
@@ -136,7 +136,7 @@ def planning_with(shared: SharedPaths | None) -> Iterator[None]:
         _ticket.reset(token)
 
 
-class Home:
+class LazyShare:
     """Opens a session's `Share` on first use. Without `open_share`, it does nothing.
 
     Args:

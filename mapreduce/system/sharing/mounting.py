@@ -56,11 +56,11 @@ class MountRefused(Exception):
     """Why a folder cannot be shown at a path. The process is unchanged."""
 
 
-def show_at(folder: str, target: str, spared: Mapping[str, bool], scratch: str) -> None:
+def show_at(folder: str, target: str, exempt: Mapping[str, bool], scratch: str) -> None:
     """Mount `folder` at `target`. All paths are free of links.
 
     Args:
-        spared: paths that stay visible, relative to `target`, and whether each stays writable. Each must
+        exempt: paths that stay visible, relative to `target`, and whether each stays writable. Each must
             exist in `folder` too.
         scratch: an empty folder.
 
@@ -69,7 +69,7 @@ def show_at(folder: str, target: str, spared: Mapping[str, bool], scratch: str) 
         OSError: it has failed although its trial has not.
     """
     user = os.geteuid()
-    arrange = partial(_arrange, folder, target, spared, scratch, user=user, group=os.getegid())
+    arrange = partial(_arrange, folder, target, exempt, scratch, user=user, group=os.getegid())
     _try_in_fork(arrange, user)
     try:
         _unshare(user)
@@ -157,13 +157,13 @@ def _isolate(user: int, group: int) -> None:
 
 
 def _arrange(
-    folder: str, target: str, spared: Mapping[str, bool], scratch: str, *, user: int, group: int
+    folder: str, target: str, exempt: Mapping[str, bool], scratch: str, *, user: int, group: int
 ) -> None:
     _isolate(user, group)
     if target == os.sep:
-        _replace_root(folder, spared, scratch)
+        _replace_root(folder, exempt, scratch)
     else:
-        _cover(folder, target, spared, scratch)
+        _cover(folder, target, exempt, scratch)
     if user != 0:
         _drop_capabilities()
 
@@ -174,23 +174,23 @@ def _drop_capabilities() -> None:
     _call("capset", header, no_capabilities)
 
 
-def _cover(folder: str, target: str, spared: Mapping[str, bool], scratch: str) -> None:
+def _cover(folder: str, target: str, exempt: Mapping[str, bool], scratch: str) -> None:
     if not os.path.isdir(target):
         _replicate_parent(target, scratch)
-    originals = {name: os.open(os.path.join(target, name), os.O_PATH) for name in spared}
+    originals = {name: os.open(os.path.join(target, name), os.O_PATH) for name in exempt}
     _mount(folder, target, _MS_BIND | _MS_REC)
     for name, descriptor in originals.items():
         _mount(f"/proc/self/fd/{descriptor}", os.path.join(target, name), _MS_BIND | _MS_REC)
         os.close(descriptor)
-        if not spared[name]:
+        if not exempt[name]:
             _make_read_only(os.path.join(target, name))
     os.chdir(target)
 
 
-def _replace_root(folder: str, spared: Mapping[str, bool], scratch: str) -> None:
+def _replace_root(folder: str, exempt: Mapping[str, bool], scratch: str) -> None:
     _mount(folder, scratch, _MS_BIND | _MS_REC)
     _mount("", scratch, _MS_UNBINDABLE)  # one of the exempt folders holds it
-    for name, is_writable in spared.items():
+    for name, is_writable in exempt.items():
         try:
             _mount(os.sep + name, os.path.join(scratch, name), _MS_BIND | _MS_REC)
         except OSError as error:

@@ -174,7 +174,7 @@ class SharedPaths:
 
     def holds(self, path: str) -> bool:
         """Whether a name is in a place, though it may not be shared."""
-        if is_below(path, self.project_name) or self.brings_home(path) or self.is_readonly(path):
+        if is_below(path, self.project_name) or self.copies_back(path) or self.is_readonly(path):
             return True
         return any(is_below(path, alias) for alias, _ in self.aliases)
 
@@ -191,8 +191,8 @@ class SharedPaths:
 
     def is_readonly(self, path: str) -> bool:
         """Whether a name is in a read-only path, and in no hole."""
-        lies_in_one = any(is_below(path, named) for named in self.readonly)
-        return lies_in_one and not any(is_below(path, hole) for hole in self.holes)
+        is_inside_one = any(is_below(path, named) for named in self.readonly)
+        return is_inside_one and not any(is_below(path, hole) for hole in self.holes)
 
     def names(self, path: str) -> bool:
         """Whether a name is one of `paths`, or is below one."""
@@ -205,7 +205,7 @@ class SharedPaths:
             return not self.holds_private_files(top) or matches(os.curdir, os.path.relpath(path, top))
         return self.names(path) or any(matches(pattern, rest) for pattern, rest in self._trials(path))
 
-    def brings_home(self, path: str) -> bool:
+    def copies_back(self, path: str) -> bool:
         """Whether what a task writes at a name goes to the client."""
         return (any(self._trials(path)) or self.names(path)) and not self.is_readonly(path)
 

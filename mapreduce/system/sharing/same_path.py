@@ -1,7 +1,7 @@
 """The option `same_path`: a worker sees its working folder at the client's path of the root.
 
 The mount hides what the host has at each place. That may be its home folder, or on the client's machine the
-project itself. So these folders are *exempt*, and stay the host's (`spared` in the code):
+project itself. So these folders are *exempt*, and stay the host's:
 
 - What the worker cannot do without: its Python, this program, and the peer's data. If shared files are in
   one of them, nothing is mounted.
@@ -46,7 +46,7 @@ from mapreduce.system.sharing.worker_files import NOTES, is_workers_folder, mark
 
 __all__ = ["FolderView", "mounted_view", "present_view", "vital_names"]
 
-MAX_SPARED_ENTRIES = 2_000  # of one ancestor, besides those that the worker needs; each is a mount
+MAX_EXEMPT_ENTRIES = 2_000  # of one ancestor, besides those that the worker needs; each is a mount
 _OUR_PACKAGES = ("mapreduce", "membership", "p2p", "ringreduce")
 _OF_HOME = ("~/.cache", "~/.config", "~/.local")
 
@@ -55,12 +55,12 @@ class FolderView(NamedTuple):
     """Where a process sees its working folder.
 
     Attributes:
-        spared: the names at which it sees the host's own files.
+        exempt: the names at which it sees the host's own files.
         obstacle: why it is not the client's path, although `same_path` asks for that.
     """
 
     path: str
-    spared: frozenset[str] = frozenset()
+    exempt: frozenset[str] = frozenset()
     obstacle: str = ""
 
 
@@ -112,22 +112,22 @@ def mounted_view(folder: str, shared: SharedPaths, peers_data: str, directory: s
     for name in filter(shared.holds, useful.difference(shared.places)):
         if not _may_hold_shared(name, shared) and not _is_taken(folder, name):
             needed.add(name)
-    spared = {name: bool(_names_below(os.path.join(target, name), written)) for name in outermost(needed)}
+    exempt = {name: bool(_names_below(os.path.join(target, name), written)) for name in outermost(needed)}
     scratch = os.path.normpath(os.path.join(folder, NOTES, "replica"))
     os.makedirs(scratch, exist_ok=True)
     beside = _beside_ancestors(shared, directory, useful | vital) if shared.is_wide else set()
-    for name in spared:
+    for name in exempt:
         _make_folder(folder, name)
     with open(os.path.join(folder, NOTES, "lock"), "ab") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         for name in beside:
             _make_counterpart(folder, name)
-    mounts = spared | {name: True for name in beside if not os.path.islink(os.path.join(folder, name))}
+    mounts = exempt | {name: True for name in beside if not os.path.islink(os.path.join(folder, name))}
     try:
         show_at(folder, target, mounts, scratch)
     except MountRefused as refusal:
         return FolderView(folder, obstacle=str(refusal))
-    Path(folder, NOTES, _record_name()).write_bytes(os.fsencode("\0".join({*spared, *beside})))
+    Path(folder, NOTES, _record_name()).write_bytes(os.fsencode("\0".join({*exempt, *beside})))
     return present_view(folder, shared)
 
 
@@ -140,7 +140,7 @@ def _beside_ancestors(shared: SharedPaths, directory: str, needed: Iterable[str]
     names = {part for name in needed for part in with_parents(name) if os.path.dirname(part) in ancestors}
     for ancestor in ancestors:
         with suppress(OSError), os.scandir(os.sep + ancestor) as entries:
-            names.update(os.path.join(ancestor, entry.name) for entry in islice(entries, MAX_SPARED_ENTRIES))
+            names.update(os.path.join(ancestor, entry.name) for entry in islice(entries, MAX_EXEMPT_ENTRIES))
     return {name for name in names - ancestors if not shared.holds(name)}
 
 

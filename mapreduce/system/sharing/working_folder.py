@@ -155,12 +155,12 @@ class WorkingFolder:
         name = relative_to(self._directory, self.shared.root)
         if (
             name is not None
-            and self._is_spared(name)
+            and self._is_exempt(name)
             and self.host.originals
             and os.path.isdir(self._directory)
         ):
             return self._directory
-        if name is not None and not self._is_spared(name):
+        if name is not None and not self._is_exempt(name):
             with suppress(OSError):  # a call has put a file there, or has made its parent read-only
                 self._make_folder(name)
                 if self._is_linked(name):
@@ -177,8 +177,8 @@ class WorkingFolder:
     def _is_linked(self, name: str) -> bool:
         return any(is_below(name, link) for link in self.host.links)
 
-    def _is_spared(self, name: str) -> bool:
-        return not self.view.spared.isdisjoint(with_parents(name))
+    def _is_exempt(self, name: str) -> bool:
+        return not self.view.exempt.isdisjoint(with_parents(name))
 
     def on_peer(self, path: str) -> str:
         """Translate an absolute path in a place, or one of the user's folders above a place."""
@@ -202,7 +202,7 @@ class WorkingFolder:
         name = relative_to(path, self.path)
         if name is None and self.is_mounted:
             name = relative_to(self.on_peer(path), self.view.path)
-            if name is not None and self._is_spared(name):
+            if name is not None and self._is_exempt(name):
                 return None
         elif name is None and self.host.links:
             name = relative_to(path, self.shared.root)
@@ -227,7 +227,7 @@ class WorkingFolder:
         location = self.on_client(path)
         if location not in self._ancestors or is_system_folder(location) or not os.path.isdir(path):
             return False
-        is_covered = self.is_mounted and self.shared.is_wide and not self._is_spared(location.lstrip(os.sep))
+        is_covered = self.is_mounted and self.shared.is_wide and not self._is_exempt(location.lstrip(os.sep))
         return is_covered or not self.host.originals or path != location
 
     def is_reached_by_text(self, name: str) -> bool:
@@ -244,7 +244,7 @@ class WorkingFolder:
             if name is None or self.is_reached_by_text(name):
                 continue
             name = self.shared.without_alias(name)
-            if self.shared.brings_home(name) or self.shared.is_readonly(name):
+            if self.shared.copies_back(name) or self.shared.is_readonly(name):
                 raise self.refusal(f"the call got {text!r}", "pass")
 
     def check_result(self, result: object) -> None:

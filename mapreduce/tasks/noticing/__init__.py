@@ -10,8 +10,8 @@ serve calls, tasks and detached scripts.
 where              module              does
 =================  ==================  ===================================================================
 beside the code    `hooks`             hears what the process opens, starts and reads, and who does so
-beside the code    `observer`          holds the table of probes, and tells a *place* of each use
-in a worker        `work_place`        is that place: it knows which paths the worker may lack
+beside the code    `observer`          holds the table of probes, and tells a *scope* of each use
+in a worker        `worker_scope`      is that scope: it knows which paths the worker may lack
 in a worker        `surroundings`      starts the observer, and puts the notices into reports
 both sides         `notices`           is what travels
 user's machine     `judge`             gives a verdict on each notice; it is pure

@@ -10,7 +10,7 @@ A use counts if the *program* is on the stack with no import in between, because
 its import describes the machine. The program is the user's code. Where there is none, as with an installed
 tool, it is the package that owns the pool's function.
 
-The observer decides who has used what. Its `Place` knows which paths may differ, and keeps the notices.
+The observer decides who has used what. Its `Scope` knows which paths may differ, and keeps the notices.
 
 Shell: looks at the stack, and at this process's variables, modules and programs.
 """
@@ -33,7 +33,7 @@ from mapreduce.tasks.noticing.this_machine import value_mark
 if TYPE_CHECKING:
     from mapreduce.tasks.noticing.started_programs import Start
 
-__all__ = ["NO_FILES", "Access", "Observer", "PathUse", "Place", "Whose"]
+__all__ = ["NO_FILES", "Access", "Observer", "PathUse", "Scope", "Whose"]
 
 NO_FILES = ("/dev/", "/proc/", "/sys/", "/run/")
 _IMPORTERS = frozenset({"__import__", "find_spec", "import_module", "importlib"})
@@ -77,7 +77,7 @@ class PathUse(NamedTuple):
     selection: str = listings.ALL
 
 
-class Place(Protocol):
+class Scope(Protocol):
     """Where a watched process works."""
 
     def may_differ(self, path: str, access: Access) -> bool:
@@ -106,7 +106,7 @@ class _Asker(NamedTuple):
 
 
 class Observer:
-    """Tells a place what this process uses.
+    """Tells a scope what this process uses.
 
     Args:
         hears_unknown: the process runs nothing but the user's program, so all libraries work for it.
@@ -115,9 +115,9 @@ class Observer:
         is_strict_with_packages: a package's variables and programs count as the user's, not as a library's.
     """
 
-    def __init__(self, place: Place, *, hears_unknown: bool = False) -> None:
+    def __init__(self, scope: Scope, *, hears_unknown: bool = False) -> None:
         self.is_strict_with_packages = False
-        self._place = place
+        self._scope = scope
         self._hears_unknown = hears_unknown
         self._set_variables: set[str] = set()
         self._defaults: set[str] = (
@@ -190,13 +190,13 @@ class Observer:
         if not is_direct:
             if not mark and len(self._missed_by_libraries) < notices.MAX_REMEMBERED:
                 self._missed_by_libraries.add(name)
-            self._place.keep(notices.LIBRARY_VARIABLE, name, mark)
+            self._scope.keep(notices.LIBRARY_VARIABLE, name, mark)
         elif name in self._defaults:
-            self._place.keep(notices.DEFAULT, name, mark)
+            self._scope.keep(notices.DEFAULT, name, mark)
         else:
             if len(self._read_variables) < notices.MAX_REMEMBERED:
                 self._read_variables.add(name)
-            self._place.keep(notices.VARIABLE, name, mark)
+            self._scope.keep(notices.VARIABLE, name, mark)
 
     def _on_variable_set(self, name: str) -> None:
         """A default yields to the submitter's own value, so it is compared with that."""
@@ -206,7 +206,7 @@ class Observer:
             self._missed_by_libraries.discard(name)
             self._defaults.add(name)
             mark = value_mark(os.environ.get(name))
-            self._place.keep(notices.LIBRARY_VARIABLE, name, mark, replaces=True)
+            self._scope.keep(notices.LIBRARY_VARIABLE, name, mark, replaces=True)
 
     def _on_variables(self, is_copy: bool) -> None:
         asker = self._asker()
@@ -215,17 +215,17 @@ class Observer:
         if asker.called.startswith("urllib."):  # it seeks this machine's proxies
             return
         if asker.kind == hooks.USER and asker.whose is Whose.USERS:
-            self._place.keep(notices.ALL_VARIABLES, "the job's code")
+            self._scope.keep(notices.ALL_VARIABLES, "the job's code")
         elif asker.called.startswith("pydantic_settings"):
-            self._place.keep(notices.ALL_VARIABLES, "pydantic_settings")
+            self._scope.keep(notices.ALL_VARIABLES, "pydantic_settings")
 
     def _on_module(self, name: str, frame: FrameType) -> None:
         is_optional = {"ImportError", "ModuleNotFoundError", "find_spec"}.intersection(frame.f_code.co_names)
         if is_optional and "." not in name and name not in sys.stdlib_module_names:
             if places_of(name):
-                self._place.keep(notices.MODULE, name)
+                self._scope.keep(notices.MODULE, name)
             elif name not in frame.f_code.co_names + frame.f_code.co_consts:  # so it was not sent
-                self._place.keep(notices.MODULE, name, notices.MISSING)
+                self._scope.keep(notices.MODULE, name, notices.MISSING)
 
     def _on_start(self, start: Start) -> None:
         asker = self._asker()
@@ -233,12 +233,12 @@ class Observer:
             return
         is_direct = self._is_program_itself(asker)
         for program in start.missing_programs():  # it may have been sought before
-            self._place.keep(
+            self._scope.keep(
                 notices.PROGRAM if is_direct else notices.LIBRARY_PROGRAM, program, replaces=True
             )
         if asker.whose is not Whose.PACKAGE or self.is_strict_with_packages or self._hears_unknown:
             for path in start.paths():
-                self._place.name(path)
+                self._scope.name(path)
         if is_direct:
             self._note_shell_variables(start, asker.whose)
 
@@ -268,11 +268,11 @@ class Observer:
 
     def _on_miss(self, *given: object) -> None:
         for path in filter(None, map(_text_of, given)):
-            self._place.miss(path)
+            self._scope.miss(path)
 
     def _on_path(self, access: Access, given: object = os.curdir, *_: object) -> None:
         path = _text_of(given)
-        if not path or not self._place.may_differ(path, access):
+        if not path or not self._scope.may_differ(path, access):
             return
         whose, kind, called, frame = self._asker()
         if kind == hooks.ENGINE or (kind == hooks.DESCRIBING and access is not Access.WRITE):
@@ -292,14 +292,14 @@ class Observer:
             is_of_machine=kind == hooks.DESCRIBING or called == "pkgutil",
             selection=listings.selection_of_listing() if access is Access.LIST else listings.ALL,
         )
-        self._place.use(use)
+        self._scope.use(use)
 
     def _note_sought_program(self, name: str) -> None:
         """`shutil.which` tries each folder of the search path, and machines have their programs in others."""
         from mapreduce.tasks.noticing.started_programs import is_on_path
 
         if not is_on_path(name):
-            self._place.keep(notices.PROGRAM, name, notices.SOUGHT)
+            self._scope.keep(notices.PROGRAM, name, notices.SOUGHT)
 
 
 def _text_of(path: object) -> str:

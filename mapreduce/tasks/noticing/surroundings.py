@@ -34,7 +34,7 @@ from mapreduce.tasks.shared_folder import current_folder
 
 if TYPE_CHECKING:
     from mapreduce.tasks.noticing.observer import Observer
-    from mapreduce.tasks.noticing.work_place import WorkPlace
+    from mapreduce.tasks.noticing.worker_scope import WorkerScope
 
 __all__ = [
     "collect_warnings",
@@ -66,7 +66,7 @@ _is_preparing = False
 _told_warnings = 0
 _listening = ExitStack()
 # Both are empty unless the process is watched.
-_home: list[WorkPlace] = []
+_scope: list[WorkerScope] = []
 _observer: list[Observer] = []
 
 
@@ -80,13 +80,13 @@ def set_preparing(is_preparing: bool) -> None:
     """Say whether the running call only prepares for those of the program, as an initializer does."""
     global _is_preparing  # noqa: PLW0603  # a process runs one call at a time
     _is_preparing = is_preparing
-    if is_preparing and _home:  # whoever prepares answers for these itself
-        _forget_arguments(_home[0])
+    if is_preparing and _scope:  # whoever prepares answers for these itself
+        _forget_arguments(_scope[0])
 
 
-def _forget_arguments(home: WorkPlace) -> None:
+def _forget_arguments(scope: WorkerScope) -> None:
     for kind in _OF_ARGUMENTS:
-        home.seen[kind].clear()
+        scope.seen[kind].clear()
 
 
 def watch(code: str, origins: Iterable[str] = ()) -> None:
@@ -96,17 +96,17 @@ def watch(code: str, origins: Iterable[str] = ()) -> None:
         code: the directory of the job's files.
         origins: the submitter's directories from which they came.
     """
-    if _home:  # the next job of a session
-        _home[0].begin_job()
+    if _scope:  # the next job of a session
+        _scope[0].begin_job()
         _observer[0].begin_job()
         _observer[0].is_strict_with_packages = False
         return
     # Local workers start sooner without these.
     from mapreduce.tasks.noticing.observer import Observer
-    from mapreduce.tasks.noticing.work_place import WorkPlace
+    from mapreduce.tasks.noticing.worker_scope import WorkerScope
 
-    _home.append(WorkPlace(code, origins))
-    _observer.append(Observer(_home[0]))
+    _scope.append(WorkerScope(code, origins))
+    _observer.append(Observer(_scope[0]))
     _listening.enter_context(hooks.listening(_observer[0].handlers()))
 
 
@@ -116,15 +116,15 @@ def serve_calls(*, is_unedited: bool) -> None:
     Args:
         is_unedited: the program was written for one machine, so an installed package counts as its own code.
     """
-    if _home:
-        _home[0].serves_calls = True
-        _home[0].is_unedited = is_unedited
+    if _scope:
+        _scope[0].serves_calls = True
+        _scope[0].is_unedited = is_unedited
         _observer[0].is_strict_with_packages = is_unedited
 
 
 def has_news() -> bool:
     """Whether anything was noted since the last `take_notices`."""
-    return len(_warnings) != _told_warnings or (bool(_home) and _home[0].has_news)
+    return len(_warnings) != _told_warnings or (bool(_scope) and _scope[0].has_news)
 
 
 def take_notices(work_dir: str) -> list[str]:
@@ -132,22 +132,22 @@ def take_notices(work_dir: str) -> list[str]:
     global _told_warnings  # noqa: PLW0603  # the warnings are the process's
     found = [Notice(notices.WARNING, text, mark) for text, mark in list(_warnings.items())]
     _told_warnings = len(found)
-    if _home:
-        home = _home[0]
-        _note_unobserved_writes(home)
-        home.has_news = False
+    if _scope:
+        scope = _scope[0]
+        _note_unobserved_writes(scope)
+        scope.has_news = False
         host = host_name()
         for kind in _OF_NO_FILES:
-            found += [Notice(kind, name, mark, host) for name, mark in list(home.seen[kind].items())]
+            found += [Notice(kind, name, mark, host) for name, mark in list(scope.seen[kind].items())]
         of_files = [
-            *_readings(home, notices.READ, work_dir, host),
-            *_readings(home, notices.PACKAGE_READ, work_dir, host),
-            *_writings(home, work_dir, host),
-            *_named_notices(home, host),
-            *_of_folders(home, host),
+            *_readings(scope, notices.READ, work_dir, host),
+            *_readings(scope, notices.PACKAGE_READ, work_dir, host),
+            *_writings(scope, work_dir, host),
+            *_named_notices(scope, host),
+            *_of_folders(scope, host),
         ]
         found += of_files
-        if of_files and home.is_unedited:
+        if of_files and scope.is_unedited:
             found.append(Notice(notices.UNEDITED, ""))
         folder = current_folder()
         if of_files and folder is not None:
@@ -161,86 +161,91 @@ def take_notices(work_dir: str) -> list[str]:
     return list(notices.merged(notice.line() for notice in found))
 
 
-def _note_unobserved_writes(home: WorkPlace) -> None:
+def _note_unobserved_writes(scope: WorkerScope) -> None:
     """Note what compiled code or other programs have created in the working directory."""
     if current_folder() is not None:
         return
-    for name in home.new_names():
-        observed = (os.path.normpath(path).partition(os.sep)[0] for path in home.seen[notices.WROTE])
+    for name in scope.new_names():
+        observed = (os.path.normpath(path).partition(os.sep)[0] for path in scope.seen[notices.WROTE])
         if name not in observed:
-            home.keep(notices.WROTE, notices.UNKNOWN_WRITER + name)
+            scope.keep(notices.WROTE, notices.UNKNOWN_WRITER + name)
 
 
-def _readings(home: WorkPlace, kind: str, work_dir: str, host: str) -> Iterator[Notice]:
+def _readings(scope: WorkerScope, kind: str, work_dir: str, host: str) -> Iterator[Notice]:
     """Yield those of the files that were read or sought, unless the process has written them itself."""
-    written = home.seen[notices.WROTE]
-    for path, place in _places_of(home, kind):
-        is_temporary = place.startswith(work_dir)
+    written = scope.seen[notices.WROTE]
+    for path, location in _locations_of(scope, kind):
+        is_temporary = location.startswith(work_dir)
         if is_temporary or kind == notices.PACKAGE_READ:
-            home.seen[kind].pop(path, None)  # it must not use up the quota
+            scope.seen[kind].pop(path, None)  # it must not use up the quota
         if is_temporary or path in written or notices.UNKNOWN_WRITER + path in written:
             continue
-        mark = f"{_mark_unless_stub(place)}@{home.mark}"
-        yield from (Notice(kind, spelling, mark, host) for spelling in home.spellings(path))
+        mark = f"{_mark_unless_stub(location)}@{scope.mark}"
+        yield from (Notice(kind, spelling, mark, host) for spelling in scope.spellings(path))
 
 
-def _writings(home: WorkPlace, work_dir: str, host: str) -> Iterator[Notice]:
+def _writings(scope: WorkerScope, work_dir: str, host: str) -> Iterator[Notice]:
     """Yield those of the written files that are still there."""
-    for path, place in _places_of(home, notices.WROTE):
-        found = _mark_unless_stub(place)
-        if not found or place.startswith(work_dir):
-            home.seen[notices.WROTE].pop(path, None)  # a temporary file must not use up the quota
+    for path, location in _locations_of(scope, notices.WROTE):
+        found = _mark_unless_stub(location)
+        if not found or location.startswith(work_dir):
+            scope.seen[notices.WROTE].pop(path, None)  # a temporary file must not use up the quota
             continue
         # The working directory says nothing about an absolute path.
-        folder_mark = directory_mark(os.path.dirname(place)) if os.path.isabs(path) else home.mark
+        folder_mark = directory_mark(os.path.dirname(location)) if os.path.isabs(path) else scope.mark
         yield Notice(notices.WROTE, path, f"{found}@{folder_mark}", host)
 
 
-def _places_of(home: WorkPlace, kind: str) -> list[tuple[str, str]]:
+def _locations_of(scope: WorkerScope, kind: str) -> list[tuple[str, str]]:
     """Return the paths of a kind as the code has spelt them, each with where it leads."""
-    return [(path, place or os.path.join(home.path, path)) for path, place in list(home.seen[kind].items())]
+    return [
+        (path, location or os.path.join(scope.path, path))
+        for path, location in list(scope.seen[kind].items())
+    ]
 
 
-def _mark_unless_stub(place: str) -> str:
-    return "" if is_stub(place) else file_mark(place)
+def _mark_unless_stub(location: str) -> str:
+    return "" if is_stub(location) else file_mark(location)
 
 
-def _of_folders(home: WorkPlace, host: str) -> Iterator[Notice]:
+def _of_folders(scope: WorkerScope, host: str) -> Iterator[Notice]:
     """Yield those that compare the names in a folder."""
-    for (path, selection), mark in list(home.globs.items()):
+    for (path, selection), mark in list(scope.globs.items()):
         yield Notice(notices.GLOBBED, path, f"{mark}@{selection}", host)
     for kind in (notices.RESPELT, notices.MAYBE_RESPELT):
-        yield from (Notice(kind, path, "", host) for path in list(home.seen[kind]))
+        yield from (Notice(kind, path, "", host) for path in list(scope.seen[kind]))
 
 
-def _named_notices(home: WorkPlace, host: str) -> Iterator[Notice]:
+def _named_notices(scope: WorkerScope, host: str) -> Iterator[Notice]:
     """Yield those of arguments, commands and results. A new relative path is noticed elsewhere."""
     for kind in (*_OF_ARGUMENTS, notices.NAMED, notices.RETURNED):
-        for path, place in list(home.seen[kind].items()):
-            found = file_mark(place)
+        for path, location in list(scope.seen[kind].items()):
+            found = file_mark(location)
             if not found and kind != notices.RETURNED:
-                yield Notice(kind, path, notices.NO_FOLDER if lacks_folder(place) else f"@{home.mark}", host)
+                yield Notice(
+                    kind, path, notices.NO_FOLDER if lacks_folder(location) else f"@{scope.mark}", host
+                )
             elif found and kind not in _OF_ARGUMENTS and os.path.isabs(path):
-                folder_mark = directory_mark(os.path.dirname(place))
+                folder_mark = directory_mark(os.path.dirname(location))
                 yield Notice(kind, path, f"{found}@{folder_mark}", host)
-    _forget_arguments(home)  # told once, since the script may well make such a path later
+    _forget_arguments(scope)  # told once, since the script may well make such a path later
 
 
 def lasting_notices(work_dir: str) -> list[str]:
     """Return the notices that also hold for a later job which reuses the task."""
-    if not _home:
+    if not _scope:
         return []
     return [line for line in take_notices(work_dir) if not line.startswith(notices.WROTE)]
 
 
 def is_elsewhere() -> bool:
     """Whether the job was sent to this process, perhaps from another machine."""
-    return bool(_home)
+    return bool(_scope)
 
 
 def hint(error: BaseException) -> str:
     """Return a suffix for an error's message if this machine may lack a file, module or variable."""
-    if not _home:
+    if not _scope:
         return ""
     host = host_name()
     if isinstance(error, FileNotFoundError) and not is_shared(error.filename):
@@ -251,21 +256,21 @@ def hint(error: BaseException) -> str:
     if isinstance(error, ModuleNotFoundError):
         return f" (on {host}; a module travels only if the job's code imports it by name)"
     name = error.args[0] if type(error) is KeyError and error.args else None
-    if type(name) is str and _home[0].seen[notices.VARIABLE].get(name) == "":
+    if type(name) is str and _scope[0].seen[notices.VARIABLE].get(name) == "":
         return f" (the variable is not set on {host}; send yours with --env {name})"
     return ""
 
 
 def note_error(error: BaseException) -> None:
     """Note the path that a call has missed, which compiled code may have sought unheard."""
-    if not _home or not isinstance(error, OSError):
+    if not _scope or not isinstance(error, OSError):
         return
     for given in _paths_missed_by(error):
         for sought in (given, os.path.dirname(given)):  # it may have been a write
             if sought and is_shared(sought):
-                _home[0].miss(sought)
+                _scope[0].miss(sought)
             elif sought and not os.path.lexists(sought):
-                _home[0].keep_path(notices.READ, sought)
+                _scope[0].keep_path(notices.READ, sought)
 
 
 def _paths_missed_by(error: OSError) -> list[str]:
@@ -286,13 +291,13 @@ def _paths_missed_by(error: OSError) -> list[str]:
 
 def note_result(result: object, pickled: bytes) -> None:
     """Note the temporary files of this machine that a call's result names."""
-    if not _home or _home[0].temporary_name not in pickled:
+    if not _scope or _scope[0].temporary_name not in pickled:
         return
     with hooks.unheard(), suppress(Exception):  # any object may have a class that raises anything
         for path in paths_in([result], Spelling(is_own=is_users_module)):
-            is_temporary = path.startswith(_home[0].temporary) and in_working_folder(path) is None
+            is_temporary = path.startswith(_scope[0].temporary) and in_working_folder(path) is None
             if is_temporary and os.path.exists(path):
-                _home[0].keep_path(notices.RETURNED, path)
+                _scope[0].keep_path(notices.RETURNED, path)
 
 
 def note_given(paths: Iterable[str], *, may_open: bool) -> None:
@@ -306,9 +311,9 @@ def note_given(paths: Iterable[str], *, may_open: bool) -> None:
             continue
         seems_opened = may_open and is_spelt_as_path(path)
         if not is_shared(path):
-            _home[0].keep_path(notices.GIVEN if seems_opened else notices.MENTIONED, path)
+            _scope[0].keep_path(notices.GIVEN if seems_opened else notices.MENTIONED, path)
         elif seems_opened:
-            _home[0].miss(path)
+            _scope[0].miss(path)
 
 
 def variable_notices(names: Iterable[str]) -> Iterator[Notice]:

@@ -46,7 +46,7 @@ from p2p.client.launches.detached.command import Command, command_of, own_code, 
 from p2p.client.launches.detached.findings import MISSES_NAME
 from p2p.client.launches.detached.life import DetachedScript
 from p2p.client.launches.detached.plan import SIDE_FILE, Item, Plan
-from p2p.client.launches.homes import remember
+from p2p.client.launches.run_notes import remember
 from p2p.client.launches.saver import Saver
 from p2p.messages.roles import Role
 from p2p.transport.keys import Token

@@ -25,13 +25,13 @@ from mapreduce.system.sharing.paths import is_below, shared_paths
 from mapreduce.system.warning_lines import warn
 from p2p.cli.jobs.following import ID_CHARS, FollowOptions
 from p2p.cli.jobs.launch_files import write_files
-from p2p.client.launches import homes
+from p2p.client.launches import run_notes
 from p2p.client.launches.changes import NEEDS_UPGRADE, Change, changes_in
+from p2p.client.launches.copying_back import PassResult, copy_back, local_obstacle
 from p2p.client.launches.departure import Departure, SinceDeparture
 from p2p.client.launches.detached.findings import NextRun, judged
 from p2p.client.launches.elsewhere import LIST, files_for_output, other_changes, restore_times
-from p2p.client.launches.homecoming import PassResult, bring_home, obstacle_at_home
-from p2p.client.launches.homes import HomeNote
+from p2p.client.launches.run_notes import RunNote
 from p2p.client.shares.named_paths import NamedPaths
 
 __all__ = ["deliver_detached"]
@@ -54,8 +54,8 @@ def deliver_detached(job: str, rows: Iterable[Any], options: FollowOptions) -> i
             where = os.path.join(options.output, LIST)
             warn(f"deletions, links and empty folders are only listed, in {where}: {names}")
     elif changes:
-        with homes.locked(job):
-            problems += _store_at_home(job, changes, pieces, options)
+        with run_notes.locked(job):
+            problems += _store_here(job, changes, pieces, options)
     for problem in problems:
         click.echo(f"error: {problem}", err=True)
     return receiver.exit_code or (FAILED if problems else 0)
@@ -75,8 +75,8 @@ def _read_up_to_content(
                 except DecodeError as error:
                     raise ShareFailed(f"cannot read the script's changes ({error}): upgrade") from None
             case "outside" | "more outside", data:
-                is_home = homes.home_of(job) is not None
-                receiver.failures += judged(data, is_home=is_home, next_run=next_run)
+                is_from_here = run_notes.note_of(job) is not None
+                receiver.failures += judged(data, is_from_here=is_from_here, next_run=next_run)
             case "command", data:
                 next_run.take_row(data)
             case _ if tuple(row) != NEEDS_UPGRADE:
@@ -84,27 +84,27 @@ def _read_up_to_content(
     return changes, iter(())
 
 
-def _store_at_home(
+def _store_here(
     job: str, changes: Sequence[Change], pieces: Iterator[bytes], options: FollowOptions
 ) -> list[str]:
     """Return what is not as the script has left it."""
-    noted = homes.home_of(job)
-    home = _with_share(noted, options.share, changes)
-    if home is None or not os.path.isdir(home.shared.project):
-        return [_without_project(job, home, changes, options)]
-    if obstacle := obstacle_at_home(home, changes):
+    noted = run_notes.note_of(job)
+    run_note = _with_share(noted, options.share, changes)
+    if run_note is None or not os.path.isdir(run_note.shared.project):
+        return [_without_project(job, run_note, changes, options)]
+    if obstacle := local_obstacle(run_note, changes):
         return [_waiting(job, *obstacle, options)]
-    outcome = bring_home(home, changes, pieces, lambda line: click.echo(line, err=True))
+    outcome = copy_back(run_note, changes, pieces, lambda line: click.echo(line, err=True))
     problems = [] if outcome.error is None else str(outcome.error).splitlines()
-    project = (noted or home).shared.project
-    is_for_copy = project != home.shared.project and os.path.isdir(project)
+    project = (noted or run_note).shared.project
+    is_for_copy = project != run_note.shared.project and os.path.isdir(project)
     if outcome.settled and not is_for_copy:  # the project itself still waits for its changes
         os.sync()  # a power cut must not leave empty files that count as settled
         try:
-            homes.save(job, replace(home, settled=(*home.settled, *outcome.settled)))
+            run_notes.save(job, replace(run_note, settled=(*run_note.settled, *outcome.settled)))
         except OutputError as error:
             warn(str(error))
-    if not options.quiet and sys.stderr.isatty() and (line := _summary(home, outcome)):
+    if not options.quiet and sys.stderr.isatty() and (line := _summary(run_note, outcome)):
         click.echo(plain(line), err=True)
     if outcome.edited_inputs:
         warn(
@@ -112,7 +112,7 @@ def _store_at_home(
             "although its results may look newer: if they depend on those, make them again"
         )
     if outcome.pending:
-        pending = _some([home.shared.shown(name) for name in outcome.pending])
+        pending = _some([run_note.shared.shown(name) for name in outcome.pending])
         problems.append(f"the ring still has the changes of {pending}; {options.way_back(job[:ID_CHARS])}")
     if outcome.unshared:
         remedies = _remedies(job, outcome.unshared, options)
@@ -123,15 +123,15 @@ def _store_at_home(
 
 
 def _without_project(
-    job: str, home: HomeNote | None, changes: Sequence[Change], options: FollowOptions
+    job: str, run_note: RunNote | None, changes: Sequence[Change], options: FollowOptions
 ) -> str:
     paths = [os.fsdecode(change.path) for change in changes]
     start = f"the script has changed {_some(paths)}, but"
     remedies = _remedies(job, paths, options)
-    if home is None:
+    if run_note is None:
         return f"{start} it was started on another computer; {remedies}"
-    project = home.shared.project
-    if point := SinceDeparture(home.departure, project, changes).missing_disk({project}):
+    project = run_note.shared.project
+    if point := SinceDeparture(run_note.departure, project, changes).missing_disk({project}):
         problem = f"the disk that was at {plain(point)} is not mounted"
         return f"{start} {problem}; mount it, and {options.way_back(job[:ID_CHARS])}\nor {remedies}"
     return f"{start} {project} is gone; {remedies}"
@@ -148,39 +148,39 @@ def _waiting(job: str, problem: str, folder: str, options: FollowOptions) -> str
     return f"{start}: mount it, and {way_back}\nor, if it is gone for good, run in the project  {command}"
 
 
-def _with_share(home: HomeNote | None, share: Sequence[str], changes: Sequence[Change]) -> HomeNote | None:
+def _with_share(run_note: RunNote | None, share: Sequence[str], changes: Sequence[Change]) -> RunNote | None:
     """`attach --share` makes the current directory the project, or adds to its shared paths.
 
     A path that is named a second time counts as it is now, whatever disk it was on.
     """
     if not share:
-        return home
+        return run_note
     named = shared_paths(share, "--share")
-    if home is None:
-        return HomeNote(named)
-    since = SinceDeparture(home.departure, os.getcwd(), changes)
-    is_moved = home.shared.project != os.getcwd()
+    if run_note is None:
+        return RunNote(named)
+    since = SinceDeparture(run_note.departure, os.getcwd(), changes)
+    is_moved = run_note.shared.project != os.getcwd()
     places = NamedPaths(named).real_places
-    again = places & NamedPaths(home.shared).real_places
+    again = places & NamedPaths(run_note.shared).real_places
     accepted = [
         point
-        for point in home.departure.disks
+        for point in run_note.departure.disks
         if point in places or any(is_below(place, point) for place in again)
     ]
-    departure = home.departure.accepting(accepted)
+    departure = run_note.departure.accepting(accepted)
     if (is_moved or since.is_other_project()) and not since.has_kept_times():
         departure = Departure(disks=departure.disks)
     if is_moved:
-        return HomeNote(named, departure=departure)
-    shared = shared_paths([*home.shared.given, *share], "--share")
-    settled = (os.path.relpath(home.shared.location(name), shared.root) for name in home.settled)
-    return HomeNote(shared, tuple(settled), departure)
+        return RunNote(named, departure=departure)
+    shared = shared_paths([*run_note.shared.given, *share], "--share")
+    settled = (os.path.relpath(run_note.shared.location(name), shared.root) for name in run_note.settled)
+    return RunNote(shared, tuple(settled), departure)
 
 
-def _summary(home: HomeNote, outcome: PassResult) -> str:
+def _summary(run_note: RunNote, outcome: PassResult) -> str:
     if outcome.settled:
-        return f"the script has changed {counted(len(outcome.settled), 'path')} of {home.shared.project}"
-    if home.settled and not outcome.pending:
+        return f"the script has changed {counted(len(outcome.settled), 'path')} of {run_note.shared.project}"
+    if run_note.settled and not outcome.pending:
         return "the script's changes were copied back earlier; -o DIR fetches them again"
     return ""
 

@@ -49,7 +49,7 @@ from mapreduce.interfaces.calls.direct.sites import (
 )
 from mapreduce.system.difference_rule import catching
 from mapreduce.system.peer_names import name_of, named
-from mapreduce.system.sharing.homes import Home
+from mapreduce.system.sharing.homes import LazyShare
 from mapreduce.tasks.orders import CallReport, unpack_report
 from mapreduce.tasks.worker_numbers import ASK_FOR_NUMBER
 from p2p.calls.channel import MAX_TO_PEER_BYTES
@@ -99,7 +99,7 @@ class Batches:
         large: holds the executor's large values.
         events: receives what the owner must know.
         lifetime: of a worker process.
-        home: of the executor's shared folder.
+        lazy_share: It opens the executor's shared folder.
         has_warned_of: whether the submission of the program has warned of a peer.
     """
 
@@ -110,7 +110,7 @@ class Batches:
         large: LargeValues,
         events: list[Event],
         lifetime: Lifetime = Lifetime(),  # noqa: B008  # frozen
-        home: Home | None = None,
+        lazy_share: LazyShare | None = None,
         has_warned_of: Callable[[str], bool] = lambda _: False,
     ) -> None:
         self.log = CallLog()
@@ -120,8 +120,8 @@ class Batches:
         self._lifetime = lifetime
         self._has_warned_of = has_warned_of
         self._limits_bytes: dict[int, int] = {}  # the memory of a worker, by site
-        self._home = home or Home()
-        self._files = BatchFiles(self._home)
+        self._lazy_share = lazy_share or LazyShare()
+        self._files = BatchFiles(self._lazy_share)
         self._enclosures = Enclosures()
         self._repeats = Repeats(large)
         self._batches: dict[int, _Batch] = {}
@@ -295,12 +295,13 @@ class Batches:
         if not report.notices:
             return batch.reader.events(report)
         # Without a shared folder, what compiled code has written may show only at the batch's end.
-        may_be_late = batch.reader.outcome_count > 0 and self._home.share is None
+        may_be_late = batch.reader.outcome_count > 0 and self._lazy_share.share is None
         with catching() as met:
             events = batch.reader.events(report)
         if met:
             late = (
-                one._replace(follows_home=True) if may_be_late and one.options.share else one for one in met
+                one._replace(outlasts_fallback=True) if may_be_late and one.options.share else one
+                for one in met
             )
             self._events.append(Differed(list(late)))
         return events

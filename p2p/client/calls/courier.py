@@ -196,7 +196,7 @@ class Courier:
         has_told = False
         while True:
             try:
-                with owning(), workers.named(lambda: False), self._session.home.submitting():
+                with owning(), workers.named(lambda: False), self._session.lazy_share.submitting():
                     submitted = submit_job(client, job, (), options, self._tell, draft=draft)
             except TooFewPeers as error:
                 if not self._was_accepted:
@@ -210,7 +210,7 @@ class Courier:
                 self._warnings = submitted.handle.warnings
                 self._latest = (program.code, draft.params)
                 self._originals.watch(draft.own_paths, draft.began_at_ns)
-                if (share := self._session.home.share) is not None:
+                if (share := self._session.lazy_share.share) is not None:
                     share.program_files.update(draft.own_paths)
                 return CarrierJob(submitted.handle.id, draft.uploads)
 

@@ -108,10 +108,10 @@ class RingSites:
             large,
             self._events,
             lifetime,
-            session.home,
+            session.lazy_share,
             self._courier.has_warned_of,
         )
-        self._workers = RingWorkers(self._links, self._events, session.home)
+        self._workers = RingWorkers(self._links, self._events, session.lazy_share)
         self._is_untidy = False
         self._is_news_due = False
         self._may_have_calls = False

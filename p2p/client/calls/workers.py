@@ -19,7 +19,7 @@ from typing import assert_never
 
 from mapreduce.interfaces.calls.direct.sites import Event, Notice, Output, SiteLost, WorkersEnded
 from mapreduce.system.peer_names import named
-from mapreduce.system.sharing.homes import Home
+from mapreduce.system.sharing.homes import LazyShare
 from p2p.client.calls.links import Links
 from p2p.messages import calls as q
 
@@ -31,17 +31,17 @@ class RingWorkers:
 
     Args:
         events: receives what the owner must know.
-        home: of the executor's shared folder.
+        lazy_share: It opens the executor's shared folder.
 
     Attributes:
         is_ending: some site has yet to answer `EndWorkers`.
     """
 
-    def __init__(self, links: Links, events: list[Event], home: Home) -> None:
+    def __init__(self, links: Links, events: list[Event], lazy_share: LazyShare) -> None:
         self.is_ending = False
         self._links = links
         self._events = events
-        self._home = home
+        self._lazy_share = lazy_share
         self._used: set[int] = set()
         self._with_exit_work: set[int] = set()
 
@@ -98,10 +98,10 @@ class RingWorkers:
             f"{why}, and its workers had not finished their threads and finalizers; what these had yet to "
             "write is lost, so write it in the call itself"
         )
-        if self._home.share is None:
+        if self._lazy_share.share is None:
             self._events.append(Notice(named(f"warning: {text}")))
         else:
-            self._home.failures.add(text)
+            self._lazy_share.failures.add(text)
 
     def _tell_if_ended(self) -> None:
         if self.is_ending and not self._used:

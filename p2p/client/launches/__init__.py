@@ -3,6 +3,6 @@
 `lost_pools` frees the slots that an earlier life's pools hold.
 
 - Checkpoints: `saver` copies the files while the script runs, and `snapshots` keeps them as ring files.
-- A detached script: `detached` runs it, `changes` records what it has changed, and `homecoming` applies that
-  to this machine. `departure` knows what has changed here meanwhile.
+- A detached script: `detached` runs it, `changes` records what it has changed, and `copying_back` applies
+  that to this machine. `departure` knows what has changed here meanwhile.
 """

@@ -4,7 +4,7 @@ Theory
 ------
 The record compares the life's folder with the files of the start. So it does not depend on how many lives
 there were. Each change names its *base*, the state of the path at the start (`p2p.messages.shares`), by which
-`p2p.client.launches.homecoming` tells the script's changes from the user's.
+`p2p.client.launches.copying_back` tells the script's changes from the user's.
 
 ==========================  ==================================================================
 rows, in this order         hold

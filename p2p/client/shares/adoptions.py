@@ -95,15 +95,15 @@ class Adoptions:
         paths = []
         free_bytes = self._free_bytes
         for path in _walk(top, named):
-            place = named.place_of(path)
+            location = named.anchored(path)
             if path not in states and is_of_tool(os.path.basename(path)):
                 continue
-            free_bytes -= os.lstat(place).st_size
-            is_known = path in states or os.path.isdir(place)
+            free_bytes -= os.lstat(location).st_size
+            is_known = path in states or os.path.isdir(location)
             if (
                 free_bytes < 0
                 or not is_known
-                or look_at(place, named).state not in (FOLDER, states.get(path))
+                or look_at(location, named).state not in (FOLDER, states.get(path))
             ):
                 return []
             paths.append(path)
@@ -113,7 +113,7 @@ class Adoptions:
 
 def _walk(path: str, named: NamedPaths) -> Iterator[str]:
     yield path
-    place = named.place_of(path)
-    if os.path.isdir(place) and not os.path.islink(place) and os.path.basename(path) != "__pycache__":
-        for name in os.listdir(place):
+    location = named.anchored(path)
+    if os.path.isdir(location) and not os.path.islink(location) and os.path.basename(path) != "__pycache__":
+        for name in os.listdir(location):
             yield from _walk(os.path.join(path, name), named)

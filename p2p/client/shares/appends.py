@@ -47,7 +47,7 @@ from mapreduce.system.changes.locks import descriptors_of, keeping_locks
 from mapreduce.system.sharing.copying import Content, append_to, first_line_of
 from p2p.client.shares.arrivals import Arrival, Destination
 from p2p.client.shares.ledger import Version
-from p2p.client.shares.named_paths import Place
+from p2p.client.shares.named_paths import AnchoredPath
 from p2p.client.shares.writing import Occupant
 from p2p.messages.shares import ABSENT, EMPTY, Tail
 
@@ -68,7 +68,9 @@ class Appends:
         self._ledger = destination.ledger
         self._anchors: dict[str, tuple[str, Content]] = {}  # with the state of the peer's copy
 
-    def merge(self, arrival: Arrival, place: Place, version: Version, found: Occupant) -> Version | None:
+    def merge(
+        self, arrival: Arrival, location: AnchoredPath, version: Version, found: Occupant
+    ) -> Version | None:
         """Append a tail to the file that was `found`. Return this machine's change, if there is any.
 
         Raises:
@@ -80,17 +82,17 @@ class Appends:
         assert arrival.staged is not None, "it is a file"
         if found.status is None or found.status.kind != "file":
             raise FileExistsError
-        if any(map(_overwrites, descriptors_of(os.fspath(place)))):
+        if any(map(_overwrites, descriptors_of(os.fspath(location)))):
             raise CannotAppend('it is open for writing on this machine, and not with mode "a"')
         state, base = self._anchors.pop(arrival.path, (None, Content(0, EMPTY)))
         if state != version.base:
             base = Content(tail.offset, EMPTY if version.base == ABSENT else version.base)
-        if found.status.size and _seems_to_have_header(tail, arrival.staged.place, place):
+        if found.status.size and _seems_to_have_header(tail, arrival.staged.location, location):
             raise CannotAppend(
                 f"two machines have each begun it, perhaps with the same line as a header; {USE_A_LOCK}"
             )
-        self._keep_original(arrival.path, place, found)
-        merge = keeping_locks(append_to, os.fspath(place), os.fspath(arrival.staged.place), base)
+        self._keep_original(arrival.path, location, found)
+        merge = keeping_locks(append_to, os.fspath(location), os.fspath(arrival.staged.location), base)
         if merge is None:
             raise FileExistsError
         before, after, was_alone = merge
@@ -101,11 +103,11 @@ class Appends:
             version, base=before.digest, state=after.digest, uses_base=True, appended_at=before.size_bytes
         )
 
-    def _keep_original(self, path: str, place: Place, found: Occupant) -> None:
+    def _keep_original(self, path: str, location: AnchoredPath, found: Occupant) -> None:
         """Later the file counts as a peer's, so the trash would not take it for the user's."""
         was_kept = any(version.appended_at is not None for version in self._ledger.history(path))
         if not was_kept and not self._ledger.is_from_peer(path, found.state):
-            self._destination.trash.keep(place, found.state, is_from_peer=False, copies=True)
+            self._destination.trash.keep(location, found.state, is_from_peer=False, copies=True)
 
 
 def _overwrites(descriptor: int) -> bool:
@@ -117,6 +119,6 @@ def _overwrites(descriptor: int) -> bool:
     return flags & os.O_ACCMODE != os.O_RDONLY and not flags & os.O_APPEND
 
 
-def _seems_to_have_header(tail: Tail, staged: Place, place: Place) -> bool:
+def _seems_to_have_header(tail: Tail, staged: AnchoredPath, location: AnchoredPath) -> bool:
     line = first_line_of(os.fspath(staged)) if tail.may_have_header else b""
-    return bool(line) and (tail.has_looked or line == keeping_locks(first_line_of, os.fspath(place)))
+    return bool(line) and (tail.has_looked or line == keeping_locks(first_line_of, os.fspath(location)))

@@ -13,14 +13,14 @@ from mapreduce.system.sharing.patterns import is_marker
 from mapreduce.system.sharing.share_errors import Failures
 from p2p.client.shares.disks import Disks
 from p2p.client.shares.ledger import Ledger, Version
-from p2p.client.shares.named_paths import NamedPaths, Place
+from p2p.client.shares.named_paths import AnchoredPath, NamedPaths
 from p2p.client.shares.sent_files import SentFiles
 from p2p.client.shares.trash import Trash
 from p2p.client.shares.writing import StagedFile
 from p2p.messages import shares as q
 from p2p.messages.shares import ABSENT, FOLDER
 
-__all__ = ["OWN_FILES", "Arrival", "Destination", "place_for", "reason_of", "travels_as_marker"]
+__all__ = ["OWN_FILES", "Arrival", "Destination", "location_for", "reason_of", "travels_as_marker"]
 
 OWN_FILES = "give each call or task a file of its own, or use a multiprocessing.Lock"
 
@@ -93,10 +93,10 @@ def travels_as_marker(shared: SharedPaths, path: str) -> bool:
     return is_marker(shared.location(path)) and shared.covers(folder) and not shared.leaves_out(folder)
 
 
-def place_for(named: NamedPaths, path: str, origin: q.Origin) -> Place:
+def location_for(named: NamedPaths, path: str, origin: q.Origin) -> AnchoredPath:
     """Return where a change belongs. Writing goes through a named link, and replacing it does not."""
     is_written_through = origin.is_edit or origin.base in (ABSENT, FOLDER)
-    return named.place_of(path) if is_written_through else named.place_of_name(path)
+    return named.anchored(path) if is_written_through else named.anchored_name(path)
 
 
 def reason_of(error: Exception, path: str, named: NamedPaths) -> str:

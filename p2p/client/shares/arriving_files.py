@@ -14,7 +14,7 @@ from p2p.client.shares.appends import Appends, CannotAppend
 from p2p.client.shares.arrivals import Arrival, Destination, reason_of
 from p2p.client.shares.harvest_context import HarvestContext, PathBlocked
 from p2p.client.shares.ledger import Verdict, Version
-from p2p.client.shares.named_paths import Place
+from p2p.client.shares.named_paths import AnchoredPath
 from p2p.client.shares.writing import Occupant, StagedFile, look_at
 from p2p.messages.shares import ABSENT, EMPTY
 
@@ -31,7 +31,7 @@ class ArrivingFiles:
         self._shown = destination.shared.shown
         shared = destination.shared
         self._chosen_paths = {*shared.paths, *shared.bases, *shared.ancestors, shared.project_name}
-        self._conflict_copies: dict[str, Place] = {}
+        self._conflict_copies: dict[str, AnchoredPath] = {}
         self._appends = Appends(destination)
 
     def store(self, arrival: Arrival) -> None:
@@ -55,10 +55,10 @@ class ArrivingFiles:
 
     def _publish(self, arrival: Arrival, staged: StagedFile) -> None:
         path = arrival.path
-        place, version, found = self._context.compare(arrival)
+        location, version, found = self._context.compare(arrival)
         if is_bytecode(path) and arrival.header is not None and path.endswith(".pyc"):
             if found.state != arrival.state:  # any interpreter may replace it at any time
-                self._put(arrival, staged, place, found)
+                self._put(arrival, staged, location, found)
             return
         if self._ledger.is_edited_without_lock(path, version):
             self._context.fail(
@@ -71,12 +71,12 @@ class ArrivingFiles:
                 return
             is_left_out = found.status is not None and self._destination.is_left_out(path)
             if version.base != ABSENT or (found.status is not None and not is_left_out):
-                self._append(arrival, place, version, found)
+                self._append(arrival, location, version, found)
                 return
-        self._replace(arrival, staged, place, version, found)
+        self._replace(arrival, staged, location, version, found)
 
     def _replace(
-        self, arrival: Arrival, staged: StagedFile, place: Place, version: Version, found: Occupant
+        self, arrival: Arrival, staged: StagedFile, location: AnchoredPath, version: Version, found: Occupant
     ) -> None:
         """Follow the ledger's verdict on a whole file or a link."""
         path = arrival.path
@@ -92,7 +92,11 @@ class ArrivingFiles:
         if verdict is Verdict.OUTDATED:
             is_linked = bool(arrival.moved_from)
             self._destination.trash.keep(
-                staged.place, arrival.state, is_from_peer=True, copies=is_linked, meant_for=os.fspath(place)
+                staged.location,
+                arrival.state,
+                is_from_peer=True,
+                copies=is_linked,
+                meant_for=os.fspath(location),
             )
             return
         if version.authors:  # a detached script has none, and its links may be older than the user's edits
@@ -104,7 +108,7 @@ class ArrivingFiles:
             if arrival.header is not None:
                 self._ledger.note_mode(path, version, arrival.mode)
             if not self._changes_hard_links(arrival, found):
-                _copy_attributes(arrival, place)
+                _copy_attributes(arrival, location)
                 return
         elif verdict is Verdict.SUPERSEDE:
             self._check_superseding(path, version)
@@ -112,15 +116,15 @@ class ArrivingFiles:
             self._check_repetition(path, version, found)
         if found.status is None:
             self._context.check_folder(os.path.dirname(path), version)
-        self._put(arrival, staged, place, found)
+        self._put(arrival, staged, location, found)
         if verdict is not Verdict.SAME:
             self._ledger.record(path, version)
         if found.state == ABSENT:
-            self._destination.trash.note_made(place, arrival.state)
+            self._destination.trash.note_made(location, arrival.state)
             self._note_new_file(path, version)
 
-    def _append(self, arrival: Arrival, place: Place, version: Version, found: Occupant) -> None:
-        change = self._appends.merge(arrival, place, version, found)
+    def _append(self, arrival: Arrival, location: AnchoredPath, version: Version, found: Occupant) -> None:
+        change = self._appends.merge(arrival, location, version, found)
         if change is not None:
             self._check_repetition(arrival.path, change, found)
             self._ledger.record(arrival.path, change)
@@ -132,55 +136,57 @@ class ArrivingFiles:
                 "may be there twice: write the result to another file"
             )
 
-    def _put(self, arrival: Arrival, staged: StagedFile, place: Place, found: Occupant) -> None:
+    def _put(self, arrival: Arrival, staged: StagedFile, location: AnchoredPath, found: Occupant) -> None:
         path = arrival.path
         if arrival.header is None and path in self._chosen_paths:
-            self._refuse_link_out(staged, place)
+            self._refuse_link_out(staged, location)
         other_name = self._other_name(arrival)
-        if arrival.origin.is_edit and _must_stay_same_file(place, found):
-            self._overwrite(arrival, staged, place, found)
-            if other_name is None or os.path.samefile(other_name, place):
+        if arrival.origin.is_edit and _must_stay_same_file(location, found):
+            self._overwrite(arrival, staged, location, found)
+            if other_name is None or os.path.samefile(other_name, location):
                 return
             found = look_at(
-                place, self._context.named
+                location, self._context.named
             )  # one of its names was moved, and has come as a new file
         if other_name is not None:
             staged.become_hard_link(other_name)
         elif found.status is not None and arrival.origin.is_edit and arrival.mode == arrival.origin.base_mode:
             staged.set_mode(found.status.mode)  # this machine may have changed it meanwhile
-        with self._context.displacing(path, place, found):
-            staged.replace(place, found)
-        self._context.moves.note_stored(arrival, place)
+        with self._context.displacing(path, location, found):
+            staged.replace(location, found)
+        self._context.moves.note_stored(arrival, location)
         if changes := self._ledger.mode_changes.get(arrival.moved_from):  # a lost call may have made them
             self._ledger.mode_changes[path] = changes.copy()
         self._context.follow_named_link(path, found)
 
-    def _overwrite(self, arrival: Arrival, staged: StagedFile, place: Place, found: Occupant) -> None:
+    def _overwrite(
+        self, arrival: Arrival, staged: StagedFile, location: AnchoredPath, found: Occupant
+    ) -> None:
         """Change a file under all its names, and for its readers."""
         assert found.status is not None, "it is a file"
         if found.state != arrival.state:
-            with self._context.displacing(arrival.path, place, found, lives_on=True):
-                keeping_locks(overwrite, os.fspath(place), os.fspath(staged.place))
+            with self._context.displacing(arrival.path, location, found, lives_on=True):
+                keeping_locks(overwrite, os.fspath(location), os.fspath(staged.location))
             if found.has_other_names:
                 self._context.overwritten[found.status.device, found.status.inode] = (
                     found.state,
                     arrival.state,
                 )
-        _copy_attributes(arrival, place)
+        _copy_attributes(arrival, location)
 
-    def _refuse_link_out(self, staged: StagedFile, place: Place) -> None:
+    def _refuse_link_out(self, staged: StagedFile, location: AnchoredPath) -> None:
         """A named link would share its target, and only the user may choose that."""
-        target = os.path.join(os.path.dirname(place), os.readlink(staged.place))
+        target = os.path.join(os.path.dirname(location), os.readlink(staged.location))
         if self._context.named.leads_out(target):
             raise PathBlocked("it is a link that leads out of the shared paths")
 
-    def _other_name(self, arrival: Arrival) -> Place | None:
+    def _other_name(self, arrival: Arrival) -> AnchoredPath | None:
         """Return where this machine has the file of which the arrival is a hard link."""
         name = "" if arrival.header is None else os.fsdecode(arrival.header.other_name)
         if not self._context.named.covers(name):
             return None
-        place = self._context.named.place_of(name)
-        return place if look_at(place, self._context.named).state == arrival.state else None
+        location = self._context.named.anchored(name)
+        return location if look_at(location, self._context.named).state == arrival.state else None
 
     def _check_other_name(self, arrival: Arrival, verdict: Verdict) -> None:
         """On one machine, a hard link shows a change of its file, whichever of the two came first."""
@@ -188,13 +194,13 @@ class ArrivingFiles:
         named = self._context.named
         if not name or not named.covers(name):
             return
-        place = named.place_of(name)
-        found = look_at(place, named)
+        location = named.anchored(name)
+        found = look_at(location, named)
         if found.status is not None and found.status.kind == "link":  # the peer has a copy of its target
             return
         if found.state == arrival.state:
             brings_mode = name in self._context.linked
-            is_changed = not brings_mode and writing.has_other_mode(place, found, arrival.mode)
+            is_changed = not brings_mode and writing.has_other_mode(location, found, arrival.mode)
         elif verdict is Verdict.SAME:  # the file may have been moved to the link's name
             is_changed = True
         else:
@@ -217,7 +223,7 @@ class ArrivingFiles:
         if not arrival.moved_from or not found.has_other_names:
             return False
         named = self._context.named
-        return look_at(named.place_of_name(arrival.moved_from), named).status == found.status
+        return look_at(named.anchored_name(arrival.moved_from), named).status == found.status
 
     def _changes_hard_links(self, arrival: Arrival, found: Occupant) -> bool:
         """Return whether an arrival with this machine's content joins or leaves the names of a file."""
@@ -249,25 +255,27 @@ class ArrivingFiles:
             self._destination.warn("duplicate", text)
         self._ledger.note_new_file(path, version)
 
-    def _keep_conflicting(self, arrival: Arrival, staged: StagedFile) -> Place:
+    def _keep_conflicting(self, arrival: Arrival, staged: StagedFile) -> AnchoredPath:
         """A version replaces the copy that it is based on, and a tail extends it, so a log leaves one."""
-        place = self._conflict_copies.get(arrival.path)
-        if place is not None:
+        location = self._conflict_copies.get(arrival.path)
+        if location is not None:
             with suppress(OSError):
-                found = look_at(place, self._context.named)
+                found = look_at(location, self._context.named)
                 if arrival.tail is not None and arrival.tail.offset:
-                    keeping_locks(append_to, os.fspath(place), os.fspath(staged.place), Content(0, EMPTY))
-                    return place
+                    keeping_locks(
+                        append_to, os.fspath(location), os.fspath(staged.location), Content(0, EMPTY)
+                    )
+                    return location
                 if found.state == arrival.origin.base:
-                    staged.replace(place, found)
-                    return place
+                    staged.replace(location, found)
+                    return location
         beside = (
-            self._context.named.place_of_name(arrival.path) if not arrival.origin.is_edit else staged.target
+            self._context.named.anchored_name(arrival.path) if not arrival.origin.is_edit else staged.target
         )
-        place = beside.in_existing_folder().sibling(writing.spare_name(beside.name, "conflict"))
-        staged.replace(place, Occupant(ABSENT, None))
-        self._conflict_copies[arrival.path] = place
-        return place
+        location = beside.in_existing_folder().sibling(writing.sibling_name(beside.name, "conflict"))
+        staged.replace(location, Occupant(ABSENT, None))
+        self._conflict_copies[arrival.path] = location
+        return location
 
     def _never_sent(self, path: str) -> PathBlocked:
         """Advise a hidden folder as a whole, since its other files would be missed next."""
@@ -278,14 +286,14 @@ class ArrivingFiles:
         return advising(PathBlocked(reason), options)
 
 
-def _must_stay_same_file(place: Place, found: Occupant) -> bool:
+def _must_stay_same_file(location: AnchoredPath, found: Occupant) -> bool:
     """Return whether a hard link, or the script's descriptor or memory map, would keep the old content."""
     is_file = found.status is not None and found.status.kind == "file"
-    return found.has_other_names or (is_file and bool(descriptors_of(os.fspath(place))))
+    return found.has_other_names or (is_file and bool(descriptors_of(os.fspath(location))))
 
 
-def _copy_attributes(arrival: Arrival, place: Place) -> None:
+def _copy_attributes(arrival: Arrival, location: AnchoredPath) -> None:
     """Follow a `touch` or `chmod`."""
     if arrival.header is not None:
         is_mode_new = arrival.mode != arrival.origin.base_mode  # else this machine may have changed it
-        writing.set_attributes(place, arrival.mode if is_mode_new else None, arrival.header.mtime_ns)
+        writing.set_attributes(location, arrival.mode if is_mode_new else None, arrival.header.mtime_ns)

@@ -7,7 +7,7 @@ from p2p.client.shares.arrivals import Arrival, Destination
 from p2p.client.shares.harvest_context import HarvestContext, PathBlocked
 from p2p.client.shares.ledger import Verdict, Version
 from p2p.client.shares.memo_files import is_memo_entry
-from p2p.client.shares.named_paths import Place
+from p2p.client.shares.named_paths import AnchoredPath
 from p2p.client.shares.writing import Occupant
 from p2p.messages.shares import ABSENT, FOLDER
 
@@ -34,7 +34,7 @@ class Deletions:
     def delete(self, deletion: Arrival) -> None:
         """Move a path to the trash, unless the ledger objects."""
         with self._context.reporting("delete", deletion.path):
-            place, version, found = self._context.compare(deletion)
+            location, version, found = self._context.compare(deletion)
             verdict = self._context.judge(deletion.path, version, found)
             # This machine's file was never sent, so the peer has deleted another one of the same name.
             may_be_unsent = found.status is not None and not deletion.goes_along
@@ -47,37 +47,41 @@ class Deletions:
             is_unknown_to_peer = version.base == ABSENT and verdict is Verdict.CONFLICT
             if verdict is Verdict.OUTDATED or is_unknown_to_peer:
                 return
-            if self._is_spared(deletion.path, version, found):
-                self._spare(deletion)
+            if self._is_preserved(deletion.path, version, found):
+                self._preserve(deletion)
                 return
-            if verdict is Verdict.CONFLICT or self._has_unseen_mode(deletion, place, found):
+            if verdict is Verdict.CONFLICT or self._has_unseen_mode(deletion, location, found):
                 raise FileExistsError
-            self._remove(deletion.path, place, version, found)
+            self._remove(deletion.path, location, version, found)
 
-    def _is_spared(self, path: str, version: Version, found: Occupant) -> bool:
+    def _is_preserved(self, path: str, version: Version, found: Occupant) -> bool:
         """Return whether the user's settings keep a deleted path here. Temporary files go all the same."""
         return self._destination.keeps_deleted and not self._ledger.is_temporary(path, version, found.state)
 
-    def _has_unseen_mode(self, deletion: Arrival, place: Place, found: Occupant) -> bool:
+    def _has_unseen_mode(self, deletion: Arrival, location: AnchoredPath, found: Occupant) -> bool:
         """Return whether another machine's `chmod` would be lost, since the peer may have moved the path."""
         base_mode = deletion.origin.base_mode
         return (
-            bool(base_mode) and not found.has_other_names and writing.has_other_mode(place, found, base_mode)
+            bool(base_mode)
+            and not found.has_other_names
+            and writing.has_other_mode(location, found, base_mode)
         )
 
-    def _remove(self, path: str, place: Place, version: Version, found: Occupant) -> None:
+    def _remove(self, path: str, location: AnchoredPath, version: Version, found: Occupant) -> None:
         is_temporary = self._ledger.is_temporary(path, version, found.state)
         if found.state != FOLDER:
-            with self._context.displacing(path, place, found) as kept:
-                if new_place := self._context.moves.new_place_of(path, found.state):
-                    writing.finish_move(place, found, new_place)
+            with self._context.displacing(path, location, found) as kept:
+                if new_location := self._context.moves.new_location_of(path, found.state):
+                    writing.finish_move(location, found, new_location)
                 else:
-                    writing.unlink(place, found)
+                    writing.unlink(location, found)
             if kept is not None and found.state not in self.arriving_states:  # else it has a new name
                 self._destination.trash.note_deleted(kept)
-        elif writing.is_bare(place):
-            self._destination.trash.keep_folder(place, is_from_peer=self._ledger.is_from_peer(path, FOLDER))
-            writing.remove_bare_folder(place)
+        elif writing.is_bare(location):
+            self._destination.trash.keep_folder(
+                location, is_from_peer=self._ledger.is_from_peer(path, FOLDER)
+            )
+            writing.remove_bare_folder(location)
         elif is_temporary or is_memo_entry(self._context.named.location(path)):
             return  # calls on other peers have made the same folder
         else:
@@ -87,7 +91,7 @@ class Deletions:
         self._ledger.record(path, version)
         self._context.follow_named_link(path, found)
 
-    def _spare(self, deletion: Arrival) -> None:
-        self._context.spared[deletion.path] = deletion.origin.base
+    def _preserve(self, deletion: Arrival) -> None:
+        self._context.preserved[deletion.path] = deletion.origin.base
         text = f"{self._shown(deletion.path)} was deleted on {self._context.peer}, but stays on this machine"
         self._destination.warn("deleted", f"{text}, because of RINGREDUCE_COMPAT")

@@ -13,11 +13,11 @@ from mapreduce.system.changes.writers import is_open_for_writing
 from mapreduce.system.next_command import Options
 from mapreduce.system.sharing.copying import digest_of
 from mapreduce.system.sharing.paths import with_parents
-from p2p.client.shares.arrivals import OWN_FILES, Arrival, Destination, place_for, reason_of
+from p2p.client.shares.arrivals import OWN_FILES, Arrival, Destination, location_for, reason_of
 from p2p.client.shares.ledger import Verdict, Version
 from p2p.client.shares.memo_files import is_memo_entry, is_memo_source
 from p2p.client.shares.moves import ArrivedMoves
-from p2p.client.shares.named_paths import NamedPaths, Place
+from p2p.client.shares.named_paths import AnchoredPath, NamedPaths
 from p2p.client.shares.trash.journal import Item
 from p2p.client.shares.writing import Occupant, look_at
 from p2p.messages import shares as q
@@ -37,7 +37,7 @@ class HarvestContext:
         named, writers, moves: those of the harvest that is being stored.
         linked: the files of that harvest that have hard links.
         may_delete: no file of that harvest was lost so far.
-        spared: the states that `keeps_deleted` has left here.
+        preserved: the states that `keeps_deleted` has left here.
         overwritten: the old and the new state of each file with hard links that was edited in place.
     """
 
@@ -48,22 +48,23 @@ class HarvestContext:
         self.moves = ArrivedMoves(destination, self.named, ())
         self.linked: set[str] = set()
         self.may_delete = True
-        self.spared: dict[str, str] = {}
+        self.preserved: dict[str, str] = {}
         self.overwritten: dict[tuple[int, int], tuple[str, str]] = {}
         self._site = site
         self._destination = destination
         self._ledger = destination.ledger
         self._shown = destination.shared.shown
 
-    def compare(self, arrival: Arrival) -> tuple[Place, Version, Occupant]:
+    def compare(self, arrival: Arrival) -> tuple[AnchoredPath, Version, Occupant]:
         """Return where an arrival belongs, its version, and what is there."""
         named = self.named
         path = arrival.path
         base = arrival.origin.base
-        place = place_for(named, path, arrival.origin)
-        found = look_at(place, named)
-        self._destination.disks.check(place)  # after the look, or a disk that goes would pass for a deletion
-        if base == ABSENT and arrival.state != ABSENT and self.spared.pop(path, None) == found.state:
+        location = location_for(named, path, arrival.origin)
+        found = look_at(location, named)
+        # After the look, or a disk that goes would pass for a deletion.
+        self._destination.disks.check(location)
+        if base == ABSENT and arrival.state != ABSENT and self.preserved.pop(path, None) == found.state:
             base = found.state
         is_link = found.status is not None and found.status.kind == "link"
         if (
@@ -72,9 +73,9 @@ class HarvestContext:
             and (named.is_named_link(path) or named.is_in_snapshot(path))
         ):
             with suppress(OSError):  # the peer has a copy of the target, and has replaced or removed the link
-                if keeping_locks(digest_of, os.path.realpath(place)) == base:
+                if keeping_locks(digest_of, os.path.realpath(location)) == base:
                     base = found.state
-        return place, self.version(arrival, base), found
+        return location, self.version(arrival, base), found
 
     def judge(self, path: str, version: Version, found: Occupant) -> Verdict:
         """A file still counts as its base if this peer has edited it under another name."""
@@ -124,25 +125,25 @@ class HarvestContext:
 
     @contextmanager
     def displacing(
-        self, path: str, place: Place, found: Occupant, *, lives_on: bool = False
+        self, path: str, location: AnchoredPath, found: Occupant, *, lives_on: bool = False
     ) -> Iterator[Item | None]:
         """Put what is at a location into the trash before the block drops it, unless it was moved."""
         if found.status is None:
             yield None
             return
-        if found.status.kind == "file" and is_open_for_writing(place):  # later writes would be lost
+        if found.status.kind == "file" and is_open_for_writing(location):  # later writes would be lost
             raise PathBlocked("it is open for writing on this machine")
         is_from_peer = self._ledger.is_from_peer(path, found.state)
-        if not lives_on and (new_place := self.moves.new_place_of(path, found.state)):
-            self._destination.trash.note_move(place, found.state, new_place, is_from_peer=is_from_peer)
+        if not lives_on and (new_location := self.moves.new_location_of(path, found.state)):
+            self._destination.trash.note_move(location, found.state, new_location, is_from_peer=is_from_peer)
             yield None
             return
         copies = lives_on or found.has_other_names
-        kept = self._destination.trash.keep(place, found.state, is_from_peer=is_from_peer, copies=copies)
+        kept = self._destination.trash.keep(location, found.state, is_from_peer=is_from_peer, copies=copies)
         try:
             yield kept
         except OSError:
-            self._destination.trash.withdraw(kept, place)
+            self._destination.trash.withdraw(kept, location)
             raise
 
     @contextmanager

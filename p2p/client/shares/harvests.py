@@ -12,7 +12,7 @@ from typing import assert_never
 
 from mapreduce.system.difference_rule import has_stand_in
 from mapreduce.system.sharing.share_advice import advice_for, options_for
-from p2p.client.shares.arrivals import Arrival, Destination, place_for, reason_of
+from p2p.client.shares.arrivals import Arrival, Destination, location_for, reason_of
 from p2p.client.shares.hidden import going_along
 from p2p.client.shares.named_paths import NamedPaths
 from p2p.client.shares.storing import Storing
@@ -144,7 +144,7 @@ class Harvests:
             self.fail_to_store(path, "it is outside the shared paths")
             return
         self._touched.add(path)
-        staged = StagedFile(place_for(self._named, path, change.origin))
+        staged = StagedFile(location_for(self._named, path, change.origin))
         try:
             self._destination.disks.check(staged.target)
             if isinstance(change, q.LinkMade):

@@ -11,7 +11,7 @@ import os
 from collections.abc import Iterator
 
 from mapreduce.system.sharing.patterns import up_to_hidden
-from p2p.client.shares.arrivals import Arrival, Destination, place_for
+from p2p.client.shares.arrivals import Arrival, Destination, location_for
 from p2p.client.shares.named_paths import NamedPaths
 from p2p.client.shares.trash.stores import is_in_trash
 from p2p.client.shares.writing import Occupant, StagedFile, is_temporary, look_at
@@ -27,11 +27,11 @@ def going_along(ended: q.FolderEnded, destination: Destination, named: NamedPath
     is_followed = named.covers(folder) and (not new_folder or named.covers(new_folder))
     if not is_followed or named.is_named_link(folder) or destination.keeps_deleted:
         return
-    place = named.place_of(folder)
-    if look_at(place, named).state != q.FOLDER:
+    location = named.anchored(folder)
+    if look_at(location, named).state != q.FOLDER:
         return
     is_in_hidden = folder in destination.adopted and bool(up_to_hidden(named.shared.shown(folder)))
-    for name in sorted(os.listdir(place)):
+    for name in sorted(os.listdir(location)):
         path = os.path.join(folder, name)
         is_hidden = name.startswith(".") or is_in_hidden
         if not is_hidden or name == ".DS_Store" or not destination.is_left_out(path):
@@ -49,13 +49,13 @@ def going_along(ended: q.FolderEnded, destination: Destination, named: NamedPath
 
 def _content(path: str, named: NamedPaths) -> Iterator[tuple[str, Occupant]]:
     """Yield a path and all below it. What must stay then keeps its folder from going, which is a failure."""
-    place = named.place_of(path)
-    if is_temporary(path) or is_in_trash(os.fspath(place)):
+    location = named.anchored(path)
+    if is_temporary(path) or is_in_trash(os.fspath(location)):
         return
-    found = look_at(place, named)
+    found = look_at(location, named)
     if found.status is not None and found.status.kind != "other":
         yield path, found
-    for name in sorted(os.listdir(place)) if found.state == q.FOLDER else ():
+    for name in sorted(os.listdir(location)) if found.state == q.FOLDER else ():
         yield from _content(os.path.join(path, name), named)
 
 
@@ -68,6 +68,6 @@ def _moved(old: str, new: str, found: Occupant, ended: q.FolderEnded, named: Nam
         arrival.moved_from = old
         arrival.header = q.FileBegan(os.fsencode(new), origin, status.size, arrival.mode, status.mtime_ns)
     elif status.kind == "link":
-        arrival.staged = StagedFile(place_for(named, new, origin))
-        arrival.staged.copy_from(named.place_of(old))
+        arrival.staged = StagedFile(location_for(named, new, origin))
+        arrival.staged.copy_from(named.anchored(old))
     return arrival

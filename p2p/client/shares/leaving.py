@@ -2,7 +2,7 @@
 
 They run again, here or in the next run, and no ledger checks what they make of their earlier files. So a
 change that may be theirs must be surely theirs, and the latest of its path. Otherwise the path is *doubtful*.
-`mapreduce.interfaces.stand_in.coming_home` has the whole argument.
+`mapreduce.interfaces.stand_in.fallback_rule` has the whole argument.
 
 Two changes do no harm: one that finished work has replaced without reading it, and a folder that finished
 work may have made as well.

@@ -153,9 +153,9 @@ class Ledger:
         is_broken = bool(history) and history[-1].state != version.base
         whole = _joined([*history, replace(version, round=self.round)])
         kept_count = 1 if is_broken else MAX_HISTORY
-        for place in range(len(whole) - kept_count):
-            if all(later.uses_base for later in whole[place + 1 :]):
-                self._bury(path, whole[place])
+        for location in range(len(whole) - kept_count):
+            if all(later.uses_base for later in whole[location + 1 :]):
+                self._bury(path, whole[location])
         self.rewrite(path, whole[-kept_count:])
 
     def buried(self, batches: Iterable[int]) -> Iterator[tuple[str, Version]]:

@@ -19,8 +19,8 @@ import errno
 import os
 from collections.abc import Iterable, Iterator
 
-from p2p.client.shares.arrivals import Arrival, Destination, place_for
-from p2p.client.shares.named_paths import NamedPaths, Place
+from p2p.client.shares.arrivals import Arrival, Destination, location_for
+from p2p.client.shares.named_paths import AnchoredPath, NamedPaths
 from p2p.client.shares.writing import StagedFile, look_at
 from p2p.messages.shares import ABSENT
 
@@ -34,12 +34,12 @@ class ArrivedMoves:
         self._destination = destination
         self._named = named
         self._leaving = {(one.path, one.origin.base) for one in arrivals if self._takes_name_away(one)}
-        self._stored: dict[tuple[str, str], Place] = {}  # new locations, by the old path and the state
+        self._stored: dict[tuple[str, str], AnchoredPath] = {}  # new locations, by the old path and the state
 
     def stage(self, arrival: Arrival) -> None:
         """Give a moved file its content. Raises `OSError`."""
-        arrival.staged = staged = StagedFile(place_for(self._named, arrival.path, arrival.origin))
-        old = self._named.place_of_name(arrival.moved_from)
+        arrival.staged = staged = StagedFile(location_for(self._named, arrival.path, arrival.origin))
+        old = self._named.anchored_name(arrival.moved_from)
         for source in self._sources(arrival, old):
             if look_at(source, self._named).state != arrival.state:
                 continue
@@ -48,7 +48,7 @@ class ArrivedMoves:
                 return
             self._destination.trash.make_room(os.lstat(source).st_size, staged.target)
             staged.copy_from(source)
-            if look_at(staged.place, self._named).state == arrival.state:
+            if look_at(staged.location, self._named).state == arrival.state:
                 if source != old and arrival.header is not None:
                     staged.set_attributes(arrival.mode, arrival.header.mtime_ns)
                 return
@@ -56,25 +56,25 @@ class ArrivedMoves:
         shown = self._named.shared.shown(arrival.moved_from)
         raise OSError(errno.ENOENT, f"it was moved from {shown}, which has changed on this machine")
 
-    def note_stored(self, arrival: Arrival, place: Place) -> None:
+    def note_stored(self, arrival: Arrival, location: AnchoredPath) -> None:
         """Note that an arrival has got its name."""
         if arrival.moved_from:
-            self._stored[arrival.moved_from, arrival.state] = place
+            self._stored[arrival.moved_from, arrival.state] = location
 
-    def new_place_of(self, path: str, state: str) -> Place | None:
+    def new_location_of(self, path: str, state: str) -> AnchoredPath | None:
         """Return where this harvest has stored the file that a path still has."""
         return self._stored.get((path, state))
 
     def _takes_name_away(self, arrival: Arrival) -> bool:
         destination = self._destination
-        is_spared = arrival.state == ABSENT and destination.keeps_deleted
+        is_preserved = arrival.state == ABSENT and destination.keeps_deleted
         is_ignored = destination.is_left_out(arrival.path) and not arrival.goes_along
-        return not (is_spared or is_ignored or arrival.state == arrival.origin.base)
+        return not (is_preserved or is_ignored or arrival.state == arrival.origin.base)
 
-    def _sources(self, arrival: Arrival, old: Place) -> Iterator[Place]:
+    def _sources(self, arrival: Arrival, old: AnchoredPath) -> Iterator[AnchoredPath]:
         yield old
         folder, name = os.path.split(os.path.realpath(old))
-        yield Place(folder, (), name)
-        yield self._named.place_of(arrival.path)
+        yield AnchoredPath(folder, (), name)
+        yield self._named.anchored(arrival.path)
         if kept := self._destination.trash.find(old, arrival.state):
-            yield kept.place
+            yield kept.location

@@ -27,13 +27,13 @@ from functools import cache
 from mapreduce.system.sharing.paths import SharedPaths, is_below, relative_to
 from p2p.messages.shares import Link
 
-__all__ = ["NamedPaths", "Place"]
+__all__ = ["AnchoredPath", "NamedPaths"]
 
 _FOLDER_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class AnchoredPath:
     """A `name` in the `folders` below the absolute path `anchor`."""
 
     anchor: str
@@ -41,7 +41,7 @@ class Place:
     name: str
 
     @classmethod
-    def below(cls, anchor: str, path: str) -> Place:
+    def below(cls, anchor: str, path: str) -> AnchoredPath:
         """Return the location of a relative path."""
         *folders, name = path.split("/")
         return cls(anchor, tuple(folders), name)
@@ -49,17 +49,17 @@ class Place:
     def __fspath__(self) -> str:
         return os.path.join(self.anchor, *self.folders, self.name)
 
-    def sibling(self, name: str) -> Place:
+    def sibling(self, name: str) -> AnchoredPath:
         """Return another location in the same folder."""
-        return Place(self.anchor, self.folders, name)
+        return AnchoredPath(self.anchor, self.folders, name)
 
-    def in_existing_folder(self) -> Place:
+    def in_existing_folder(self) -> AnchoredPath:
         """Return the location of this name in the deepest of its folders that exists and is no link."""
         location = self.anchor
         for depth, folder in enumerate(self.folders):
             location = os.path.join(location, folder)
             if os.path.islink(location) or not os.path.isdir(location):
-                return Place(self.anchor, self.folders[:depth], self.name)
+                return AnchoredPath(self.anchor, self.folders[:depth], self.name)
         return self
 
     @contextmanager
@@ -110,8 +110,8 @@ class NamedPaths:
             real[path] = os.path.join(real_folder(folder), name)
         for path, target in real.items():
             leads_to_another = path in links and any(
-                other != path and is_below(target, place) and (other not in links or target != place)
-                for other, place in real.items()
+                other != path and is_below(target, location) and (other not in links or target != location)
+                for other, location in real.items()
             )
             if not leads_to_another:
                 self._targets[path] = target
@@ -149,8 +149,8 @@ class NamedPaths:
 
     def is_behind_link(self, path: str) -> bool:
         """Return whether a path only leads through a link that has taken the place of one of its folders."""
-        place = self.place_of(path)
-        return place.in_existing_folder() != place or os.path.islink(place.anchor)
+        location = self.anchored(path)
+        return location.in_existing_folder() != location or os.path.islink(location.anchor)
 
     def is_in_snapshot(self, path: str) -> bool:
         """Return whether a link leads from `MODEL/snapshots` to `MODEL/blobs`, as in Hugging Face."""
@@ -179,35 +179,35 @@ class NamedPaths:
         name = self.shared_name(real)
         return link if name is None else Link(os.fsencode(name), is_rooted=True)
 
-    def place_of(self, path: str) -> Place:
+    def anchored(self, path: str) -> AnchoredPath:
         """Return where a covered path is. For a named link, that is its target."""
         named = self._named_above(path)
         if named is None:
-            return self._place_in_base(path)
-        target = self._targets.get(named) or os.fspath(self.place_of_name(named))
+            return self._location_in_base(path)
+        target = self._targets.get(named) or os.fspath(self.anchored_name(named))
         if path != named and os.path.isdir(target) and not os.path.islink(target):
-            return Place.below(target, path[len(named) + 1 :])  # its parent may be unreadable
+            return AnchoredPath.below(target, path[len(named) + 1 :])  # its parent may be unreadable
         parent, name = os.path.split(target)
-        return Place.below(parent, name + path[len(named) :])
+        return AnchoredPath.below(parent, name + path[len(named) :])
 
-    def _place_in_base(self, path: str) -> Place:
+    def _location_in_base(self, path: str) -> AnchoredPath:
         for base, real in self._bases.items():
             if rest := relative_to(path, base):
-                return Place.below(real, rest)
+                return AnchoredPath.below(real, rest)
         if path not in self._bases:
             raise ValueError(f"{path} is not shared")
-        return Place.below(*os.path.split(self._bases[path]))
+        return AnchoredPath.below(*os.path.split(self._bases[path]))
 
-    def place_of_name(self, path: str) -> Place:
-        """Like `place_of`, but for a named link it is the link itself."""
+    def anchored_name(self, path: str) -> AnchoredPath:
+        """Like `anchored`, but for a named link it is the link itself."""
         if path not in self._paths:
-            return self.place_of(path)
+            return self.anchored(path)
         parent, name = os.path.split(self.location(path))
-        return Place(os.path.realpath(parent), (), name)
+        return AnchoredPath(os.path.realpath(parent), (), name)
 
-    def shown(self, place: str | os.PathLike[str]) -> str:
+    def shown(self, location: str | os.PathLike[str]) -> str:
         """Return a location's path for a message."""
-        return os.fspath(place).removeprefix(self.shared.project + "/")
+        return os.fspath(location).removeprefix(self.shared.project + "/")
 
     def _named_above(self, path: str) -> str | None:
         while path.strip("/") and path not in self._paths:

@@ -23,7 +23,7 @@ from mapreduce.system.changes.writers import is_open_for_writing
 from p2p.client.shares import writing
 from p2p.client.shares.arrivals import Destination
 from p2p.client.shares.ledger import Version
-from p2p.client.shares.named_paths import NamedPaths, Place
+from p2p.client.shares.named_paths import AnchoredPath, NamedPaths
 from p2p.client.shares.trash.journal import Item
 from p2p.client.shares.writing import StagedFile, look_at
 from p2p.messages.shares import ABSENT, FOLDER
@@ -85,34 +85,34 @@ class Rollback:
         base = versions[0].base
         trash = self._destination.trash
         try:
-            place = self._named.place_of(path)
-            self._destination.disks.check(place)
-            found = look_at(place, self._named)
+            location = self._named.anchored(path)
+            self._destination.disks.check(location)
+            found = look_at(location, self._named)
             if found.state != versions[-1].state:
                 raise OSError(errno.EEXIST, "it has changed since")
             source = _state_to_restore_from(versions)
             if base not in (ABSENT, FOLDER) and source != found.state:
-                self._earlier(place, source)
-            if found.status is not None and found.status.kind == "file" and is_open_for_writing(place):
+                self._earlier(location, source)
+            if found.status is not None and found.status.kind == "file" and is_open_for_writing(location):
                 raise OSError(errno.EBUSY, "it is open for writing on this machine")
             if found.has_other_names and base != ABSENT:
                 raise OSError(errno.EMLINK, "it has hard links")
             if found.state == FOLDER:
                 return base == FOLDER or self._remove_folder(path, must_go=base != ABSENT)
             if found.status is not None:
-                trash.keep(place, found.state, is_from_peer=True, copies=found.has_other_names)
+                trash.keep(location, found.state, is_from_peer=True, copies=found.has_other_names)
                 if base in (ABSENT, FOLDER):
-                    writing.unlink(place, found)
+                    writing.unlink(location, found)
         except OSError as error:
             self._fail(path, error.strerror or "it has changed since")
             return False
         return True
 
     def _remove_folder(self, path: str, *, must_go: bool) -> bool:
-        place = self._named.place_of(path)
+        location = self._named.anchored(path)
         try:
-            with place.writable_folder() as parent:
-                os.rmdir(place.name, dir_fd=parent)
+            with location.writable_folder() as parent:
+                os.rmdir(location.name, dir_fd=parent)
         except OSError:
             if must_go:
                 raise
@@ -121,28 +121,28 @@ class Rollback:
 
     def _restore(self, path: str, versions: list[Version]) -> None:
         version = versions[0]
-        place = self._named.place_of(path)
-        staged = StagedFile(place)
+        location = self._named.anchored(path)
+        staged = StagedFile(location)
         try:
             if version.base == FOLDER:
-                writing.make_folder(place, version.base_mode | 0o700)
-                writing.set_attributes(place, version.base_mode)
+                writing.make_folder(location, version.base_mode | 0o700)
+                writing.set_attributes(location, version.base_mode)
             elif version.base != ABSENT:
-                kept = self._earlier(place, _state_to_restore_from(versions))
-                staged.copy_from(kept.place)
+                kept = self._earlier(location, _state_to_restore_from(versions))
+                staged.copy_from(kept.location)
                 if version.appended_at is not None:
-                    os.truncate(staged.place, version.appended_at)
+                    os.truncate(staged.location, version.appended_at)
                 staged.set_attributes(kept.mode, kept.mtime_ns)
-                staged.replace(place, look_at(place, self._named))
+                staged.replace(location, look_at(location, self._named))
         except OSError as error:
             self._fail(path, error.strerror or "it has changed since")
         finally:
             staged.discard()
 
-    def _earlier(self, place: Place, state: str) -> Item:
+    def _earlier(self, location: AnchoredPath, state: str) -> Item:
         """A moved file is among the user's, where it may have changed."""
-        kept = self._destination.trash.find(place, state)
-        if kept is None or look_at(kept.place, self._named).state != state:
+        kept = self._destination.trash.find(location, state)
+        if kept is None or look_at(kept.location, self._named).state != state:
             raise OSError(errno.ENOENT, "its earlier version is no longer in the trash")
         return kept
 
@@ -153,10 +153,10 @@ class Rollback:
         while changes and self._is_lost(changes[-1][0]):
             version, mode = changes.pop()
             with suppress(OSError):  # it is gone
-                place = self._named.place_of(path)
-                found = look_at(place, self._named)
+                location = self._named.anchored(path)
+                found = look_at(location, self._named)
                 if found.status is not None and (found.state, found.status.mode) == (version.state, mode):
-                    writing.set_attributes(place, version.base_mode)
+                    writing.set_attributes(location, version.base_mode)
         return len(changes) < count
 
     def _fail(self, path: str, reason: str) -> None:

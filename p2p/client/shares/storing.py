@@ -31,7 +31,7 @@ from mapreduce.system.next_command import Options
 from mapreduce.system.sharing.paths import is_below
 from mapreduce.system.sharing.watcher import folded
 from p2p.client.shares import writing
-from p2p.client.shares.arrivals import Arrival, Destination, place_for
+from p2p.client.shares.arrivals import Arrival, Destination, location_for
 from p2p.client.shares.arriving_files import ArrivingFiles
 from p2p.client.shares.deletions import Deletions
 from p2p.client.shares.harvest_context import HarvestContext
@@ -81,11 +81,13 @@ class Storing:
         for file in filter(self._has_disk, files):
             self._files.store(file)
         for deletion in filter(self._has_disk, deletions):
-            has_new_name = self._context.moves.new_place_of(deletion.path, deletion.origin.base) is not None
+            has_new_name = (
+                self._context.moves.new_location_of(deletion.path, deletion.origin.base) is not None
+            )
             if deletion.path not in in_the_way and (self._context.may_delete or has_new_name):
                 self.deletions.delete(deletion)
         for folder in reversed(unsealed):
-            writing.set_attributes(self._context.named.place_of(folder.path), folder.mode)
+            writing.set_attributes(self._context.named.anchored(folder.path), folder.mode)
         self._destination.trash.sync()
 
     def fail(self, text: str, writers: Iterable[q.Writer], options: Options | None = None) -> None:
@@ -109,7 +111,7 @@ class Storing:
 
     def _has_disk(self, arrival: Arrival) -> bool:
         with self._context.reporting("delete" if arrival.state == ABSENT else "store", arrival.path):
-            self._destination.disks.check(place_for(self._context.named, arrival.path, arrival.origin))
+            self._destination.disks.check(location_for(self._context.named, arrival.path, arrival.origin))
             return True
         self._context.may_delete = False
         return False
@@ -136,17 +138,17 @@ class Storing:
     def _make_folder(self, arrival: Arrival) -> bool:
         """Return whether the folder must get the arrival's mode."""
         with self._context.reporting("store", arrival.path):
-            place = self._context.named.place_of(arrival.path)
+            location = self._context.named.anchored(arrival.path)
             version = self._context.version(arrival, arrival.origin.base)
             self._context.check_folder(os.path.dirname(arrival.path), version)
             if version.base == FOLDER:
                 self._context.check_folder(arrival.path, version)
-                if arrival.origin.is_edit and not os.path.lexists(place):  # a `chmod` makes no folder
+                if arrival.origin.is_edit and not os.path.lexists(location):  # a `chmod` makes no folder
                     raise FileExistsError
-            is_new = writing.make_folder(place, arrival.mode | 0o700)
+            is_new = writing.make_folder(location, arrival.mode | 0o700)
             self._context.adopt(arrival)
             if is_new:
-                self._destination.trash.note_made(place, FOLDER)
+                self._destination.trash.note_made(location, FOLDER)
                 self._ledger.record(arrival.path, replace(version, base=ABSENT))
                 return True
             self._ledger.confirm(arrival.path, version)
@@ -158,7 +160,7 @@ class Storing:
             )
             if arrival.mode != usual_mode:
                 is_from_peer = self._ledger.is_from_peer(arrival.path, FOLDER)
-                self._destination.trash.keep_folder(place, is_from_peer=is_from_peer)
+                self._destination.trash.keep_folder(location, is_from_peer=is_from_peer)
                 return True
         return False
 

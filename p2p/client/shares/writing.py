@@ -30,7 +30,7 @@ from mapreduce.system.sharing.copying import copy_to_new, digest_of
 from mapreduce.system.sharing.watcher import PathStatus
 from mapreduce.system.whole_files import discard, link_or_move
 from p2p.client.shares.ledger import SPECIAL
-from p2p.client.shares.named_paths import NamedPaths, Place
+from p2p.client.shares.named_paths import AnchoredPath, NamedPaths
 from p2p.messages.shares import ABSENT, FOLDER
 
 __all__ = [
@@ -45,7 +45,7 @@ __all__ = [
     "make_folder",
     "remove_bare_folder",
     "set_attributes",
-    "spare_name",
+    "sibling_name",
     "unlink",
 ]
 
@@ -73,17 +73,19 @@ class StagedFile:
     It waits in an existing folder, since a script may take a new folder for finished work.
     """
 
-    def __init__(self, target: Place) -> None:
+    def __init__(self, target: AnchoredPath) -> None:
         self.target = target
-        self.place = _temporary_beside(target.in_existing_folder())
+        self.location = _temporary_beside(target.in_existing_folder())
         self._hash = hashlib.sha256()
         self._file: BinaryIO | None = None
         self._exists = False
 
     def open(self) -> None:
         """Begin as an empty file."""
-        with self.place.writable_folder(creates=True) as folder:
-            descriptor = os.open(self.place.name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder)
+        with self.location.writable_folder(creates=True) as folder:
+            descriptor = os.open(
+                self.location.name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder
+            )
         self._exists = True
         self._file = os.fdopen(descriptor, "wb")
 
@@ -109,49 +111,49 @@ class StagedFile:
 
     def make_link(self, text: str) -> None:
         """Be a symbolic link."""
-        with self.place.writable_folder(creates=True) as folder:
-            os.symlink(text, self.place.name, dir_fd=folder)
+        with self.location.writable_folder(creates=True) as folder:
+            os.symlink(text, self.location.name, dir_fd=folder)
         self._exists = True
 
-    def copy_from(self, source: Place) -> None:
+    def copy_from(self, source: AnchoredPath) -> None:
         """Be a copy of a file or link."""
-        with self.place.writable_folder(creates=True):
-            keeping_locks(copy_to_new, os.fspath(source), os.fspath(self.place))
+        with self.location.writable_folder(creates=True):
+            keeping_locks(copy_to_new, os.fspath(source), os.fspath(self.location))
         self._exists = True
 
-    def become_hard_link(self, source: Place) -> bool:
+    def become_hard_link(self, source: AnchoredPath) -> bool:
         """Be another name of a file with the same content. Return whether the file system allows that."""
-        place = _temporary_beside(self.place)
-        with suppress(OSError), source.folder() as old, place.writable_folder(creates=True) as new:
-            os.link(source.name, place.name, src_dir_fd=old, dst_dir_fd=new, follow_symlinks=False)
+        location = _temporary_beside(self.location)
+        with suppress(OSError), source.folder() as old, location.writable_folder(creates=True) as new:
+            os.link(source.name, location.name, src_dir_fd=old, dst_dir_fd=new, follow_symlinks=False)
             self.discard()
-            self.place = place
+            self.location = location
             self._exists = True
-        return self.place == place
+        return self.location == location
 
     def set_mode(self, mode: int) -> None:
         """Change the mode of a finished file."""
-        set_attributes(self.place, mode & 0o777)
+        set_attributes(self.location, mode & 0o777)
 
     def set_attributes(self, mode: int, mtime_ns: int) -> None:
         """Change the mode and time of a finished file."""
-        set_attributes(self.place, mode & 0o777, mtime_ns)
+        set_attributes(self.location, mode & 0o777, mtime_ns)
 
     def flush_drive(self) -> None:
         """Have the drive write all that was synced to it."""
-        with self.place.folder() as folder:
+        with self.location.folder() as folder:
             sync(folder)
 
-    def replace(self, target: Place, found: Occupant) -> None:
+    def replace(self, target: AnchoredPath, found: Occupant) -> None:
         """Move to a location. Raises `FileExistsError` if that has changed since it was `found`."""
-        with self.place.writable_folder() as source, target.writable_folder(creates=True) as folder:
+        with self.location.writable_folder() as source, target.writable_folder(creates=True) as folder:
             if found.status is None:
-                link_or_move(self.place.name, target.name, src_dir_fd=source, dst_dir_fd=folder)
+                link_or_move(self.location.name, target.name, src_dir_fd=source, dst_dir_fd=folder)
             else:
                 _check_unchanged(folder, target.name, found)
-                os.rename(self.place.name, target.name, src_dir_fd=source, dst_dir_fd=folder)
+                os.rename(self.location.name, target.name, src_dir_fd=source, dst_dir_fd=folder)
             with suppress(FileNotFoundError):
-                os.unlink(self.place.name, dir_fd=source)
+                os.unlink(self.location.name, dir_fd=source)
         self._exists = False
 
     def discard(self) -> None:
@@ -161,34 +163,34 @@ class StagedFile:
                 self._file.close()
         if self._exists:
             self._exists = False
-            with suppress(OSError), self.place.writable_folder() as folder:
-                os.unlink(self.place.name, dir_fd=folder)
+            with suppress(OSError), self.location.writable_folder() as folder:
+                os.unlink(self.location.name, dir_fd=folder)
 
 
-def look_at(place: Place, named: NamedPaths) -> Occupant:
+def look_at(location: AnchoredPath, named: NamedPaths) -> Occupant:
     """Read what is at a location, without following a link. Nothing exists below a link or a file."""
     try:
-        with place.folder() as folder:
-            status = PathStatus.of(os.lstat(place.name, dir_fd=folder))
+        with location.folder() as folder:
+            status = PathStatus.of(os.lstat(location.name, dir_fd=folder))
             if status.kind == "link":
-                return Occupant(named.link_of(os.readlink(place.name, dir_fd=folder)).digest, status)
+                return Occupant(named.link_of(os.readlink(location.name, dir_fd=folder)).digest, status)
         if status.kind != "file":
             return Occupant(FOLDER if status.kind == "folder" else SPECIAL, status)
-        return Occupant(keeping_locks(digest_of, os.fspath(place)), status)
+        return Occupant(keeping_locks(digest_of, os.fspath(location)), status)
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
             raise
         return Occupant(ABSENT, None)
 
 
-def unlink(place: Place, found: Occupant) -> None:
+def unlink(location: AnchoredPath, found: Occupant) -> None:
     """Remove a file or link. Raises `FileExistsError` if it has changed since it was `found`."""
-    with place.writable_folder() as folder, suppress(FileNotFoundError):
-        _check_unchanged(folder, place.name, found)
-        os.unlink(place.name, dir_fd=folder)
+    with location.writable_folder() as folder, suppress(FileNotFoundError):
+        _check_unchanged(folder, location.name, found)
+        os.unlink(location.name, dir_fd=folder)
 
 
-def finish_move(old: Place, found: Occupant, new: Place) -> None:
+def finish_move(old: AnchoredPath, found: Occupant, new: AnchoredPath) -> None:
     """Remove the old name of a file that has a hard link or a copy at `new`. Raises as `unlink` does.
 
     Where only root may set times, the copy has lost the file's own. Then the file replaces the copy.
@@ -202,45 +204,45 @@ def finish_move(old: Place, found: Occupant, new: Place) -> None:
     unlink(old, found)
 
 
-def make_folder(place: Place, mode: int) -> bool:
+def make_folder(location: AnchoredPath, mode: int) -> bool:
     """Return whether a folder had to be made. Raises `FileExistsError` if anything else has its name."""
-    with place.writable_folder(creates=True) as parent:
+    with location.writable_folder(creates=True) as parent:
         try:
-            os.mkdir(place.name, mode, dir_fd=parent)
+            os.mkdir(location.name, mode, dir_fd=parent)
         except FileExistsError:
-            if not stat.S_ISDIR(os.lstat(place.name, dir_fd=parent).st_mode):
+            if not stat.S_ISDIR(os.lstat(location.name, dir_fd=parent).st_mode):
                 raise
             return False
     return True
 
 
-def is_bare(folder: Place) -> bool:
+def is_bare(folder: AnchoredPath) -> bool:
     """Return whether a folder holds nothing but what Python and the Finder make again."""
     return all(name in ("__pycache__", ".DS_Store") for name in os.listdir(folder))
 
 
-def remove_bare_folder(place: Place) -> None:
+def remove_bare_folder(location: AnchoredPath) -> None:
     """Remove a folder that `is_bare`."""
-    with place.writable_folder() as parent:
-        shutil.rmtree(os.path.join(place, "__pycache__"), ignore_errors=True)
-        discard(os.path.join(place, ".DS_Store"))
-        os.rmdir(place.name, dir_fd=parent)
+    with location.writable_folder() as parent:
+        shutil.rmtree(os.path.join(location, "__pycache__"), ignore_errors=True)
+        discard(os.path.join(location, ".DS_Store"))
+        os.rmdir(location.name, dir_fd=parent)
 
 
-def set_attributes(place: Place, mode: int | None, mtime_ns: int | None = None) -> None:
+def set_attributes(location: AnchoredPath, mode: int | None, mtime_ns: int | None = None) -> None:
     """Set permissions and time, as far as the owner and the file system allow. Other mode bits stay."""
-    with suppress(OSError), place.folder() as folder:
-        before = os.lstat(place.name, dir_fd=folder).st_mode
+    with suppress(OSError), location.folder() as folder:
+        before = os.lstat(location.name, dir_fd=folder).st_mode
         if stat.S_ISLNK(before):
             return
         if mode is not None and mode != before & 0o777:
             with suppress(OSError):  # FAT refuses a mode, but takes a time
-                os.chmod(place.name, before & 0o7000 | mode, dir_fd=folder)
+                os.chmod(location.name, before & 0o7000 | mode, dir_fd=folder)
         if mtime_ns is not None:
-            os.utime(place.name, ns=(mtime_ns, mtime_ns), dir_fd=folder, follow_symlinks=False)
+            os.utime(location.name, ns=(mtime_ns, mtime_ns), dir_fd=folder, follow_symlinks=False)
 
 
-def has_other_mode(place: Place, found: Occupant, mode: int) -> bool:
+def has_other_mode(location: AnchoredPath, found: Occupant, mode: int) -> bool:
     """Return whether a `chmod` has left a path without a peer's mode. On FAT, all files have one mode."""
     status = found.status
     if status is None or status.kind == "link":
@@ -248,16 +250,16 @@ def has_other_mode(place: Place, found: Occupant, mode: int) -> bool:
     added_on_peers = 0o500 if status.kind == "folder" else 0o400
     if (status.mode & 0o777) | added_on_peers == mode | added_on_peers:
         return False
-    probe = StagedFile(place)
+    probe = StagedFile(location)
     try:
         probe.open()
         probe.set_mode(mode)
-        return os.lstat(probe.place).st_mode & 0o777 == mode
+        return os.lstat(probe.location).st_mode & 0o777 == mode
     finally:
         probe.discard()
 
 
-def spare_name(name: str, label: str, state: str = "") -> str:
+def sibling_name(name: str, label: str, state: str = "") -> str:
     """Return a name for another version of a file, by its state or at random. `*.csv` does not match it."""
     while len(os.fsencode(name)) > MAX_STEM_BYTES:
         name = name[:-1]
@@ -281,19 +283,19 @@ def is_leftover(path: str) -> bool:
     return False
 
 
-def _temporary_beside(place: Place) -> Place:
-    return place.sibling(f".ringreduce-{_HOST}-{os.getpid()}-{os.urandom(6).hex()}.part")
+def _temporary_beside(location: AnchoredPath) -> AnchoredPath:
+    return location.sibling(f".ringreduce-{_HOST}-{os.getpid()}-{os.urandom(6).hex()}.part")
 
 
-def _is_copy_without_time(place: Place, original: Occupant) -> bool:
+def _is_copy_without_time(location: AnchoredPath, original: Occupant) -> bool:
     assert original.status is not None, "something was found"
-    copy = PathStatus.of(os.lstat(place))
+    copy = PathStatus.of(os.lstat(location))
     if copy.mtime_ns == original.status.mtime_ns or copy.device != original.status.device:
         return False
     if not all(one.kind == "file" and one.name_count == 1 for one in (copy, original.status)):
         return False
-    is_intact = keeping_locks(digest_of, os.fspath(place)) == original.state
-    return is_intact and PathStatus.of(os.lstat(place)) == copy
+    is_intact = keeping_locks(digest_of, os.fspath(location)) == original.state
+    return is_intact and PathStatus.of(os.lstat(location)) == copy
 
 
 def _check_unchanged(folder: int, name: str, found: Occupant) -> None:

@@ -16,7 +16,7 @@ offered  the first generation is applied       in use
 
 *Safety: a call sees what a new folder would hold.* Three steps carry that from the last run to this one.
 
-1. *The record is true when it is made* (`keeping`). A file is listed with its digest and its stamp: inode and
+1. *The record is true when it is made* (`folder_reuse`). A file is listed with digest and stamp: inode and
    ctime, which no program can set. It is read for that digest, unless an earlier record has proven this stamp
    and no writer has closed it since. No process reaches the folder meanwhile, and sealing outlasts the
    clock's tick. So every later change moves the stamp, also one that restores size and mtime.

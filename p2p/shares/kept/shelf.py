@@ -14,7 +14,7 @@ from math import inf
 from mapreduce.system.sharing.paths import SharedPaths
 from p2p.files.blobs.cache import IDLE_LIMIT_S
 from p2p.messages.shares import OpenFolder
-from p2p.shares.kept.keeping import Keeping, KeptFolder, sealed
+from p2p.shares.kept.folder_reuse import FolderReuse, KeptFolder, sealed
 from p2p.shares.tree import Tree
 from p2p.storage.removals import Removals
 from p2p.storage.spares import Spares
@@ -34,7 +34,7 @@ def key_of(request: OpenFolder, shared: SharedPaths) -> Key:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Place:
+class _Shelved:
     key: Key
     sealing: Future[KeptFolder | None]
 
@@ -49,9 +49,9 @@ class Shelf:
     def __init__(self, spares: Spares, removals: Removals) -> None:
         self._spares = spares
         self._removals = removals
-        self._sealing: list[_Place] = []
-        self._kept: dict[_Place, KeptFolder] = {}  # the oldest first
-        self._expiries: dict[_Place, float] = {}
+        self._sealing: list[_Shelved] = []
+        self._kept: dict[_Shelved, KeptFolder] = {}  # the oldest first
+        self._expiries: dict[_Shelved, float] = {}
         self._reviewed_at = 0.0
 
     @property
@@ -59,37 +59,37 @@ class Shelf:
         """The size of the cached files."""
         return sum(kept.size_bytes for kept in self._kept.values())
 
-    def take(self, key: Key, tree: Tree) -> Keeping:
+    def take(self, key: Key, tree: Tree) -> FolderReuse:
         """Give a new share the latest folder of its key, if there is one. It may still be sealing."""
-        places = [place for place in (*self._kept, *self._sealing) if place.key == key]
-        if not places:
-            return Keeping(tree, None, self._spares.budget_bytes, MAX_PATHS)
-        place = places[-1]
-        if place in self._kept:
-            self._forget(place)
+        candidates = [shelved for shelved in (*self._kept, *self._sealing) if shelved.key == key]
+        if not candidates:
+            return FolderReuse(tree, None, self._spares.budget_bytes, MAX_PATHS)
+        shelved = candidates[-1]
+        if shelved in self._kept:
+            self._forget(shelved)
         else:
-            self._sealing.remove(place)
-        return Keeping(tree, place.sealing, self._spares.budget_bytes, MAX_PATHS)
+            self._sealing.remove(shelved)
+        return FolderReuse(tree, shelved.sealing, self._spares.budget_bytes, MAX_PATHS)
 
     def put(self, key: Key, sealing: Future[KeptFolder | None]) -> None:
         """Take the folder of a share that has closed."""
-        self._sealing.append(_Place(key, sealing))
+        self._sealing.append(_Shelved(key, sealing))
 
     def review(self, now: float) -> None:
         """Notice the folders that are sealed, and remove what is too old or too much."""
         self._reviewed_at = now
-        for place in [place for place in self._sealing if place.sealing.done()]:
-            self._sealing.remove(place)
-            if kept := sealed(place.sealing):
-                self._kept[place] = kept
-                self._expiries[place] = now + IDLE_LIMIT_S
-                drop = partial(self._drop, place)
-                self._spares.add(place, drop, cached_bytes=kept.size_bytes, outside_bytes=kept.size_bytes)
+        for shelved in [shelved for shelved in self._sealing if shelved.sealing.done()]:
+            self._sealing.remove(shelved)
+            if kept := sealed(shelved.sealing):
+                self._kept[shelved] = kept
+                self._expiries[shelved] = now + IDLE_LIMIT_S
+                drop = partial(self._drop, shelved)
+                self._spares.add(shelved, drop, cached_bytes=kept.size_bytes, outside_bytes=kept.size_bytes)
                 self._spares.trim()
             while self._is_overfull():
                 self._drop(next(iter(self._kept)))
-        for place in [place for place, expiry in self._expiries.items() if now >= expiry]:
-            self._drop(place)
+        for shelved in [shelved for shelved, expiry in self._expiries.items() if now >= expiry]:
+            self._drop(shelved)
 
     def next_deadline(self) -> float:
         """When `review` is due."""
@@ -101,10 +101,10 @@ class Shelf:
         path_count = sum(kept.path_count for kept in self._kept.values())
         return len(self._kept) > MAX_FOLDERS or path_count > MAX_PATHS
 
-    def _drop(self, place: _Place) -> None:
-        self._removals.remove_folder(os.path.dirname(self._forget(place).root))
+    def _drop(self, shelved: _Shelved) -> None:
+        self._removals.remove_folder(os.path.dirname(self._forget(shelved).root))
 
-    def _forget(self, place: _Place) -> KeptFolder:
-        self._spares.discard(place)
-        del self._expiries[place]
-        return self._kept.pop(place)
+    def _forget(self, shelved: _Shelved) -> KeptFolder:
+        self._spares.discard(shelved)
+        del self._expiries[shelved]
+        return self._kept.pop(shelved)

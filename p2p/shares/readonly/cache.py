@@ -92,8 +92,8 @@ class DiskCache:
                     status = entry.stat()
                     files.append((status.st_mtime, _on_disk(status.st_size), entry.path))
         used_bytes = sum(size_bytes for _, size_bytes, _ in files)
-        spare_bytes = (shutil.disk_usage(self._directory).free - MIN_FREE_BYTES) // SHARDS
-        limit_bytes = min(self._shard_bytes, used_bytes + spare_bytes)
+        free_bytes = (shutil.disk_usage(self._directory).free - MIN_FREE_BYTES) // SHARDS
+        limit_bytes = min(self._shard_bytes, used_bytes + free_bytes)
         expired_at = time.time() - IDLE_LIMIT_S
         for used_at, size_bytes, file in sorted(files):
             if used_at > expired_at and used_bytes + wanted_bytes <= limit_bytes:

@@ -134,7 +134,7 @@ class Mounts:
             ]
             for point in points:
                 self._make_point(os.fsdecode(point.path), is_folder=point.is_folder)
-            for name in self._setup.spared:
+            for name in self._setup.exempt:
                 mark_folder(self._folder, os.fsdecode(name))
             program = str(Path(__file__).parents[3])
             inherited = filter(None, [os.environ.get("PYTHONPATH")])

@@ -43,7 +43,7 @@ class Setup(Struct, frozen=True, array_like=True, tag=100):
     Attributes:
         folder: the working folder, in which the mount points exist.
         nested: the shared folders that are in read-only ones.
-        spared: where workers mount folders of the host inside read-only ones, such as their `.venv`.
+        exempt: where workers mount folders of the host inside read-only ones, such as their `.venv`.
         first_number: that of its first question. It is random: an answer names only a number, and may be for
             an earlier server of the share, even one from before this peer's restart.
     """
@@ -54,7 +54,7 @@ class Setup(Struct, frozen=True, array_like=True, tag=100):
     nested: tuple[bytes, ...]
     cache: bytes
     cache_bytes: int
-    spared: tuple[bytes, ...] = ()
+    exempt: tuple[bytes, ...] = ()
     first_number: int = 0
 
 

@@ -88,7 +88,7 @@ class Relay:
             folder=os.fsencode(os.path.realpath(folder)),
             paths=request.readonly,
             nested=request.holes,
-            spared=tuple(map(os.fsencode, outermost(set(filter(shared.is_readonly, vital))))),
+            exempt=tuple(map(os.fsencode, outermost(set(filter(shared.is_readonly, vital))))),
             cache=os.fsencode(self._cache),
             cache_bytes=self._bound_bytes,
         )

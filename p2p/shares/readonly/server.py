@@ -52,7 +52,7 @@ def sources_for(
     cache = DiskCache(os.fsdecode(setup.cache), setup.cache_bytes)
     waiting = Waiting()
     numbers = count(setup.first_number)
-    names = Names(cache, waiting, numbers, send, setup.spared)
+    names = Names(cache, waiting, numbers, send, setup.exempt)
     blocks = BlockSupply(setup.share, cache, waiting, numbers, send)
     return Sources(
         cache=cache,

@@ -20,7 +20,7 @@ from mapreduce.system.next_command import Options
 from mapreduce.system.path_texts import Spelling, paths_in
 from mapreduce.system.plain_text import plain_lines
 from mapreduce.system.sharing import share_errors
-from mapreduce.system.sharing.homes import Home
+from mapreduce.system.sharing.homes import LazyShare
 from mapreduce.system.sharing.share_advice import options_for
 from mapreduce.tasks.noticing import differences, notices
 from mapreduce.tasks.noticing.notices import Notice
@@ -86,10 +86,10 @@ def test_an_error_of_the_share_passes_its_options_on_to_the_command() -> None:
     def open_share(_failures):
         raise next_command.advising(InputError("a link leads out"), next_command.Options(("../input",)))
 
-    home = Home(open_share)
+    lazy_share = LazyShare(open_share)
     with pytest.raises(ShareFailed):
-        home.open()
-    assert str(home.failures.since(0)) == f"a link leads out; run: {START} --share ../input main.py"
+        lazy_share.open()
+    assert str(lazy_share.failures.since(0)) == f"a link leads out; run: {START} --share ../input main.py"
 
 
 def test_a_difference_before_the_first_call_only_keeps_the_pool_here(

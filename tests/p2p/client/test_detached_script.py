@@ -24,7 +24,7 @@ from p2p.cli.python_start import sitecustomize
 from p2p.client.launches.detached import life, packing
 from p2p.client.launches.detached.command import command_of
 from p2p.client.launches.detached.findings import judged, notices_in, rows_of
-from p2p.client.launches.detached.watching import LifePlace, Situation
+from p2p.client.launches.detached.watching import LifeScope, Situation
 
 
 @pytest.fixture(autouse=True)
@@ -82,7 +82,7 @@ def test_a_life_starts_python_as_the_command_does() -> None:
 
 
 def noticed(
-    share: list[str], action: Callable[[LifePlace], object], **changes: object
+    share: list[str], action: Callable[[LifeScope], object], **changes: object
 ) -> list[tuple[str, str]]:
     """Turn the project into a life's, and return what an action finds there."""
     shared = shared_paths(share)
@@ -100,7 +100,7 @@ def noticed(
         is_mounted=True,
         left_behind=left_behind,
     )
-    watch = LifePlace(replace(situation, **changes))  # type: ignore[arg-type]
+    watch = LifeScope(replace(situation, **changes))  # type: ignore[arg-type]
     with hooks.listening(watch.observer.handlers()):
         action(watch)
     return [notice[:2] for notice in notices_in(file)]
@@ -133,13 +133,13 @@ def noticed(
     ],
 )
 def test_a_life_notices_what_only_the_user_has(
-    share: list[str], action: Callable[[LifePlace], object], expected: list[tuple[str, str]]
+    share: list[str], action: Callable[[LifeScope], object], expected: list[tuple[str, str]]
 ) -> None:
     assert noticed(share, action) == [(kind, subject.format(os.getcwd())) for kind, subject in expected]
 
 
 def test_a_variable_counts_until_the_script_sets_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    def action(_: LifePlace) -> None:
+    def action(_: LifeScope) -> None:
         monkeypatch.setitem(os.environ, "SIZE", "1")
         os.getenv("SIZE")
         os.getenv("COLOUR")
@@ -196,7 +196,7 @@ def test_a_search_for_a_program_only_warns_and_not_in_a_row_that_0_7_reads(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     [(kind, data)] = rows_of([Notice(notices.PROGRAM, "sh", notices.SOUGHT)], {}, "script.py")
-    assert (kind, judged(data, is_home=True)) == ("more outside", [])
+    assert (kind, judged(data, is_from_here=True)) == ("more outside", [])
     assert "the script needs sh" in capsys.readouterr().err
 
 
@@ -209,7 +209,7 @@ def test_an_optional_module_that_has_stayed_behind_is_a_missed_file(
 
 
 def test_the_hosts_own_file_at_a_shared_path_is_not_written(project: Path) -> None:
-    def action(_: LifePlace) -> None:
+    def action(_: LifeScope) -> None:
         with pytest.raises(ShareFailed, match="no mount"):
             (project / "a.csv").write_text("changed")
 
@@ -229,18 +229,20 @@ def test_a_path_of_a_command_line_counts_as_written_or_missed_by_its_end(project
 def test_the_users_machine_judges_what_lies_outside(project: Path) -> None:
     here = str(project / "a.csv")
 
-    def failures(kind: str, subject: str, mark: str = "", *, is_home: bool = True) -> str:
-        return "".join(judged(json.dumps(["m2", [[kind, subject, mark]]]).encode(), is_home=is_home))
+    def failures(kind: str, subject: str, mark: str = "", *, is_from_here: bool = True) -> str:
+        return "".join(
+            judged(json.dumps(["m2", [[kind, subject, mark]]]).encode(), is_from_here=is_from_here)
+        )
 
     assert f"add --share {here}" in failures("sought", here)
-    assert "which has stayed on m2" in failures(notices.WROTE, "/data/out", "1:1", is_home=False)
+    assert "which has stayed on m2" in failures(notices.WROTE, "/data/out", "1:1", is_from_here=False)
     assert "needs sh, which m2 lacks" in failures(notices.PROGRAM, "sh")
     assert not failures("sought", "/nowhere/a")
     assert not failures(notices.WROTE, here, file_mark(here))  # both machines mount it
 
 
 def test_a_traceback_has_no_frame_of_the_watch() -> None:
-    def action(_: LifePlace) -> None:
+    def action(_: LifeScope) -> None:
         with pytest.raises(FileNotFoundError) as raised:
             os.stat("none")
         assert len(raised.traceback) == 1

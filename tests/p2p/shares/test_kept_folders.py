@@ -18,7 +18,7 @@ from membership.features import LEVEL
 from p2p.files.blobs.cache import IDLE_LIMIT_S
 from p2p.messages import shares as s
 from p2p.messages.stock import digests_of, equal_buckets, unconfirmed
-from p2p.shares.kept import keeping, shelf, users
+from p2p.shares.kept import folder_reuse, shelf, users
 from tests.p2p.shares.played import KEPT_BYTES, SHARE, PlayedPeer
 
 pytestmark = pytest.mark.skipif(not users.can_see_users(), reason="only Linux keeps folders")
@@ -219,7 +219,7 @@ def test_a_write_that_has_moved_no_stamp_is_found_by_its_closing(peer, entries, 
     begin_run(peer, entries)
     overwrite_unseen(peer.root / "a")
     with monkeypatch.context() as blind:  # as a memory map on tmpfs is
-        blind.setattr(keeping.Keeping, "_is_intact", lambda *_: True)
+        blind.setattr(folder_reuse.FolderReuse, "_is_intact", lambda *_: True)
         end_run(peer)
     assert (begin_run(peer, entries), peer.files()) == ([b"a"], FILES)
 
@@ -228,7 +228,7 @@ def test_a_file_is_read_for_its_digest_only_once(peer, entries, monkeypatch):
     end_run(peer)
     begin_run(peer, entries)
     (peer.root / "a").read_bytes()
-    monkeypatch.setattr(keeping, "digest_of", None)
+    monkeypatch.setattr(folder_reuse, "digest_of", None)
     end_run(peer)
     assert begin_run(peer, entries) == []
 

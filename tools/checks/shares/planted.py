@@ -16,17 +16,17 @@ from p2p.client.shares.arrivals import Arrival
 from p2p.client.shares.arriving_files import ArrivingFiles
 from p2p.client.shares.deletions import Deletions
 from p2p.client.shares.ledger import Ledger, Verdict, Version
-from p2p.client.shares.named_paths import Place
+from p2p.client.shares.named_paths import AnchoredPath
 from p2p.client.shares.ring_share import RingShare
-from p2p.client.shares.trash.keeping import Trash, item_of
+from p2p.client.shares.trash.pool_trash import Trash, item_of
 from p2p.client.shares.writing import Occupant
 from p2p.messages.shares import FOLDER, Entry, EntryKind
 from p2p.shares.kept import users
-from p2p.shares.kept.keeping import Keeping
+from p2p.shares.kept.folder_reuse import FolderReuse
 from p2p.shares.tree import Tree, has_same_content
 from p2p.shares.updates import Update
 
-_is_intact = Keeping._is_intact
+_is_intact = FolderReuse._is_intact
 _append = ArrivingFiles._append
 _judge = Ledger.judge
 _sync = RingShare.sync
@@ -45,7 +45,7 @@ def _sync_only_when_idle(share: RingShare, *, is_busy: bool = False) -> None:
 
 
 def _let_tail_replace(
-    files: ArrivingFiles, arrival: Arrival, place: Place, version: Version, found: Occupant
+    files: ArrivingFiles, arrival: Arrival, place: AnchoredPath, version: Version, found: Occupant
 ) -> None:
     """Write the tail where it lies on its peer."""
     if arrival.tail is not None and found.status is not None and found.status.size > arrival.tail.offset:
@@ -53,10 +53,12 @@ def _let_tail_replace(
     _append(files, arrival, place, version, found)
 
 
-def _trust_size_and_mtime(keeping: Keeping, line: Any, path: str, status: os.stat_result, plain: Any) -> bool:
+def _trust_size_and_mtime(
+    reuse: FolderReuse, line: Any, path: str, status: os.stat_result, plain: Any
+) -> bool:
     if line.entry.kind is EntryKind.FILE:
         line = replace(line, changed_ns=status.st_ctime_ns)
-    return _is_intact(keeping, line, path, status, plain)
+    return _is_intact(reuse, line, path, status, plain)
 
 
 def _remove_folder_of_both(tree: Tree, path: str) -> None:
@@ -95,7 +97,7 @@ PLANTS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
     "stale-under-lock": lambda: patch.object(RingShare, "hand_over", lambda *_, **__: 0),
     "headers-merge": lambda: patch.object(appends, "_seems_to_have_header", lambda *_: False),
     "tails-replace": lambda: patch.object(ArrivingFiles, "_append", _let_tail_replace),
-    "kept-by-mtime": lambda: patch.object(Keeping, "_is_intact", _trust_size_and_mtime),
-    "kept-leftovers": lambda: patch.object(Keeping, "corrections", lambda *_: {}),
+    "kept-by-mtime": lambda: patch.object(FolderReuse, "_is_intact", _trust_size_and_mtime),
+    "kept-leftovers": lambda: patch.object(FolderReuse, "corrections", lambda *_: {}),
     "kept-with-strays": lambda: patch.object(users, "becomes_unused", lambda *_: True),
 }

@@ -1,4 +1,4 @@
-"""A client's `Home` and `RingShare`, and three peers, in one thread and on real folders.
+"""A client's `LazyShare` and `RingShare`, and three peers, in one thread and on real folders.
 
 The product decides all that happens to files. Played are the sockets, the ring's blobs, the threads, the
 workers and the pool's queue. A seed chooses how fast each of them is, so a run can be replayed.
@@ -28,7 +28,7 @@ from mapreduce.errors import ShareFailed
 from mapreduce.interfaces.calls.objects.ledger import Asker, Reply
 from mapreduce.system.changes import locks
 from mapreduce.system.sharing import events
-from mapreduce.system.sharing.homes import Home, current_share
+from mapreduce.system.sharing.homes import LazyShare, current_share
 from mapreduce.system.sharing.paths import SharedPaths, shared_paths
 from mapreduce.system.sharing.share_errors import Failures
 from membership.view import Status
@@ -92,7 +92,7 @@ def played_ring(seed: int, chance: Random | None = None, size: int = PEERS) -> I
         if scheduler.chance.random() < SCANNING_RATE:
             stand_ins.append((events, "INotify", Mock(side_effect=OSError)))
         for name, module in list(sys.modules.items()):
-            is_of_client = name.startswith(f"{ring_share.__package__}.") or name == Home.__module__
+            is_of_client = name.startswith(f"{ring_share.__package__}.") or name == LazyShare.__module__
             if is_of_client and getattr(module, "threading", None) is threading:
                 stand_ins.append((module, "threading", scheduler.threading))
         for owner, name, stand_in in stand_ins:
@@ -127,27 +127,27 @@ class PlayedRing:
     @contextmanager
     def pool(self, share: Sequence[str] = SHARED) -> Iterator[Callable[[Submit], Result]]:
         """Open a pool."""
-        home = Home(partial(self._open_share, shared_paths(share)))
-        pool = _Pool(self, home)
+        lazy_share = LazyShare(partial(self._open_share, shared_paths(share)))
+        pool = _Pool(self, lazy_share)
         self.scheduler.add(pool.step)
         raised = None
         try:
             yield pool.submit
             self.scheduler.wait(lambda: pool.is_idle)
-            home.collect(bool)
-            if isinstance(home.share, LastingShare) and self._turns.random() < RESTING_RATE:
-                self._let_rest(home, home.share)
+            lazy_share.collect(bool)
+            if isinstance(lazy_share.share, LastingShare) and self._turns.random() < RESTING_RATE:
+                self._let_rest(lazy_share, lazy_share.share)
             for peer in self._running:
-                if home.share is not None and self._mischief.random() < STRAY_RATE:
-                    peer.leave_stray(home.share.ticket.id, self._mischief)
+                if lazy_share.share is not None and self._mischief.random() < STRAY_RATE:
+                    peer.leave_stray(lazy_share.share.ticket.id, self._mischief)
             assert not self._holds(BYSTANDERS_TEXT), "a file has travelled that was not named"
         except BaseException as error:
             raised = type(error)
             raise
         finally:
             del self.scheduler.actors[pool.step]
-            home.close()
-            home.failures.end_block(raised)
+            lazy_share.close()
+            lazy_share.failures.end_block(raised)
 
     def lose(self, victim: Victim) -> None:
         """Strike a peer, now or at a bad moment while the script goes on."""
@@ -202,11 +202,11 @@ class PlayedRing:
         keys: Any = SimpleNamespace(ring=SimpleNamespace(public="played"))
         return LastingShare(keys, peers, shared, failures, _ignore)
 
-    def _let_rest(self, home: Home, share: LastingShare) -> None:
+    def _let_rest(self, lazy_share: LazyShare, share: LastingShare) -> None:
         """Unlike a real reserve, it keeps the share when a peer is lost, as if the next pool came first."""
         if share.settle():
             self._resting = share
-            home._shares.clear()
+            lazy_share._shares.clear()
 
     def _end_rest(self) -> None:
         if self._resting is not None:
@@ -323,12 +323,12 @@ class _Batch:
 
 
 class _Pool:
-    """Treats its `Home` as `mapreduce.interfaces.calls.intake` and `p2p.client.calls.batches` do."""
+    """Treats its `LazyShare` as `mapreduce.interfaces.calls.intake` and `p2p.client.calls.batches` do."""
 
-    def __init__(self, ring: PlayedRing, home: Home) -> None:
+    def __init__(self, ring: PlayedRing, lazy_share: LazyShare) -> None:
         self._ring = ring
-        self._home = home
-        self._files = BatchFiles(home)
+        self._lazy_share = lazy_share
+        self._files = BatchFiles(lazy_share)
         self._waiting: list[_Call] = []
         self._batches: dict[int, _Batch] = {}
         ring.lock.reply = self._reply
@@ -339,8 +339,8 @@ class _Pool:
 
     def submit(self, step: Submit) -> Result:
         self._ring.scheduler.note_progress()
-        self._home.sync(is_busy=not self.is_idle)
-        with self._home.submitting():
+        self._lazy_share.sync(is_busy=not self.is_idle)
+        with self._lazy_share.submitting():
             ticket = current_share()
         assert ticket is not None, "it has a share"
         self._waiting.append(_Call(PlayedCall(step, ticket)))
@@ -375,12 +375,12 @@ class _Pool:
         return call.result
 
     def _send(self, peer: PlayedPeer, size: int) -> None:
-        assert self._home.share is not None, "a call was submitted"
+        assert self._lazy_share.share is not None, "a call was submitted"
         calls, self._waiting = self._waiting[:size], self._waiting[size:]
         number = next(self._ring.numbers)
         self._batches[number] = _Batch(peer, calls)
         generation = self._files.begin(number, calls)
-        peer.run(self._home.share.ticket.id, number, [call.step for call in calls], generation)
+        peer.run(self._lazy_share.share.ticket.id, number, [call.step for call in calls], generation)
 
     def _reply(self, reply: Reply) -> None:
         _, number, ticket = reply.asker

@@ -17,11 +17,15 @@ from pathlib import Path
 from unittest.mock import patch
 
 from mapreduce.system.sharing.copying import digest_of
-from p2p.client.shares.named_paths import Place
 from p2p.client.shares.trash import Trash
 from p2p.client.shares.trash.journal import ItemKind
 from p2p.client.shares.trash.runs import end_runs
 from p2p.messages.shares import Link
+
+try:
+    from p2p.client.shares.named_paths import AnchoredPath
+except ImportError:  # this also records the samples of releases up to 0.9.0
+    from p2p.client.shares.named_paths import Place as AnchoredPath  # type: ignore[attr-defined,no-redef]
 
 ARCHIVE = "trash.tar.gz"
 PLACEHOLDER = "/SAMPLE"
@@ -72,7 +76,7 @@ def _replace_on_disk(project: Path) -> None:
     path.parent.mkdir()
     path.write_text(text)
     trash = Trash(str(project), lambda _kind, text: sys.exit(text))
-    trash.keep(Place(str(path.parent), (), path.name), digest_of(str(path)), is_from_peer=False)
+    trash.keep(AnchoredPath(str(path.parent), (), path.name), digest_of(str(path)), is_from_peer=False)
     path.unlink()
     path.write_text("left by the run")
     # Only `left` tells so late a file from newer work. An archive keeps whole seconds exactly.
@@ -89,8 +93,8 @@ def _displace(project: Path) -> None:
     (notes / "link").symlink_to("a.txt")
     (project / "b.txt").write_text(ORIGINALS["b.txt"])
 
-    def place(path: Path) -> Place:
-        return Place(str(path.parent), (), path.name)
+    def place(path: Path) -> AnchoredPath:
+        return AnchoredPath(str(path.parent), (), path.name)
 
     trash = Trash(str(project), lambda _kind, text: sys.exit(text))
     for name, state in (("link", Link(b"a.txt").digest), ("a.txt", digest_of(str(notes / "a.txt")))):

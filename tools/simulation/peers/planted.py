@@ -14,10 +14,9 @@ from typing import Any
 from mapreduce.context import TaskContext
 from mapreduce.engines.kept import step_planning
 from mapreduce.engines.protocol.record import JobStatus
-from mapreduce.engines.ring.leader import lock_keeping as keeping
-from mapreduce.engines.ring.leader import peer_deaths
+from mapreduce.engines.ring.leader import lock_manager, peer_deaths
 from mapreduce.engines.ring.leader.absent_peers import AbsentPeers
-from mapreduce.engines.ring.leader.lock_keeping import LockManager
+from mapreduce.engines.ring.leader.lock_manager import LockManager
 from mapreduce.engines.ring.replicas.restoring import Copies
 from mapreduce.engines.ring.worker import worker_job
 from mapreduce.engines.ring.worker.lock_claims import LockClaims
@@ -153,8 +152,8 @@ def _renewed_without_a_quorum(interception: Interception) -> None:
         if self._table is not None:
             tables[self] = self._table
         if self in tables and (peer := self._peers.get(sender)) is not None:
-            answered = keeping._Peer(peer.session, peer.number, peer.claims, peer.number)
-            effects.append(keeping._answer(self._job, sender, answered, tables[self]))
+            answered = lock_manager._Peer(peer.session, peer.number, peer.claims, peer.number)
+            effects.append(lock_manager._answer(self._job, sender, answered, tables[self]))
         return effects
 
     interception.replace(LockManager, "receive", receive)

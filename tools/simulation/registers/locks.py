@@ -33,7 +33,7 @@ from mapreduce.engines.protocol.lock_protocol import (
     WantLocks,
     lock_key_of,
 )
-from mapreduce.engines.ring.leader.lock_keeping import LockManager, ManagerEffect
+from mapreduce.engines.ring.leader.lock_manager import LockManager, ManagerEffect
 from mapreduce.engines.ring.worker.lock_claims import ClaimsEffect, LockClaims
 from membership.consensus.locks import LockTable, amend, locks_in
 from membership.consensus.register import AcceptorId, Change, Record

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.lock_protocol import AmendLocks
-from mapreduce.engines.ring.leader.lock_keeping import LockManager, ManagerEffect
+from mapreduce.engines.ring.leader.lock_manager import LockManager, ManagerEffect
 from membership.consensus.locks import Lock, LockTable
 from membership.view import NodeId
 

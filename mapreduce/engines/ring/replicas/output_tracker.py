@@ -18,7 +18,7 @@ acknowledged. So no report of a version from before the restart counts for that 
 arrives.
 
 Map outputs are held by partition: a peer must hold *all* winners of a partition, or it cannot reduce it
-(`mapreduce.engines.ring.replicas.run_places`). Parts are held whole, by any R peers
+(`mapreduce.engines.ring.replicas.run_targets`). Parts are held whole, by any R peers
 (`mapreduce.engines.ring.replicas.placement.output_targets`).
 """
 
@@ -45,7 +45,7 @@ from mapreduce.engines.ring.replicas.placement import (
     zones_of,
 )
 from mapreduce.engines.ring.replicas.restoring import Copies, StageOutputs
-from mapreduce.engines.ring.replicas.run_places import run_duties, with_ample_room
+from mapreduce.engines.ring.replicas.run_targets import run_duties, with_ample_room
 from mapreduce.engines.ring.replicas.spent_runs import FREEING_LEVEL, spent_bitmap
 from mapreduce.system.plain_text import counted
 from membership.view import NodeId, View

@@ -20,7 +20,7 @@ do not wait for its verdict. It gets its position back if it refutes, so a pause
 
 A peer that accepts copies keeps the parts which it computes, in place of the row's last peer or of the one in
 its own zone (`output_targets`). So a part crosses the network once for each further copy.
-`mapreduce.engines.ring.replicas.run_places` has the like rule for a shuffle.
+`mapreduce.engines.ring.replicas.run_targets` has the like rule for a shuffle.
 """
 
 from __future__ import annotations

@@ -33,7 +33,7 @@ from mapreduce.engines.protocol.record import Winner
 from mapreduce.engines.protocol.stages import Stage
 from mapreduce.engines.ring.replicas.holdings import WHOLE, Coverage, Holdings, bits_of, tasks_in, union
 from mapreduce.engines.ring.replicas.placement import Row, Rows
-from mapreduce.engines.ring.replicas.run_places import lacking_runs
+from mapreduce.engines.ring.replicas.run_targets import lacking_runs
 from membership.ring import Ring
 from membership.view import NodeId
 

@@ -12,7 +12,7 @@ from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.replicas.eligibility import Eligibility
 from mapreduce.engines.ring.replicas.placement import Rows, output_targets
-from mapreduce.engines.ring.replicas.run_places import run_duties
+from mapreduce.engines.ring.replicas.run_targets import run_duties
 from mapreduce.engines.ring.worker.held import WHOLE, Held, Partitions
 from mapreduce.packing.specs.spec import InputSplit, JobPlan
 from membership.view import NodeId, View

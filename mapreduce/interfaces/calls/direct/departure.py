@@ -1,7 +1,7 @@
 """The dispatcher of a pool that leaves the ring when a call meets a difference.
 
 It ends the calls there, and takes back their changes. Then it gives them to the standard workers, or fails
-them if there is an obstacle or no `WayHome`. `mapreduce.interfaces.stand_in.coming_home` has the argument.
+them if there is an obstacle or no `Fallback`. `mapreduce.interfaces.stand_in.fallback_rule` has the argument.
 
 Shell: waits for sites and for the standard workers, and opens pickles.
 """
@@ -48,7 +48,7 @@ from mapreduce.system.next_command import without_ring
 from mapreduce.system.sharing.homes import Progress
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["DepartingDispatcher", "OnEnd", "WayHome"]
+__all__ = ["DepartingDispatcher", "Fallback", "OnEnd"]
 
 CALLS_PER_WORKER = 2  # the others can still be cancelled, and take no memory for their large values
 DRAIN_POLL_S = 0.1
@@ -57,7 +57,7 @@ OnEnd = Callable[[bool, Any], None]
 """Takes whether a call has returned, and its result or exception. Any thread may call it."""
 
 
-class WayHome(Protocol):
+class Fallback(Protocol):
     """The standard workers of a pool on a ring."""
 
     def anchor(self) -> object:
@@ -114,7 +114,7 @@ class _NoSites:
         """The standard pool has its own number."""
 
     def close(self, *, kills: bool) -> None:
-        """`WayHome.close` ends the workers."""
+        """`Fallback.close` ends the workers."""
 
 
 class DepartingDispatcher(Dispatcher):
@@ -122,16 +122,16 @@ class DepartingDispatcher(Dispatcher):
 
     Attributes:
         packing: is held while a call is prepared for the ring, which needs the shared folder.
-        has_left: further calls fail if it is `broken`, and else must come with `Submission.for_home`.
+        has_left: further calls fail if it is `broken`, and else must come with `Submission.for_fallback`.
             It changes only under `packing`.
     """
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.way_home: WayHome | None = None
+        self.fallback: Fallback | None = None
         self.packing = threading.RLock()
         self.has_left = False
-        self._is_home = False
+        self._has_fallen_back = False
         self._may_leave = difference_rule.is_in_force()
         self._anchor: object = None
         self._met: deque[Difference] = deque()
@@ -150,17 +150,17 @@ class DepartingDispatcher(Dispatcher):
 
     def add(self, calls: dict[Call, Submission], *, is_followed: bool = False) -> None:
         """See `Dispatcher.add`."""
-        anchor = None if self.way_home is None else self.way_home.anchor()
+        anchor = None if self.fallback is None else self.fallback.anchor()
         super().add(calls, is_followed=is_followed)
         self._anchor = anchor
 
     def close(self) -> None:
         """See `Dispatcher.close`."""
         try:
-            if self.way_home is not None:
-                self.way_home.close(kills=not self._have_workers_ended)
+            if self.fallback is not None:
+                self.fallback.close(kills=not self._have_workers_ended)
         finally:
-            self.way_home = self._anchor = None
+            self.fallback = self._anchor = None
             super().close()
 
     def _step(self, deadline: float) -> float:
@@ -168,7 +168,7 @@ class DepartingDispatcher(Dispatcher):
             deadline = super()._step(deadline)
         except _Departure:
             return 0.0
-        if self._is_home:
+        if self._has_fallen_back:
             self._start_waiting()
         if not self._unfinished:
             anchor, self._anchor = self._anchor, None
@@ -195,18 +195,18 @@ class DepartingDispatcher(Dispatcher):
 
     def _depart(self, met: list[Difference], events: list[Event]) -> None:
         """Leave the ring. The pool is `broken` afterwards, unless it can go on here."""
-        failures = self._session.home.failures
+        failures = self._session.lazy_share.failures
         earlier_count = failures.count
         standing = self._standing(events)
-        way = self.way_home
-        if way is None:
+        fallback = self.fallback
+        if fallback is None:
             _report(met)
-        comes_home = way is not None and way.accepts(met, standing)
+        falls_back = fallback is not None and fallback.accepts(met, standing)
         self.has_left = True
         self._leave_ring(events, standing)
-        if comes_home and failures.count == earlier_count:
+        if falls_back and failures.count == earlier_count:
             return
-        if comes_home:  # an obstacle has shown only during the move
+        if falls_back:  # an obstacle has shown only during the move
             _report(met)
         # Another pool that has ended meanwhile may have taken the report.
         self.broken = failures.unanswered() or ShareFailed(difference_rule.reason_to_stay(met))
@@ -236,7 +236,7 @@ class DepartingDispatcher(Dispatcher):
         return super()._remove(call, has_failed=has_failed)
 
     def _standing(self, events: list[Event]) -> Standing:
-        share = self._session.home.share
+        share = self._session.lazy_share.share
         have_work = (
             self._have_held_files
             or any(isinstance(event, Ended) and event.holds_files for event in events)
@@ -257,7 +257,7 @@ class DepartingDispatcher(Dispatcher):
         )
 
     def _leave_ring(self, events: list[Event], standing: Standing) -> None:
-        home = self._session.home
+        lazy_share = self._session.lazy_share
         finished_counts = self._owner.finished_counts()
         progress = Progress(finished_counts, standing.has_finished_calls, standing.workers_have_work)
         self._show(events)
@@ -274,13 +274,13 @@ class DepartingDispatcher(Dispatcher):
             self._let_workers_exit(events)
         sites, self._sites = self._sites, cast(Sites, _NoSites(0))
         sites.close(kills=True)
-        home.leave(progress, lambda: self._is_stopped)
+        lazy_share.leave(progress, lambda: self._is_stopped)
 
     def _let_workers_exit(self, events: list[Event]) -> None:
         """Wait for the lost batches, and then for what the workers write at their exit."""
         from mapreduce.interfaces.calls.objects.agents import packed_error
 
-        home = self._session.home
+        lazy_share = self._session.lazy_share
         for batch, site in self._owner.sites_of_batches().items():
             self._sites.recall(site, batch)
         files_before = self._changed_files()
@@ -296,18 +296,19 @@ class DepartingDispatcher(Dispatcher):
             may_be_spoiled |= any(map(_may_change_state, events))
             if not is_ending and not cast(_RingSites, self._sites).has_batches:
                 is_ending = True
-                home.collect(lambda: self._is_stopped)  # so that no lost batch counts as an author afterwards
+                # So that no lost batch counts as an author afterwards.
+                lazy_share.collect(lambda: self._is_stopped)
                 self._sites.end_workers()
             events = self._sites.wait(DRAIN_POLL_S)
             self._show(events)
-        home.collect(lambda: self._is_stopped)
+        lazy_share.collect(lambda: self._is_stopped)
         if may_be_spoiled:
             text = "an unfinished call may have used the open files or finalizers of its worker"
             paths = sorted(path for path, _ in self._changed_files().items() - files_before.items())
-            home.failures.add(f"{text}, so check {', '.join(paths)}" if paths else text)
+            lazy_share.failures.add(f"{text}, so check {', '.join(paths)}" if paths else text)
 
     def _changed_files(self) -> dict[str, str]:
-        share = self._session.home.share
+        share = self._session.lazy_share.share
         return {} if share is None else share.changed_files()
 
     def _show(self, events: list[Event]) -> None:
@@ -322,18 +323,18 @@ class DepartingDispatcher(Dispatcher):
         self._owner = Owner(Policy(), self._may_start)
         self._programs.clear()
         self.backlog.on_lasting = None
-        self._is_home = True
+        self._has_fallen_back = True
         if self._is_stopped:
             return
-        way = self.way_home
+        fallback = self.fallback
         # One place is enough for failing each call in turn.
-        workers = 1 if way is None or self.broken is not None else way.start()
+        workers = 1 if fallback is None or self.broken is not None else fallback.start()
         self._room = CALLS_PER_WORKER * workers
         self._sites = cast(Sites, _NoSites(workers))
         self._submit(self._unfinished.copy())
 
     def _submit(self, calls: dict[Call, Submission]) -> None:
-        if not self._is_home:
+        if not self._has_fallen_back:
             super()._submit(calls)
             return
         new = [call for call in calls if call in self._unfinished and call not in self._taken]
@@ -351,16 +352,16 @@ class DepartingDispatcher(Dispatcher):
                 self._start(call)
 
     def _start(self, call: Call) -> None:
-        assert self.way_home is not None, "the pool has come home by it"
+        assert self.fallback is not None, "the pool has fallen back"
         submission = self._unfinished[call]
         self._running_count += 1
         on_end: OnEnd = partial(self._note_end, call)
         try:
-            prepared = submission.for_home or self.way_home.prepared(*_opened(submission))
+            prepared = submission.for_fallback or self.fallback.prepared(*_opened(submission))
             if call in self._shown and sys.stdout is sys.__stdout__:
                 prepared = partial(repeated_calls.run_after_shown, self._shown[call], prepared)
                 on_end = partial(self._note_repetition, submission.name, on_end)
-            self.way_home.run(prepared, on_end)
+            self.fallback.run(prepared, on_end)
         except Exception as error:
             self._running_count -= 1
             if isinstance(error, BrokenExecutor):

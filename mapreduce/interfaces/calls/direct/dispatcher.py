@@ -85,7 +85,7 @@ class Submission:
     items: int = 1  # a chunk stands for several calls of its user
     number: int = 0  # of the first of them; see `CallProgress`
     doubted: Outcome | None = None  # its error on another peer, which counts if no retry can repeat it
-    for_home: Callable[[], object] | None = None  # in place of the pickle, once the pool has left the ring
+    for_fallback: Callable[[], object] | None = None  # replaces the pickle once the pool has left the ring
 
 
 class Dispatcher:
@@ -235,9 +235,9 @@ class Dispatcher:
         try:
             self._sites.close(kills=not self._have_workers_ended)
             if self._have_workers_ended:
-                self._session.home.collect(lambda: self._is_stopped)
+                self._session.lazy_share.collect(lambda: self._is_stopped)
             if self._owner.is_idle and self.broken is None:
-                self._session.home.pass_on()
+                self._session.lazy_share.pass_on()
         finally:
             error = self.broken or CancelledError("the executor's workers were ended")
             for call in list(self._unfinished):

@@ -24,7 +24,7 @@ from mapreduce.records.values.pickled import pickle_of
 
 __all__ = ["ResultFile", "has_filed_arrays", "open_result"]
 
-SPARE_BYTES = 256 << 20  # stay free for arguments and the user's files, which have no other way
+MIN_FREE_BYTES = 256 << 20  # stay free for arguments and the user's files, which have no other way
 
 
 class _Extent(NamedTuple):
@@ -80,7 +80,7 @@ class ResultFile:
 
     def _has_room(self, size_bytes: int) -> bool:
         disk = os.statvfs(os.path.dirname(self._path))
-        return disk.f_bavail * disk.f_frsize >= size_bytes + SPARE_BYTES
+        return disk.f_bavail * disk.f_frsize >= size_bytes + MIN_FREE_BYTES
 
     def _append(self, view: memoryview) -> _Extent:
         with open(self._path, "ab") as file:

@@ -1,6 +1,6 @@
 """How far a pool on a ring has got, at the moment at which it might leave the ring.
 
-`mapreduce.interfaces.stand_in.coming_home` says which calls are *finished* and which are *lost*, and decides.
+`mapreduce.interfaces.stand_in.fallback_rule` says which calls are *finished* and which *lost*, and decides.
 """
 
 from __future__ import annotations

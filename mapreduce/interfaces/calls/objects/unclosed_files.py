@@ -59,7 +59,7 @@ def _marks_of_written_files() -> Marks:
             with suppress(OSError):  # it is closed by now
                 mark = _mark_of(descriptor)
                 name = folder.name_of(os.readlink(f"{_DESCRIPTORS}/{descriptor}")) if mark else None
-                if name is not None and folder.shared.brings_home(name):
+                if name is not None and folder.shared.copies_back(name):
                     marks[descriptor, folder.shared.shown(name)] = mark
     return marks
 

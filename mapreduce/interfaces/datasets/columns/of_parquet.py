@@ -28,7 +28,7 @@ from mapreduce.errors import InputError, JobError
 from mapreduce.interfaces.datasets.chains import Chain, Stage
 from mapreduce.interfaces.datasets.columns.known import UNKNOWN, Columns
 from mapreduce.interfaces.datasets.functions import Call
-from mapreduce.interfaces.datasets.sample_places import (
+from mapreduce.interfaces.datasets.sample_positions import (
     MAX_LOCAL_FILES,
     SAMPLE_FILES,
     evenly_spaced,

@@ -1,7 +1,7 @@
 """Mounts a life's folder at the user's paths, as a worker does, and then becomes the user's command.
 
 Python makes the script's path absolute before it imports anything, so the script's own process cannot mount.
-Without a command this is a trial, which prints the obstacle and the spared names of its `FolderView`.
+Without a command this is a trial, which prints the obstacle and the exempt names of its `FolderView`.
 
 Changes this process's namespaces, and replaces it.
 """
@@ -50,7 +50,7 @@ def _enter(entrance: Entrance) -> None:
         view = mounted_view(entrance.folder, entrance.seen, entrance.work, entrance.seen.project)
         obstacle = view.obstacle
         if not entrance.words:
-            print(json.dumps([obstacle, sorted(view.spared)]))
+            print(json.dumps([obstacle, sorted(view.exempt)]))
             return
     if obstacle:
         sys.exit(f"error: the script's files could not be mounted, since {obstacle}")

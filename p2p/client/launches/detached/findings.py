@@ -164,16 +164,16 @@ def _options_for(verdicts: Iterable[Verdict]) -> Options:
     return options
 
 
-def judged(data: bytes, *, is_home: bool, next_run: NextRun | None = None) -> list[str]:
+def judged(data: bytes, *, is_from_here: bool, next_run: NextRun | None = None) -> list[str]:
     """Return the failures in a row `outside` or `more outside`, and warn of what need not be one.
 
     Args:
-        is_home: the script was detached from this machine.
+        is_from_here: the script was detached from this machine.
         next_run: gets the options that remove the failures.
     """
     host, rows = json.loads(data)
     notices = [_notice_of(row, plain(host)) for row in rows]
-    if not is_home:
+    if not is_from_here:
         if missed := [notice.subject for notice in notices if notice.kind in (kinds.READ, kinds.PROGRAM)]:
             warn(f"the script found no {_listed(missed)} on {plain(host)}; its own machine may have that")
         notices = [notice for notice in notices if notice.kind == kinds.WROTE]

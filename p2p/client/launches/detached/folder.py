@@ -54,7 +54,7 @@ class LifeFolder:
         self._plan = plan
         self._work = work
         self._host = HostNote()
-        self._spared: set[str] = set()
+        self._exempt: set[str] = set()
         self._ancestors = plan.seen.ancestors
         # Without landmarks, no place counts as the user's own: a life must not change the originals.
         self._places = Places(self.path, plan.seen, OpenFolder(share, ()))
@@ -127,11 +127,11 @@ class LifeFolder:
         """Learn which names the script's own mount has added."""
         for name in names_in(self.notes):
             if name.startswith("spared-"):
-                self._spared.update(os.fsdecode(bytes_in(os.path.join(self.notes, name))).split("\0"))
+                self._exempt.update(os.fsdecode(bytes_in(os.path.join(self.notes, name))).split("\0"))
 
     def is_no_result(self, name: str) -> bool:
         """Whether a name is a mount point, or a cache or temporary file outside the places."""
-        return name in self._spared or self._is_scratch(name)
+        return name in self._exempt or self._is_scratch(name)
 
     def doubts(self) -> Iterator[str]:
         """Yield warnings about the script's files. Call `note_mounts` first."""
@@ -144,7 +144,7 @@ class LifeFolder:
         self._places.release()
 
     def _is_scratch(self, name: str) -> bool:
-        if name in self._spared or name in self._ancestors or self.seen.holds(name):
+        if name in self._exempt or name in self._ancestors or self.seen.holds(name):
             return False
         folder, last = os.path.split(name)
         return last.startswith(".") or is_temporary_folder(os.sep + folder)
@@ -173,6 +173,6 @@ class LifeFolder:
         if trial.returncode:
             last_line = trial.stderr.decode(errors="replace").strip().rpartition("\n")[2]
             raise EnvironmentFailed(f"cannot mount the script's files: {last_line}")
-        obstacle, spared = json.loads(trial.stdout.splitlines()[-1])
-        self._spared.update(spared)
+        obstacle, exempt = json.loads(trial.stdout.splitlines()[-1])
+        self._exempt.update(exempt)
         return str(obstacle)

@@ -30,7 +30,7 @@ from p2p.client.launches.detached.findings import MISSES, OF_VARIABLES, append, 
 from p2p.client.launches.detached.notes import read_note
 from p2p.client.launches.detached.plan import LeftBehind
 
-__all__ = ["LifePlace", "Situation", "begin"]
+__all__ = ["LifeScope", "Situation", "begin"]
 
 MAX_NOTICES = 1_000  # of each kind
 _REPOSITORIES = (".git", ".hg")  # tools seek these only to find the project's top
@@ -71,7 +71,7 @@ def begin(file: str) -> SharedPaths | list[str]:
     """Watch this process, whose `Situation` is noted in a file. Return the `share` of its pools."""
     situation = read_note(file, Situation)
     join_workers_list(hooks.unheard)
-    place = LifePlace(situation)
+    place = LifeScope(situation)
     for path in situation.arguments:
         place.name(path)
     differences.listeners.append(place.take_from_workers)
@@ -79,8 +79,8 @@ def begin(file: str) -> SharedPaths | list[str]:
     return situation.share
 
 
-class LifePlace:
-    """The `Place` of the script's process and its forks. It writes each notice down at once."""
+class LifeScope:
+    """The `Scope` of the script's process and its forks. It writes each notice down at once."""
 
     def __init__(self, situation: Situation) -> None:
         self.observer = Observer(self, hears_unknown=True)
@@ -100,7 +100,7 @@ class LifePlace:
                 self._unlisted[folder].append((last, kind == "folder"))
 
     def keep(self, kind: str, subject: str, mark: str = "", *, replaces: bool = False) -> None:
-        """See `Place.keep`."""
+        """See `Scope.keep`."""
         if kind in OF_VARIABLES and subject not in self._situation.variables:
             return
         if kind == notices.MODULE and any(map(is_users_file, places_of(subject))):  # it has come along
@@ -109,11 +109,11 @@ class LifePlace:
         self._note(own_file or Notice(kind, subject, mark), replaces=replaces)
 
     def may_differ(self, path: str, access: Access) -> bool:
-        """See `Place.may_differ`."""
+        """See `Scope.may_differ`."""
         return self._notice_of(path, access) is not None
 
     def use(self, use: PathUse) -> None:
-        """See `Place.use`."""
+        """See `Scope.use`."""
         notice = None if use.is_of_machine else self._notice_of(use.path, use.access, use.selection)
         if notice is None:
             return
@@ -128,7 +128,7 @@ class LifePlace:
         self._refuse_if_unreached(notice)
 
     def miss(self, path: str) -> None:
-        """See `Place.miss`."""
+        """See `Scope.miss`."""
         name = self._name_of(path)
         if name is None or not self._seen.covers(self._seen.without_alias(name)):
             return
@@ -137,7 +137,7 @@ class LifePlace:
             self._note(Notice(notices.RESPELT, f"{os.sep}{self._name_of(missing)}"))
 
     def name(self, path: str) -> None:
-        """See `Place.name`."""
+        """See `Scope.name`."""
         notice = self._notice_of(path, Access.WRITE)
         if notice is not None and notice.kind == notices.WROTE:
             self._note(notice._replace(kind=notices.NAMED))

@@ -174,14 +174,14 @@ class Shown:
         self._replaced.update(filter(self._folders.__contains__, events.written))
         self._has_missed_events = had_missed_events or not events.are_complete
 
-    def _place_of(self, path: str) -> tuple[_Folder | None, str]:
+    def _location_of(self, path: str) -> tuple[_Folder | None, str]:
         if path in self._shared.readonly:
             return self._tops, path
         folder, _, name = path.rpartition(os.sep)
         return self._folders.get(folder), name
 
     def _is_noted(self, path: str) -> bool:
-        folder, name = self._place_of(path)
+        folder, name = self._location_of(path)
         return folder is not None and name in folder.marks
 
     def _watch(self, folder: str) -> None:
@@ -211,7 +211,7 @@ class Shown:
         return [sight.node for sight in sights]
 
     def _note(self, path: str, sight: Sight) -> None:
-        folder, name = self._place_of(path)
+        folder, name = self._location_of(path)
         assert folder is not None, "peers find it"
         if name not in folder.marks:
             folder.marks[name] = sight.mark
@@ -264,12 +264,12 @@ class Shown:
 
     def _compare(self, paths: Sequence[str], replaced: set[str]) -> set[str]:
         """Withdraw those that have changed, and return the fixed folders that have."""
-        folder = self._place_of(paths[0])[0]
+        folder = self._location_of(paths[0])[0]
         assert folder is not None, "it is watched"
         known = list(paths if folder.names is not None else filter(self._is_noted, paths))
         doubted = set()
         for path, sight in zip(known, self._look(known) if known else (), strict=True):
-            name = self._place_of(path)[1]
+            name = self._location_of(path)[1]
             is_new = folder.names is not None and sight.exists and name not in folder.names
             has_changed = path in replaced or folder.marks.get(name, sight.mark) != sight.mark
             if path not in self._fixed and (has_changed or (is_new and sight.node is not None)):
@@ -290,7 +290,7 @@ class Shown:
         below = [path]
         while below:
             path = below.pop()
-            folder, name = self._place_of(path)
+            folder, name = self._location_of(path)
             if folder is not None and folder.marks.pop(name, None) is not None:
                 self._noted_count -= 1
             self._polled.pop(path, None)

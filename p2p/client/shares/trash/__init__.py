@@ -14,7 +14,7 @@ module       does
 `stores`     chooses the folder for an item's content, on any disk, away from the user's walks
 `runs`       decides which versions are originals, and follows those that are moved
 `bounds`     chooses the bins that must go
-`keeping`    is a pool's way to all of this
+`pool_trash` is a pool's way to all of this
 `restoring`  brings originals back
 `takeover`   moves in the trash that release 0.6 has left in a project
 ===========  ==================================================================================
@@ -23,6 +23,6 @@ module       does
 has one of the two whenever the process dies. An original of the last seven days goes only with a warning.
 """
 
-from p2p.client.shares.trash.keeping import Trash
+from p2p.client.shares.trash.pool_trash import Trash
 
 __all__ = ["Trash"]

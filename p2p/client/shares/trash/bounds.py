@@ -68,15 +68,15 @@ def surplus(loads: Iterable[BinUse], current: Run, now: float) -> list[BinUse]:
 def for_room(loads: Iterable[BinUse], current: Run | None, now: float, missing_bytes: int) -> list[BinUse]:
     """Return the bins that must go to free so many bytes; none if all of them would not suffice."""
     loads = _by_worth(loads, current, now)
-    spare_bytes = sum(load.size_bytes for load in loads) - missing_bytes
-    if spare_bytes < 0:
+    surplus_bytes = sum(load.size_bytes for load in loads) - missing_bytes
+    if surplus_bytes < 0:
         return []
     removed = []
     for load in loads:
-        if load.size_bytes > spare_bytes:
+        if load.size_bytes > surplus_bytes:
             removed.append(load)
         else:
-            spare_bytes -= load.size_bytes
+            surplus_bytes -= load.size_bytes
     return removed
 
 

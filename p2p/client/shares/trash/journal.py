@@ -26,7 +26,7 @@ from dataclasses import asdict, dataclass
 from mapreduce.system.changes.stamps import WHOLE_SECONDS_TICK_NS, stamp_of
 from mapreduce.system.optional_files import bytes_in, names_in
 from mapreduce.system.whole_files import entries_below, renamed, write_bytes
-from p2p.client.shares.named_paths import Place
+from p2p.client.shares.named_paths import AnchoredPath
 from p2p.client.shares.trash.stores import home_stores, is_own_folder, remove_empty
 
 __all__ = ["RUN_NAME", "Bin", "Item", "ItemKind", "Run", "all_runs", "remove_orphans"]
@@ -68,10 +68,10 @@ class Item:
     size_bytes: int = 0
 
     @property
-    def place(self) -> Place:
+    def location(self) -> AnchoredPath:
         """That of its content."""
         folder, name = os.path.split(self.content)
-        return Place(os.path.realpath(folder), (), name)
+        return AnchoredPath(os.path.realpath(folder), (), name)
 
     @property
     def is_stored(self) -> bool:

@@ -20,9 +20,9 @@ from mapreduce.system.sharing.paths import is_below, relative_to
 from mapreduce.system.sharing.watcher import PathStatus
 from p2p.client.shares import writing
 from p2p.client.shares.disks import is_mounted
-from p2p.client.shares.named_paths import Place
+from p2p.client.shares.named_paths import AnchoredPath
 from p2p.client.shares.trash.journal import Item, ItemKind, Run
-from p2p.client.shares.trash.keeping import Trash
+from p2p.client.shares.trash.pool_trash import Trash
 from p2p.client.shares.trash.runs import OpenRun
 from p2p.client.shares.trash.stores import has_room, is_in_trash
 from p2p.client.shares.writing import Occupant, StagedFile
@@ -54,7 +54,7 @@ def originals_at(items: Sequence[Item], path: str) -> list[Item]:
 def newer_work(run: Run, items: Iterable[Item]) -> list[str]:
     """Return the paths at which some originals of a run would replace what has been written since its end."""
     by_path = {item.path: item for item in items}
-    in_the_way = (path for path, item in by_path.items() if not _is_folder_at_its_place(item))
+    in_the_way = (path for path, item in by_path.items() if not _is_folder_at_its_location(item))
     return [path for path in run.changed_since_end(in_the_way) if not _has_its_content(by_path[path])]
 
 
@@ -89,14 +89,14 @@ def _fills(point: str, path: str) -> bool:
     return not (below and os.path.isdir(os.path.join(point, top)))
 
 
-def _is_folder_at_its_place(item: Item) -> bool:
+def _is_folder_at_its_location(item: Item) -> bool:
     return item.kind is ItemKind.FOLDER and os.path.isdir(item.path) and not os.path.islink(item.path)
 
 
 def _has_its_content(item: Item) -> bool:
     with suppress(OSError):
-        wanted = _look_at(item.place).state if item.is_stored else item.state
-        return _look_at(_place_at(item.path)).state == wanted
+        wanted = _look_at(item.location).state if item.is_stored else item.state
+        return _look_at(_location_at(item.path)).state == wanted
     return False
 
 
@@ -134,23 +134,23 @@ class _Restoring:
 
     def _make_folder(self, path: str) -> bool:
         """Return whether it was missing."""
-        place = self._place_for(path)
-        if _look_at(place).state == FOLDER:
+        location = self._location_for(path)
+        if _look_at(location).state == FOLDER:
             return False
-        self._clear(place)
-        return writing.make_folder(place, 0o777)
+        self._clear(location)
+        return writing.make_folder(location, 0o777)
 
-    def _place_for(self, path: str) -> Place:
+    def _location_for(self, path: str) -> AnchoredPath:
         """Return a path's location, in a folder that exists. A link to a folder is followed."""
         parent, name = os.path.split(path)
         if not os.path.isdir(parent):
             self._make_folder(parent)
-        return Place(os.path.realpath(parent), (), name)
+        return AnchoredPath(os.path.realpath(parent), (), name)
 
     def _restore_file(self, item: Item) -> None:
         source = self._source_of(item)
         wanted = item.state if source is None else _look_at(source).state
-        if wanted and _look_at(_place_at(item.path)).state == wanted:
+        if wanted and _look_at(_location_at(item.path)).state == wanted:
             if item.kind is not ItemKind.LINK and stat.S_IMODE(os.lstat(item.path).st_mode) != item.mode:
                 with suppress(OSError):  # some file systems have no modes
                     os.chmod(item.path, item.mode)
@@ -160,74 +160,74 @@ class _Restoring:
             raise OSError(errno.ENOENT, f"it was moved to {item.content}, and has changed or gone since")
         if source is None:
             raise OSError(errno.ENOENT, f"the trash no longer has it at {item.content}")
-        self._put(item, source, self._place_for(item.path))
+        self._put(item, source, self._location_for(item.path))
         self._restored.paths.append(item.path)
 
-    def _source_of(self, item: Item) -> Place | None:
-        place = item.place
+    def _source_of(self, item: Item) -> AnchoredPath | None:
+        location = item.location
         if item.kind is not ItemKind.MOVE:
-            return place if os.path.lexists(place) else None
-        displaced = self._trash.find(place, item.state)
-        for source in (place, *([displaced.place] if displaced else [])):
+            return location if os.path.lexists(location) else None
+        displaced = self._trash.find(location, item.state)
+        for source in (location, *([displaced.location] if displaced else [])):
             if _look_at(source).state == item.state:
                 return source
         return None
 
-    def _put(self, item: Item, source: Place, place: Place) -> None:
+    def _put(self, item: Item, source: AnchoredPath, location: AnchoredPath) -> None:
         """The trash keeps its copy, unless the disk has no room for two."""
         is_move = not is_in_trash(os.fspath(source))
-        is_taken = is_move or not has_room(place.anchor, item.size_bytes)
-        staged = StagedFile(place)
+        is_taken = is_move or not has_room(location.anchor, item.size_bytes)
+        staged = StagedFile(location)
         try:
             if not (is_taken and staged.become_hard_link(source)):
                 staged.copy_from(source)
             if item.kind is not ItemKind.LINK:
                 with suppress(OSError):  # FAT refuses the mode, but takes the time
-                    os.chmod(staged.place, item.mode)
+                    os.chmod(staged.location, item.mode)
                 with suppress(OSError):
-                    os.utime(staged.place, ns=(item.mtime_ns, item.mtime_ns))
-            self._clear(place)
-            staged.replace(place, Occupant(ABSENT, None))
+                    os.utime(staged.location, ns=(item.mtime_ns, item.mtime_ns))
+            self._clear(location)
+            staged.replace(location, Occupant(ABSENT, None))
         finally:
             staged.discard()
         if is_move:
-            self._trash.note_move(source, item.state, place, is_from_peer=False)
-        if is_move or os.path.samestat(os.lstat(source), os.lstat(place)):
+            self._trash.note_move(source, item.state, location, is_from_peer=False)
+        if is_move or os.path.samestat(os.lstat(source), os.lstat(location)):
             status = PathStatus.of(os.lstat(source))
             if status.mtime_ns == item.mtime_ns:
-                writing.finish_move(source, Occupant(item.state, status), place)
+                writing.finish_move(source, Occupant(item.state, status), location)
             else:  # it was touched since, so it must not replace the copy
                 writing.unlink(source, Occupant(item.state, status))
 
-    def _clear(self, place: Place) -> None:
+    def _clear(self, location: AnchoredPath) -> None:
         """Move what is at a location to the trash."""
-        found = _look_at(place)
+        found = _look_at(location)
         if found.status is None:
             return
-        if found.status.kind == "other" or is_in_trash(os.fspath(place)):
-            raise OSError(errno.EEXIST, f"{os.fspath(place)} is in the way, and cannot go to the trash")
+        if found.status.kind == "other" or is_in_trash(os.fspath(location)):
+            raise OSError(errno.EEXIST, f"{os.fspath(location)} is in the way, and cannot go to the trash")
         if found.state != FOLDER:
-            self._trash.keep(place, found.state, is_from_peer=False, copies=found.has_other_names)
-            writing.unlink(place, found)
+            self._trash.keep(location, found.state, is_from_peer=False, copies=found.has_other_names)
+            writing.unlink(location, found)
             return
-        for name in sorted(os.listdir(place)):
-            self._clear(Place(os.fspath(place), (), name))
-        self._trash.keep_folder(place, is_from_peer=False)
-        with place.writable_folder() as parent:
-            os.rmdir(place.name, dir_fd=parent)
+        for name in sorted(os.listdir(location)):
+            self._clear(AnchoredPath(os.fspath(location), (), name))
+        self._trash.keep_folder(location, is_from_peer=False)
+        with location.writable_folder() as parent:
+            os.rmdir(location.name, dir_fd=parent)
 
 
-def _place_at(path: str) -> Place:
+def _location_at(path: str) -> AnchoredPath:
     parent, name = os.path.split(path)
-    return Place(os.path.realpath(parent), (), name)
+    return AnchoredPath(os.path.realpath(parent), (), name)
 
 
-def _look_at(place: Place) -> Occupant:
+def _look_at(location: AnchoredPath) -> Occupant:
     """Unlike `writing.look_at`, this needs no project: a link's state is its text."""
     try:
-        status = PathStatus.of(os.lstat(place))
+        status = PathStatus.of(os.lstat(location))
     except (FileNotFoundError, NotADirectoryError):
         return Occupant(ABSENT, None)
     if status.kind == "file":
-        return Occupant(keeping_locks(digest_of, os.fspath(place)), status)
-    return Occupant(f"link to {os.readlink(place)}" if status.kind == "link" else status.kind, status)
+        return Occupant(keeping_locks(digest_of, os.fspath(location)), status)
+    return Occupant(f"link to {os.readlink(location)}" if status.kind == "link" else status.kind, status)

@@ -23,7 +23,7 @@ from mapreduce.system.changes.locks import keeping_locks
 from mapreduce.system.optional_files import state_directory
 from mapreduce.system.sharing.copying import copy_to_new
 from mapreduce.system.sharing.paths import is_below, with_parents
-from p2p.client.shares.named_paths import Place
+from p2p.client.shares.named_paths import AnchoredPath
 
 __all__ = ["OLD_TRASH", "Stores", "has_room", "home_stores", "is_in_trash", "is_own_folder", "remove_empty"]
 
@@ -92,7 +92,7 @@ class Stores:
         self._warn = warn
         self._copied_bytes = 0
 
-    def put(self, source: Place, home: str, name: str, *, copies: bool) -> str:
+    def put(self, source: AnchoredPath, home: str, name: str, *, copies: bool) -> str:
         """Give a file or link the relative `name` in a store, and return the store. Raises `OSError`.
 
         Args:
@@ -147,7 +147,7 @@ def _prepared(store: str, name: str) -> str:
     return location
 
 
-def _link(source: Place, store: str, name: str) -> bool:
+def _link(source: AnchoredPath, store: str, name: str) -> bool:
     try:
         with source.folder() as folder:
             os.link(source.name, _prepared(store, name), src_dir_fd=folder, follow_symlinks=False)
@@ -158,5 +158,5 @@ def _link(source: Place, store: str, name: str) -> bool:
     return True
 
 
-def _copy(source: Place, store: str, name: str) -> None:
+def _copy(source: AnchoredPath, store: str, name: str) -> None:
     keeping_locks(copy_to_new, os.fspath(source), _prepared(store, name))

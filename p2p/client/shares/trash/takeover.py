@@ -16,9 +16,9 @@ from mapreduce.errors import describe_os_error
 from mapreduce.system.optional_files import names_in
 from mapreduce.system.sharing.paths import is_below
 from mapreduce.system.whole_files import discard, entries_below
-from p2p.client.shares.named_paths import Place
+from p2p.client.shares.named_paths import AnchoredPath
 from p2p.client.shares.trash.journal import RUN_NAME, Bin
-from p2p.client.shares.trash.keeping import item_of
+from p2p.client.shares.trash.pool_trash import item_of
 from p2p.client.shares.trash.runs import new_run
 from p2p.client.shares.trash.stores import OLD_TRASH, Stores
 
@@ -52,13 +52,13 @@ def take_over(project: str, warn: Callable[[str, str], None]) -> None:
 def _move(folder: str, to: Bin, stores: Stores) -> None:
     paths = entries_below(folder)
     for path in paths:
-        place = Place.below(folder, path)
+        location = AnchoredPath.below(folder, path)
         name = os.path.join(to.folder, os.urandom(8).hex())
-        content = os.path.join(stores.put(place, to.run.home, name, copies=False), name)
+        content = os.path.join(stores.put(location, to.run.home, name, copies=False), name)
         parent, last = os.path.split(os.path.join(to.run.project, path))
         # A named link to a folder was written through.
         to.add(
-            replace(item_of(place, ""), path=os.path.join(os.path.realpath(parent), last), content=content)
+            replace(item_of(location, ""), path=os.path.join(os.path.realpath(parent), last), content=content)
         )
     to.sync()
     with suppress(OSError, ValueError):  # it keeps its age

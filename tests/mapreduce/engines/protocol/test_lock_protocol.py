@@ -23,7 +23,7 @@ from mapreduce.engines.protocol.lock_protocol import (
     WantLocks,
     lock_key_of,
 )
-from mapreduce.engines.ring.leader.lock_keeping import LockManager
+from mapreduce.engines.ring.leader.lock_manager import LockManager
 from mapreduce.engines.ring.worker.lock_claims import MAX_CLAIMS, ClaimsEffect, LockClaims
 from membership.consensus.locks import Lock, LockTable, amend, locks_in
 from membership.consensus.register import AcceptorId, Record

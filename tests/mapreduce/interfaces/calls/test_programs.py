@@ -17,7 +17,7 @@ from mapreduce.interfaces.calls.pickle_pieces import unpickler_of
 from mapreduce.interfaces.calls.programs import Packer, Series
 from mapreduce.packing.user_code.imported_names import in_pickle
 from mapreduce.packing.user_code.inherited.preamble import directory_in
-from mapreduce.system.sharing.homes import Home, ShareTicket
+from mapreduce.system.sharing.homes import LazyShare, ShareTicket
 from mapreduce.system.sharing.paths import SharedPaths
 
 SCRIPT = """
@@ -117,9 +117,9 @@ def test_a_burst_without_share_does_not_ask_for_the_directory(store, script, mon
 def test_with_share_each_call_of_a_burst_has_the_present_directory(store, script, monkeypatch, tmp_path):
     monkeypatch.setattr(programs, "PACKING_SHARE", 1e-9)
     share = SimpleNamespace(ticket=ShareTicket("share", 1, SharedPaths(str(tmp_path), (".",))))
-    home = Home(lambda _failures: share)
-    home.open()
-    packer = Packer(store, None, (), home=home)
+    lazy_share = LazyShare(lambda _failures: share)
+    lazy_share.open()
+    packer = Packer(store, None, (), lazy_share=lazy_share)
     program_after_a_pause(packer, script.work)
     monkeypatch.chdir(tmp_path)
     program, _ = packer.prepare([script.work], {})

@@ -51,7 +51,7 @@ def test_a_result_that_is_pickled_twice_gets_its_own_arrays(tmp_path: Path) -> N
 
 
 def test_a_nearly_full_disk_gets_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(result_files, "SPARE_BYTES", 1 << 70)
+    monkeypatch.setattr(result_files, "MIN_FREE_BYTES", 1 << 70)
     assert results_in(report_of(tmp_path / "file", numpy.ones(LENGTH)))[0].sum() == LENGTH
     assert not list(tmp_path.iterdir())
 

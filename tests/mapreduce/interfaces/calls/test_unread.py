@@ -13,7 +13,7 @@ from contextlib import suppress
 import pytest
 import ringreduce as rr
 
-from mapreduce.system.sharing.homes import Home
+from mapreduce.system.sharing.homes import LazyShare
 
 LOCK = threading.Lock()  # no call can take it
 
@@ -59,7 +59,7 @@ def test_a_submit_that_the_end_of_its_pool_cuts_short_is_no_failure(monkeypatch:
         raise CancelledError
 
     with rr.Pool(1, on="local") as pool:
-        monkeypatch.setattr(Home, "sync", terminate_while_files_are_sent)
+        monkeypatch.setattr(LazyShare, "sync", terminate_while_files_are_sent)
         result = pool.apply_async(id, [0])
     with pytest.raises(CancelledError, match="the pool was terminated"):
         result.get()

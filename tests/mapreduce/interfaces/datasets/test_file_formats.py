@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import ringreduce as rr
 
-from mapreduce.interfaces.datasets import sample_places
+from mapreduce.interfaces.datasets import sample_positions
 from mapreduce.records.columns import has_arrow
 from mapreduce.system import warning_lines
 
@@ -131,8 +131,8 @@ def test_a_column_outside_the_sample_must_be_declared(monkeypatch: pytest.Monkey
     def first_and_last(files: list[object], _: int = 2) -> list[object]:
         return [files[0], files[-1]] if len(files) > 2 else []
 
-    monkeypatch.setattr(sample_places, "SAMPLE_BYTES", 8)
-    monkeypatch.setattr(sample_places, "evenly_spaced", first_and_last)
+    monkeypatch.setattr(sample_positions, "SAMPLE_BYTES", 8)
+    monkeypatch.setattr(sample_positions, "evenly_spaced", first_and_last)
     for number, text in enumerate(["n\n1\n", "n,tip\n2,5\n", "n\n3\n"]):
         saved(text, f"days/{number}.csv")
     with pytest.raises(rr.RingreduceError, match=r"1\.csv: column 'tip' is in none"):

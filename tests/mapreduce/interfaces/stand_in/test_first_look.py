@@ -18,7 +18,7 @@ from mapreduce.interfaces.stand_in import choosing, standard_pool
 from mapreduce.interfaces.stand_in.first_call import rehearse
 from mapreduce.interfaces.stand_in.wrapping import FirstCall, PoolRequest, RunsHere
 from mapreduce.system import difference_rule
-from mapreduce.system.sharing.homes import Home
+from mapreduce.system.sharing.homes import LazyShare
 from mapreduce.tasks.noticing.notices import VARIABLE, Notice
 
 
@@ -42,7 +42,7 @@ class BareWorker:
 
     def __init__(self, *, is_slow: bool = False) -> None:
         self.packer = SimpleNamespace(shared=Registry(is_local=False, is_direct=True))
-        self._session = SimpleNamespace(home=Home())
+        self._session = SimpleNamespace(lazy_share=LazyShare())
         self._is_slow = is_slow
 
     def rehearse(
@@ -122,11 +122,11 @@ def test_a_pool_takes_its_directory_at_its_start(tmp_path: Path, monkeypatch: py
     stand_in = standard_pool._StandIn(standard, PoolRequest(2))
     monkeypatch.chdir("labels")
     stand_in._open(Mock(_cache={}), FirstCall((abs, 1)))
-    assert calls._session.home.directory == str(tmp_path)
+    assert calls._session.lazy_share.directory == str(tmp_path)
 
 
 def test_an_opened_pool_has_the_directory_of_its_standard_workers(monkeypatch: pytest.MonkeyPatch) -> None:
-    calls = Mock(_session=SimpleNamespace(home=Home(), engine=SimpleNamespace(is_local=True)))
+    calls = Mock(_session=SimpleNamespace(lazy_share=LazyShare(), engine=SimpleNamespace(is_local=True)))
     for step in (
         "current_installation",
         "check_ring",
@@ -138,4 +138,4 @@ def test_an_opened_pool_has_the_directory_of_its_standard_workers(monkeypatch: p
     monkeypatch.setattr(choosing, "_worker_setup", lambda *_: {})
     kind = Mock(return_value=Mock(_calls=calls))
     assert choosing.open_on_ring(kind, PoolRequest(2), FirstCall((abs, 1)), "/at/the/start") is not None
-    assert calls._session.home.directory == "/at/the/start"
+    assert calls._session.lazy_share.directory == "/at/the/start"

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from mapreduce.packing.user_code.repeated_imports import sparing_files
+from mapreduce.packing.user_code.repeated_imports import protecting_files
 
 HEAD = "import logging, os, pathlib, shutil, sqlite3, subprocess, tempfile\n"
 CONNECT = "connect = lambda: sqlite3.connect('rows.db'); own = connect()"
@@ -32,7 +32,7 @@ def _in_a_project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def imported_again(source: str, file: str = "steps.py", **options: Any) -> tuple[dict[str, Any], list[str]]:
     Path(file).write_text(HEAD + dedent(source))
-    with sparing_files(**options) as findings:
+    with protecting_files(**options) as findings:
         names = runpy.run_path(os.path.abspath(file), run_name="steps")
     return names, findings
 

@@ -87,7 +87,7 @@ def test_paths_outside_the_project_are_shown_as_absolute_ones(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(
-    ("path", "is_sent", "comes_home"),
+    ("path", "is_sent", "falls_back"),
     [
         ("data/.hidden", True, True),
         ("database", False, False),
@@ -98,12 +98,12 @@ def test_paths_outside_the_project_are_shown_as_absolute_ones(tmp_path: Path) ->
     ],
 )
 def test_nothing_outside_is_shared_unless_it_is_named(
-    tmp_path: Path, path: str, is_sent: bool, comes_home: bool
+    tmp_path: Path, path: str, is_sent: bool, falls_back: bool
 ) -> None:
     os.chdir("photos")
     shared = shared_paths(["../data", "../sets/*.csv"])
     name = os.path.relpath(tmp_path / path, shared.root)
-    assert (shared.covers(name), shared.brings_home(name)) == (is_sent, comes_home)
+    assert (shared.covers(name), shared.copies_back(name)) == (is_sent, falls_back)
 
 
 @pytest.mark.parametrize("given", ["..", "~"])

@@ -26,15 +26,15 @@ def joined(share, readonly):
 def test_a_read_only_folder_in_a_shared_one_is_seen_but_does_not_come_home():
     shared = joined(".", "data")
     assert shared.covers("data/a")
-    assert not shared.brings_home("data/a")
-    assert shared.brings_home("out/a")
+    assert not shared.copies_back("data/a")
+    assert shared.copies_back("out/a")
 
 
 @pytest.mark.parametrize("share", [["work/data/out"], [".", "work/data/out"], ["work", "work/data/out"]])
 def test_a_shared_folder_in_a_read_only_one_comes_home(share):
     shared = joined(share, "work/data")
     assert shared.holes == ("work/data/out",)
-    assert shared.brings_home("work/data/out/a")
+    assert shared.copies_back("work/data/out/a")
     assert shared.is_readonly("work/data/a")
 
 

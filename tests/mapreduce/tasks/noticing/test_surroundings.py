@@ -331,7 +331,7 @@ def test_an_optional_module_that_only_data_names_is_named_if_only_the_submitter_
 
 
 def test_a_missing_module_says_which_ones_travel(monkeypatch):
-    monkeypatch.setattr(surroundings, "_home", [None])
+    monkeypatch.setattr(surroundings, "_scope", [None])
     assert "imports it by name" in surroundings.hint(ModuleNotFoundError())
 
 

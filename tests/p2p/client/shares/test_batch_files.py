@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from unittest.mock import Mock
 
-from mapreduce.system.sharing.homes import Home
+from mapreduce.system.sharing.homes import LazyShare
 from p2p.client.calls.batch_files import BatchFiles
 
 
@@ -17,9 +17,9 @@ def test_batch_repeats_all_batches_in_which_its_call_was_interrupted():
         note_interruption=Mock(),
         note_retry=retries.__setitem__,
     )
-    home = Home(lambda _failures: share)
-    home.sync()
-    files = BatchFiles(home)
+    lazy_share = LazyShare(lambda _failures: share)
+    lazy_share.sync()
+    files = BatchFiles(lazy_share)
     call = object()
     files.interrupt(1, [call], 0)
     files.interrupt(2, [call], 0)

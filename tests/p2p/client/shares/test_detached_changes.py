@@ -20,7 +20,7 @@ from mapreduce.system.warning_lines import forget_warnings
 from p2p.cli.jobs.detached_result import deliver_detached
 from p2p.cli.jobs.following import FollowOptions
 from p2p.cli.options import Where
-from p2p.client.launches import homes
+from p2p.client.launches import run_notes
 from p2p.client.launches.changes import Change, Start
 from p2p.client.shares import writing
 from p2p.client.shares.trash.journal import all_runs
@@ -42,7 +42,7 @@ class Run:
         os.chdir(self.home)
 
     def start(self, *share: str) -> Run:
-        homes.remember(JOB, shared_paths(share), set(map(str, self.home.parent.rglob("*"))))
+        run_notes.remember(JOB, shared_paths(share), set(map(str, self.home.parent.rglob("*"))))
         shutil.copytree(
             self.home.parent, self.life.parent, symlinks=True, ignore=shutil.ignore_patterns(".*")
         )
@@ -121,15 +121,15 @@ def test_home_becomes_what_the_script_has_left_even_if_attach_is_interrupted(run
     run.start(".", "../data")
     change_at_random(run.life, rng)
     countdown = iter(range(rng.randrange(40), -1, -1))
-    opened = writing.Place.writable_folder
+    opened = writing.AnchoredPath.writable_folder
 
     def interrupted(place, **options):
         if next(countdown, None) == 0:
             raise KeyboardInterrupt
         return opened(place, **options)
 
-    monkeypatch.setattr(writing.Place, "writable_folder", interrupted)
-    monkeypatch.setattr("p2p.client.launches.homecoming.is_leftover", writing.is_temporary)
+    monkeypatch.setattr(writing.AnchoredPath, "writable_folder", interrupted)
+    monkeypatch.setattr("p2p.client.launches.copying_back.is_leftover", writing.is_temporary)
     try:
         exit_code = run.attach()
     except KeyboardInterrupt:
@@ -160,7 +160,7 @@ def test_a_file_that_the_user_has_changed_stays_beside_the_version_of_the_script
     assert [(run.home / name).read_text() for name in ("a", "b", "new", "in/x")] == [*["user"] * 3, "new x"]
     assert [path.read_text() for path in run.home.glob("*.conflict-*")] == ["script", "script"]
     assert "a has changed on this machine since the start" in capfd.readouterr().err
-    homes.remember(JOB, shared_paths(["."]))  # as after a crash
+    run_notes.remember(JOB, shared_paths(["."]))  # as after a crash
     assert run.attach() == 1
     assert len(list(run.home.glob("*.conflict-*"))) == 2
 
@@ -172,7 +172,7 @@ def test_a_conflicts_copy_that_the_user_has_edited_stays_beside_a_new_one(run):
     assert run.attach() == 1
     (copy,) = run.home.glob("a.conflict-*")
     write(copy, "merged by hand")
-    homes.remember(JOB, shared_paths(["."]))  # as after a crash
+    run_notes.remember(JOB, shared_paths(["."]))  # as after a crash
     assert run.attach() == 1
     assert sorted(path.read_text() for path in run.home.glob("a*")) == ["merged by hand", "script", "user"]
 

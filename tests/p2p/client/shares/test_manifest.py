@@ -12,7 +12,7 @@ import pytest
 from mapreduce.errors import InputError
 from mapreduce.system.sharing.paths import shared_paths
 from p2p.client.shares.manifest import Manifest
-from p2p.client.shares.named_paths import Place
+from p2p.client.shares.named_paths import AnchoredPath
 from p2p.client.shares.writing import StagedFile
 from p2p.messages.shares import Link
 
@@ -76,12 +76,12 @@ def test_peer_needs_no_room_for_what_it_wrote(manifest):
 
 
 def test_arriving_files_stay_here_and_those_of_a_killed_client_are_removed(manifest):
-    staged = StagedFile(Place(os.path.abspath("data/raw"), (), "b"))
+    staged = StagedFile(AnchoredPath(os.path.abspath("data/raw"), (), "b"))
     staged.open()
-    leftover = Path("data/raw", staged.place.name.replace(f"-{os.getpid()}-", f"-{NO_PID}-"))
+    leftover = Path("data/raw", staged.location.name.replace(f"-{os.getpid()}-", f"-{NO_PID}-"))
     leftover.touch()
     assert publish(manifest) == {}
-    assert os.path.exists(staged.place)
+    assert os.path.exists(staged.location)
     assert not leftover.exists()
     staged.discard()
 

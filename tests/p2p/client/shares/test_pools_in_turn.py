@@ -41,7 +41,7 @@ class Script:
                 return pool.apply(eval, [expression, {"os": os, "Path": Path}])
 
             evaluate("None")
-            self.folders.append(pool._executor._session.home.share.ticket.id)
+            self.folders.append(pool._executor._session.lazy_share.share.ticket.id)
             yield evaluate
 
     def run(self, expression: str, share: str | list[str] = ".") -> object:
@@ -169,7 +169,7 @@ def test_a_hidden_file_that_the_script_has_edited_does_not_travel_to_the_next_po
 def test_a_file_that_has_stayed_on_a_peer_is_not_there_for_the_next_pool(script):
     with rr.Pool(on=script.ring, share="a") as pool:
         pool.apply(Path("stray").touch)
-        stranded = pool._executor._session.home.share.ticket.id
+        stranded = pool._executor._session.lazy_share.share.ticket.id
     script.run("None", share="a")
     assert script.folders != [stranded]
 

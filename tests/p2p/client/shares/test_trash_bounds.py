@@ -12,13 +12,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from p2p.client.shares.named_paths import Place
-from p2p.client.shares.trash import Trash, bounds, keeping
+from p2p.client.shares.named_paths import AnchoredPath
+from p2p.client.shares.trash import Trash, bounds, pool_trash
 from p2p.client.shares.trash.journal import Run, all_runs
 from p2p.client.shares.trash.runs import OpenRun
 
 DAY_S = 24 * 3600
-BLOCK = keeping.FILE_BYTES
+BLOCK = pool_trash.FILE_BYTES
 BOUND = 10 * BLOCK
 SEEDS = range(40)
 
@@ -84,7 +84,7 @@ class History:
         name = self.chance.choice("abcde")
         is_from_peer = self.chance.random() < 0.2
         size_bytes = self.chance.choice([1, 1, 2, 11]) * BLOCK
-        place = Place(process.run.project, (), name)
+        place = AnchoredPath(process.run.project, (), name)
         Path(place).write_bytes(self.chance.randbytes(size_bytes))
         pool = self.pool_of(process)
         pool.prune()  # `keep` would
@@ -116,7 +116,7 @@ class History:
     def arrive(self, process: Process) -> None:
         missing_bytes = self.chance.choice([0, 1, 5, 100]) * BLOCK
         self.free_bytes = BLOCK
-        self.pool_of(process).make_room(missing_bytes, Place(process.run.project, (), "new"))
+        self.pool_of(process).make_room(missing_bytes, AnchoredPath(process.run.project, (), "new"))
         self.free_bytes = 1 << 30
         gone = self.take_gone(process)
         freed_bytes = sum(one.cost_bytes - BLOCK for one in gone)

@@ -32,7 +32,7 @@ class Network:
     def __init__(self, directory: Path) -> None:
         self.files: dict[bytes, bytes] = {}
         self.forbidden: set[bytes] = set()
-        self.spared: tuple[bytes, ...] = ()
+        self.exempt: tuple[bytes, ...] = ()
         self.salt = b""
         self.sent_bytes = 0
         self.sent_names = 0
@@ -139,7 +139,7 @@ class Server:
         self._pages: dict[int, bytes] = {}  # the files that the kernel was handed, by node
         self._network = network
         self._uniques = count(1)
-        setup = p.Setup("5" * 32, b"/folder", (DATA,), (), bytes(self.cache), cache_bytes, network.spared)
+        setup = p.Setup("5" * 32, b"/folder", (DATA,), (), bytes(self.cache), cache_bytes, network.exempt)
         self.sources = sources_for(setup, self.outbox.append, self.reports.append)
         self.system = FileSystem(DATA, self, self.sources)
 

@@ -211,7 +211,7 @@ def test_the_kernel_is_told_to_drop_the_oldest_files_unless_they_are_open(
 
 def test_a_folder_that_workers_need_of_their_host_has_a_mount_point(network: Network) -> None:
     network.files = {b"data/f": b"x"}
-    network.spared = (b"data/.envs/main",)
+    network.exempt = (b"data/.envs/main",)
     [server] = network.start("a")
     assert server.listing(b"data/.envs/main") == [b".", b".."]
     assert server.listing(b"data")[2:] == [b"f"]

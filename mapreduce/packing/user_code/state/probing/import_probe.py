@@ -18,7 +18,7 @@ from typing import Any
 from mapreduce.packing.user_code.code import executing_user_code, load_file
 from mapreduce.packing.user_code.held_sources import Source, serve
 from mapreduce.packing.user_code.inherited.watched_arguments import WatchedArguments
-from mapreduce.packing.user_code.repeated_imports import sparing_files
+from mapreduce.packing.user_code.repeated_imports import protecting_files
 from mapreduce.packing.user_code.state.definitions import is_own
 from mapreduce.packing.user_code.state.kept_analyses import analyses
 from mapreduce.packing.user_code.state.probing.import_cache import Answer
@@ -48,7 +48,7 @@ def main() -> None:
         os.dup2(2, 1)  # for what the modules print
         watch = InputWatch()
         modules = {}
-        with sparing_files() as findings:
+        with protecting_files() as findings:
             if job_file is not None:
                 load_file(job_file)
             for module in dict.fromkeys(module for module, _ in places):

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 import ringreduce as rr
 
-from mapreduce.interfaces.datasets import sample_places
-from mapreduce.interfaces.datasets.sample_places import Stretch
+from mapreduce.interfaces.datasets import sample_positions
+from mapreduce.interfaces.datasets.sample_positions import Stretch
 from mapreduce.records.inputs.split_planning import InputSource
 
 Said = Callable[[], str]
@@ -22,9 +22,9 @@ Said = Callable[[], str]
 
 @pytest.fixture
 def _small_sample(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sample_places, "SAMPLE_BYTES", 1000)
-    monkeypatch.setattr(sample_places, "FURTHER_BYTES", 1000)
-    monkeypatch.setattr(sample_places, "STRETCH_BYTES", 200)
+    monkeypatch.setattr(sample_positions, "SAMPLE_BYTES", 1000)
+    monkeypatch.setattr(sample_positions, "FURTHER_BYTES", 1000)
+    monkeypatch.setattr(sample_positions, "STRETCH_BYTES", 200)
 
 
 def saved(text: str, name: str = "a.csv") -> str:
@@ -164,7 +164,7 @@ def test_every_part_of_an_output_is_sampled() -> None:
 
 
 def test_a_name_that_none_of_many_files_has_is_none_with_a_warning(said: Said) -> None:
-    for number in range(sample_places.SAMPLE_FILES + 1):
+    for number in range(sample_positions.SAMPLE_FILES + 1):
         saved("n\n1\n", f"{number}.csv")
         saved('{"n": 1}\n', f"{number}.jsonl")
     assert rr.read_csv("*.csv", types={"fee": float}).take(1) == [{"n": 1, "fee": None}]
@@ -174,7 +174,7 @@ def test_a_name_that_none_of_many_files_has_is_none_with_a_warning(said: Said) -
 
 
 def test_a_column_that_is_blank_in_many_files_stays_text() -> None:
-    for number in range(sample_places.SAMPLE_FILES + 1):
+    for number in range(sample_positions.SAMPLE_FILES + 1):
         saved("n,note\n1,\n", f"{number}.csv")
     assert repr(rr.read_csv("*.csv")) == "<Dataset of n: int, note: str>"
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import ringreduce as rr
 
-from mapreduce.interfaces.datasets import sample_places
+from mapreduce.interfaces.datasets import sample_positions
 from mapreduce.records.columns import has_arrow
 from mapreduce.records.columns.plain_rows import MAX_COLUMNS, MAX_OPTIONAL_COLUMNS
 
@@ -79,9 +79,9 @@ def test_a_field_that_no_row_has_is_still_refused(monkeypatch: pytest.MonkeyPatc
     ):
         with pytest.raises(rr.JobError, match="no column"):
             wrong.collect()
-    monkeypatch.setattr(sample_places, "SAMPLE_BYTES", 0)
-    monkeypatch.setattr(sample_places, "FURTHER_BYTES", 0)
-    monkeypatch.setattr(sample_places, "MIN_BATCH_BYTES", 8)
+    monkeypatch.setattr(sample_positions, "SAMPLE_BYTES", 0)
+    monkeypatch.setattr(sample_positions, "FURTHER_BYTES", 0)
+    monkeypatch.setattr(sample_positions, "MIN_BATCH_BYTES", 8)
     films = rr.read_json("a.jsonl")
     with pytest.raises(rr.JobError, match="did you mean 'year'"):
         films.sort("yaer").collect()

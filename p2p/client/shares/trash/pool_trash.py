@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.sharing.paths import is_below
-from p2p.client.shares.named_paths import Place
+from p2p.client.shares.named_paths import AnchoredPath
 from p2p.client.shares.trash import bounds
 from p2p.client.shares.trash.bounds import BinUse
 from p2p.client.shares.trash.journal import Bin, Item, ItemKind, Run, all_runs, remove_orphans
@@ -68,7 +68,13 @@ class Trash:
         return f"ringreduce trash restore {run.name}" if run is not None and self._open.has_originals else ""
 
     def keep(
-        self, place: Place, state: str, *, is_from_peer: bool, copies: bool = False, meant_for: str = ""
+        self,
+        location: AnchoredPath,
+        state: str,
+        *,
+        is_from_peer: bool,
+        copies: bool = False,
+        meant_for: str = "",
     ) -> Item:
         """Give the file or link at a location a name in the trash.
 
@@ -80,48 +86,50 @@ class Trash:
         # A restore must not remove the run from which it reads, which may be beyond the bounds.
         if self._unchecked_bytes > bounds.MAX_BYTES // 8 and not self._open.is_restore:
             self.prune()
-        found = replace(item_of(place, state), path=meant_for or os.fspath(place))
+        found = replace(item_of(location, state), path=meant_for or os.fspath(location))
         with self._open.lock:
             run = self._begin()
             original = None if meant_for else self._open.original_of(found, is_from_peer=is_from_peer)
             to = run.originals if original else run.later
             name = os.path.join(to.folder, os.urandom(8).hex())
-            content = os.path.join(self._stores.put(place, run.home, name, copies=copies), name)
+            content = os.path.join(self._stores.put(location, run.home, name, copies=copies), name)
             item = replace(original or found, content=content)
             self._add(to, item, found.path)
         self._kept[found.path, state] = replace(found, content=content)
         return item
 
-    def keep_folder(self, place: Place, *, is_from_peer: bool) -> None:
+    def keep_folder(self, location: AnchoredPath, *, is_from_peer: bool) -> None:
         """Record the mode of a folder that is about to go, or to get another."""
-        found = item_of(place, FOLDER)
+        found = item_of(location, FOLDER)
         with self._open.lock:
             if self._open.original_of(found, is_from_peer=is_from_peer):
                 self._add(self._begin().originals, found, found.path)
 
-    def note_move(self, place: Place, state: str, target: Place, *, is_from_peer: bool) -> None:
+    def note_move(
+        self, location: AnchoredPath, state: str, target: AnchoredPath, *, is_from_peer: bool
+    ) -> None:
         """Record that a file is about to lose its name, and is at `target` too."""
-        found = replace(item_of(place, state), kind=ItemKind.MOVE, content=os.fspath(target))
+        found = replace(item_of(location, state), kind=ItemKind.MOVE, content=os.fspath(target))
         with self._open.lock:
             if original := self._open.original_of(found, is_from_peer=is_from_peer):
                 self._add(self._begin().originals, replace(original, content=found.content), found.path)
         self._kept[found.path, state] = found
 
-    def withdraw(self, item: Item, place: Place) -> None:
+    def withdraw(self, item: Item, location: AnchoredPath) -> None:
         """Take back what `keep` has returned, if it is a hard link to a file that has not moved."""
         with self._open.lock, suppress(OSError):
-            if os.path.samestat(os.lstat(item.content), os.lstat(place)):
+            if os.path.samestat(os.lstat(item.content), os.lstat(location)):
                 os.unlink(item.content)
                 run = self._begin()
                 to = run.originals if self._is_original(item) else run.later
                 to.add(Item(ItemKind.WITHDRAWN, item.path, item.content))
                 if to == run.originals:
-                    self._open.withdraw(item, os.fspath(place))
+                    self._open.withdraw(item, os.fspath(location))
 
-    def note_made(self, place: Place, state: str) -> None:
+    def note_made(self, location: AnchoredPath, state: str) -> None:
         """Note that a peer has made a file, link or folder at a free location."""
         with self._open.lock:
-            self._open.note_made(os.fspath(place), state)
+            self._open.note_made(os.fspath(location), state)
 
     def note_deleted(self, item: Item) -> None:
         """Note that no other version has taken the place of what `keep` has returned."""
@@ -129,9 +137,9 @@ class Trash:
             if self._open.has_stored(item.path):
                 self._open.deleted.add(item.path)
 
-    def find(self, place: Place, state: str) -> Item | None:
+    def find(self, location: AnchoredPath, state: str) -> Item | None:
         """Return what this pool took from a location in a state. Its content may have changed or gone."""
-        first = self._kept.get((os.fspath(place), state))
+        first = self._kept.get((os.fspath(location), state))
         item = first
         visited = set()
         while item is not None and item.kind is ItemKind.MOVE and item.content not in visited:
@@ -145,10 +153,10 @@ class Trash:
             self._needs_sync = False
             self.run.originals.sync()
 
-    def make_room(self, size_bytes: int, place: Place) -> None:
+    def make_room(self, size_bytes: int, location: AnchoredPath) -> None:
         """Remove bins if a file for a location would not fit otherwise."""
         with self._open.lock, suppress(OSError):  # storing the file reports any problem
-            folder = os.path.dirname(place.in_existing_folder())
+            folder = os.path.dirname(location.in_existing_folder())
             usage = shutil.disk_usage(folder)
             missing_bytes = size_bytes + FILE_BYTES - usage.free
             if missing_bytes <= 0 or not usage.total:  # some file systems do not know their size
@@ -233,15 +241,15 @@ class Trash:
             self._kept = {key: item for key, item in self._kept.items() if _is_left(item)}
 
 
-def item_of(place: Place, state: str) -> Item:
+def item_of(location: AnchoredPath, state: str) -> Item:
     """Describe what is at a location. Raises `OSError`."""
-    status = os.lstat(place)
+    status = os.lstat(location)
     kind = {stat.S_IFDIR: ItemKind.FOLDER, stat.S_IFLNK: ItemKind.LINK}.get(
         stat.S_IFMT(status.st_mode), ItemKind.FILE
     )
     size_bytes = status.st_size if kind is ItemKind.FILE else 0
     return Item(
-        kind, os.fspath(place), "", state, stat.S_IMODE(status.st_mode), status.st_mtime_ns, size_bytes
+        kind, os.fspath(location), "", state, stat.S_IMODE(status.st_mode), status.st_mtime_ns, size_bytes
     )
 
 

@@ -23,13 +23,13 @@ from mapreduce.system.optional_files import bytes_in, names_in, state_directory
 from mapreduce.system.sharing.paths import SharedPaths
 from p2p.client.launches.departure import Departure
 
-__all__ = ["HomeNote", "home_of", "locked", "remember", "save"]
+__all__ = ["RunNote", "locked", "note_of", "remember", "save"]
 
 MAX_AGE_S = 400 * 86400.0  # since the start or the last `attach`; a result lasts for at most 30 days
 
 
 @dataclass(frozen=True, slots=True)
-class HomeNote:
+class RunNote:
     """The note that this machine keeps of one detached run.
 
     Attributes:
@@ -48,26 +48,26 @@ def remember(job: str, shared: SharedPaths, sent: Collection[str] = ()) -> None:
         OutputError: the note cannot be written.
     """
     shared = shared if shared.root else SharedPaths(os.getcwd(), ())
-    save(job, HomeNote(shared, departure=Departure.of(shared, sent)))
+    save(job, RunNote(shared, departure=Departure.of(shared, sent)))
     for name in names_in(_directory()):
         with suppress(OSError):
             if time.time() - os.stat(os.path.join(_directory(), name)).st_mtime > MAX_AGE_S:
                 os.unlink(os.path.join(_directory(), name))
 
 
-def save(job: str, home: HomeNote) -> None:
+def save(job: str, run_note: RunNote) -> None:
     """Replace a run's note; raises `OutputError`."""
     try:
         os.makedirs(_directory(), mode=0o700, exist_ok=True)
-        write_durably(_file_of(job), dumps(asdict(home)))
+        write_durably(_file_of(job), dumps(asdict(run_note)))
     except OSError as error:
         raise OutputError(f"cannot note in {_directory()} where the script's files belong: {error}") from None
 
 
-def home_of(job: str) -> HomeNote | None:
+def note_of(job: str) -> RunNote | None:
     """Return a run's note; None if it was started elsewhere, or the note is damaged."""
     try:
-        return convert(loads(bytes_in(_file_of(job))), HomeNote)
+        return convert(loads(bytes_in(_file_of(job))), RunNote)
     except (ValueError, ValidationError):
         return None
 

@@ -20,7 +20,7 @@ from mapreduce.tasks import shared_folder
 from mapreduce.tasks.noticing import differences, hooks, notices, other_spellings, surroundings
 from mapreduce.tasks.noticing.observer import Observer
 from mapreduce.tasks.noticing.tool_arguments import tools_arguments
-from mapreduce.tasks.noticing.work_place import WorkPlace
+from mapreduce.tasks.noticing.worker_scope import WorkerScope
 
 TOOL = """
 import os, threading
@@ -54,9 +54,9 @@ def worker(tmp_path, monkeypatch):
         with monkeypatch.context() as patch:
             patch.chdir(peer)
             patch.setattr(shared_folder, "_current", WorkingFolder(str(peer), shared, "/code", {}))
-            place = WorkPlace("/code", ())
+            place = WorkerScope("/code", ())
             observer = Observer(place)
-            patch.setattr(surroundings, "_home", [place])
+            patch.setattr(surroundings, "_scope", [place])
             patch.setattr(surroundings, "_observer", [observer])
             patch.setattr(surroundings, "_is_preparing", False)
             surroundings.serve_calls(is_unedited=is_unedited)

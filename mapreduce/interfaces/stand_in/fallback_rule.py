@@ -67,7 +67,7 @@ class Met(Protocol):
     """What the decision needs of a `Difference`."""
 
     @property
-    def follows_home(self) -> bool:
+    def outlasts_fallback(self) -> bool:
         """It concerns finished calls too."""
 
 
@@ -111,7 +111,7 @@ def obstacle(met: Sequence[Met], pool: PoolFacts, standing: Standing) -> str:
 
 
 def _obstacle_of_finished_calls(met: Sequence[Met], pool: PoolFacts, standing: Standing) -> str:
-    if any(one.follows_home for one in met):
+    if any(one.outlasts_fallback for one in met):
         return "the earlier calls have run on peers"
     if standing.workers_have_work and standing.lost_calls_changed_state:
         return "its workers hold open files or finalizers, which an unfinished call may have used"

@@ -38,7 +38,7 @@ def run(on_ring: list[str]):  # noqa: F811
     return lambda text: ours(*on_ring, "--share=.", script(RATE + dedent(text)))
 
 
-def comes_home(ending: tuple[int, str, str]) -> str:
+def falls_back(ending: tuple[int, str, str]) -> str:
     code, output, errors = ending
     assert (code, errors.startswith(COMES_HOME), errors.count("\n")) == (0, True, 1), errors
     return output
@@ -64,7 +64,7 @@ def test_finished_calls_stay_and_a_lost_call_edits_its_file_once(run) -> None:
         with fork.Pool(2) as pool:
             print(*(pool.apply(scale, [name]) for name in "abc"))
     """)
-    assert comes_home(ending) == "ring here here\n"
+    assert falls_back(ending) == "ring here here\n"
     assert "up to 1 begun call will run again" in ending[2]
     assert ending[2].endswith("--env OF_SHELL main.py\n")
     assert [Path(name).read_text() for name in "abc"] == ["20", "12", "12"]
@@ -72,7 +72,7 @@ def test_finished_calls_stay_and_a_lost_call_edits_its_file_once(run) -> None:
 
 
 def test_imap_keeps_its_order_and_callbacks_run_once_in_one_thread_also_after_close(run) -> None:
-    output = comes_home(
+    output = falls_back(
         run("""
         def work(box): return box[0] * (rate() if box[0] % 100 == 99 else 5)
         def boxes():
@@ -94,8 +94,8 @@ def test_imap_keeps_its_order_and_callbacks_run_once_in_one_thread_also_after_cl
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])
-def test_an_executor_comes_home_during_its_shutdown_with_its_initializer(method: str, run) -> None:
-    output = comes_home(
+def test_an_executor_falls_back_during_its_shutdown_with_its_initializer(method: str, run) -> None:
+    output = falls_back(
         run(f"""
         def begin(value): global base; base = value
         def work(number): return base + 10 // number * (rate() if number < 3 else 5)
@@ -111,7 +111,7 @@ def test_an_executor_comes_home_during_its_shutdown_with_its_initializer(method:
 
 @pytest.mark.parametrize("pool", ["fork.Pool(2)", "ProcessPoolExecutor(2, fork)"])
 def test_the_workers_here_were_forked_when_python_would_have(pool: str, run) -> None:
-    output = comes_home(
+    output = falls_back(
         run(f"""
         FACTOR = 2
         def work(number): return number * FACTOR
@@ -125,8 +125,8 @@ def test_the_workers_here_were_forked_when_python_would_have(pool: str, run) -> 
 
 
 @pytest.mark.parametrize("backend", ["loky", "multiprocessing"])
-def test_joblib_comes_home_and_its_next_parallel_uses_the_ring_again(backend: str, run) -> None:
-    output = comes_home(
+def test_joblib_falls_back_and_its_next_parallel_uses_the_ring_again(backend: str, run) -> None:
+    output = falls_back(
         run(f"""
         from joblib import Parallel, delayed
         def work(number): return number * (rate() if number == 30 else 5)
@@ -139,7 +139,7 @@ def test_joblib_comes_home_and_its_next_parallel_uses_the_ring_again(backend: st
 
 
 def test_an_outcome_that_leaves_before_its_batch_ends_is_dropped_too(run) -> None:
-    output = comes_home(
+    output = falls_back(
         run("""
         def work(number):
             if number == 2001 and where() == "ring": time.sleep(60)
@@ -152,7 +152,7 @@ def test_an_outcome_that_leaves_before_its_batch_ends_is_dropped_too(run) -> Non
 
 
 def test_a_running_call_is_ended_and_what_its_subprocess_has_written_is_taken_back(run) -> None:
-    output = comes_home(
+    output = falls_back(
         run("""
         def slow(written):
             os.system("mkdir made && echo line >> made/log")
@@ -170,7 +170,7 @@ def test_a_running_call_is_ended_and_what_its_subprocess_has_written_is_taken_ba
 
 def test_what_a_lost_calls_command_has_written_is_taken_back_beside_finished_calls(run) -> None:
     Path("log-150").write_text("earlier\n")
-    output = comes_home(
+    output = falls_back(
         run("""
         def word(number): return "$OF_" + "SHELL".upper() if number == 150 else 5
         def work(number): os.system(f"echo {word(number)} >> log-{number}")
@@ -203,7 +203,7 @@ def test_numbered_workers_without_state_go_on_with_their_files(initializer: str,
     text = NUMBERED.format(
         numbers="()", begin="global name; name = own()", name="own()", initializer=initializer
     )
-    assert comes_home(run(text)) == "5\na b c d e f\n"
+    assert falls_back(run(text)) == "5\na b c d e f\n"
 
 
 @pytest.mark.parametrize(
@@ -221,7 +221,7 @@ def test_numbered_workers_that_could_spoil_their_files_are_an_error(
 
 
 def test_workers_that_hold_journals_complete_them_first(run) -> None:
-    output = comes_home(
+    output = falls_back(
         run("""
         import glob, multiprocessing.util
         def begin():
@@ -243,7 +243,7 @@ def test_workers_that_hold_journals_complete_them_first(run) -> None:
 
 
 def test_a_counter_of_the_initializer_begins_anew_and_that_of_calls_goes_on(run) -> None:
-    output = comes_home(
+    output = falls_back(
         run("""
         def begin(counter, value):
             global device, total

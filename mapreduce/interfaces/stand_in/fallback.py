@@ -1,4 +1,4 @@
-"""Gathers the facts for `coming_home`, tells the user its decision, and hands calls to the standard workers.
+"""Gathers facts for `fallback_rule`, tells the user its decision, and hands calls to the standard workers.
 
 Shell: prints, and looks at the script's functions, modules and shared values.
 """
@@ -19,9 +19,9 @@ from mapreduce.interfaces.calls import pickling, repeated_calls
 from mapreduce.interfaces.calls.direct.departure import OnEnd
 from mapreduce.interfaces.calls.direct.standing import Standing
 from mapreduce.interfaces.calls.intake import Calls, identify
-from mapreduce.interfaces.stand_in.coming_home import PoolFacts, obstacle
+from mapreduce.interfaces.stand_in.fallback_rule import PoolFacts, obstacle
+from mapreduce.interfaces.stand_in.fallback_workers import FallbackWorkers
 from mapreduce.interfaces.stand_in.first_call import Rehearsal, lost_globals
-from mapreduce.interfaces.stand_in.home_workers import HomeWorkers
 from mapreduce.interfaces.stand_in.wrapping import PoolRequest
 from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.whose_code import is_users_module, names_of
@@ -30,30 +30,30 @@ from mapreduce.system.difference_rule import Difference
 from mapreduce.system.plain_text import counted
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["open_way_home"]
+__all__ = ["open_fallback"]
 
 MAX_CHECKED = 256  # functions; beyond that, they are checked again
 
 _repeating_pools = count()
 
 
-def open_way_home(calls: Calls, request: PoolRequest, rehearsal: Rehearsal, workers: HomeWorkers) -> bool:
+def open_fallback(calls: Calls, request: PoolRequest, rehearsal: Rehearsal, workers: FallbackWorkers) -> bool:
     """Let a pool fall back, after its first look. Return False if the engine or the settings allow none."""
     is_direct_on_ring = calls.packer.stores_globals and not calls._session.engine.is_local
     if not is_direct_on_ring or not rule.is_in_force():
         return False
-    calls._dispatcher.way_home = _WayHome(calls, request, rehearsal, workers)
+    calls._dispatcher.fallback = _Fallback(calls, request, rehearsal, workers)
     return True
 
 
-class _WayHome:
-    """The `mapreduce.interfaces.calls.direct.departure.WayHome` of one pool."""
+class _Fallback:
+    """The `mapreduce.interfaces.calls.direct.departure.Fallback` of one pool."""
 
     def __init__(
-        self, calls: Calls, request: PoolRequest, rehearsal: Rehearsal, workers: HomeWorkers
+        self, calls: Calls, request: PoolRequest, rehearsal: Rehearsal, workers: FallbackWorkers
     ) -> None:
         self._calls = ref(calls)
-        self._home = calls._session.home
+        self._lazy_share = calls._session.lazy_share
         self._request = request
         self._rehearsal = rehearsal
         self._workers = workers
@@ -115,7 +115,11 @@ class _WayHome:
         )
 
     def _changed_files(self, *, only_claimed: bool = False) -> dict[str, str]:
-        return {} if self._home.share is None else self._home.share.changed_files(only_claimed=only_claimed)
+        return (
+            {}
+            if self._lazy_share.share is None
+            else self._lazy_share.share.changed_files(only_claimed=only_claimed)
+        )
 
     def _check_globals(self, function: object) -> None:
         """Raise `ShareFailed` if it reads what finished calls have left in the globals of other workers."""
@@ -127,7 +131,7 @@ class _WayHome:
         if lost := lost_globals(self._rehearsal.assigned, reach([function])):
             for difference in lost:
                 rule.report(difference)
-            raise self._home.failures.unanswered() or ShareFailed(lost[0].text)
+            raise self._lazy_share.failures.unanswered() or ShareFailed(lost[0].text)
         if len(self._checked) >= MAX_CHECKED:
             self._checked.clear()
         self._checked.add(identity)

@@ -27,7 +27,7 @@ from p2p.shares.origins import digest_of, unread_at_ns
 from p2p.shares.tree import FolderFailed, KnownVersion, PathStatus, Tree, has_same_content
 from p2p.storage.work_folders import remove_folder
 
-__all__ = ["Keeping", "KeptFolder", "sealed"]
+__all__ = ["FolderReuse", "KeptFolder", "sealed"]
 
 _SPECIAL_BITS = stat.S_ISUID | stat.S_ISGID | stat.S_ISVTX
 
@@ -52,7 +52,7 @@ class KeptFolder:
 
 
 def sealed(sealing: Future[KeptFolder | None]) -> KeptFolder | None:
-    """Wait for `Keeping.close`. If that has failed, nothing is cached, which must not harm later runs."""
+    """Wait for `FolderReuse.close`. If that has failed, nothing is cached, which must not harm later runs."""
     with suppress(Exception):
         return sealing.result()
     return None
@@ -80,7 +80,7 @@ class _Plain:
             raise OSError("the folder itself was changed")
 
 
-class Keeping:
+class FolderReuse:
     """Makes one tree from a cached folder, and seals it for the next run. It works in the tree's thread.
 
     Args:
@@ -204,15 +204,17 @@ class Keeping:
         tree = self._tree
         if unopened := self._take_earlier():
             remove_folder(os.path.dirname(unopened.root))
-        place = os.path.join(os.path.dirname(os.path.dirname(tree.root)), f"kept-{os.urandom(12).hex()}")
+        destination = os.path.join(
+            os.path.dirname(os.path.dirname(tree.root)), f"kept-{os.urandom(12).hex()}"
+        )
         kept = None
         try:
             with suppress(OSError, FolderFailed):
                 if keeps and self._fits() and users.can_see_users():
-                    kept = self._seal(place)
+                    kept = self._seal(destination)
         finally:
             if kept is None:
-                remove_folder(place)
+                remove_folder(destination)
             tree.remove()
         return kept
 
@@ -221,19 +223,21 @@ class Keeping:
         size_bytes = sum(status.size for status in statuses if status.kind == "file")
         return 0 < len(statuses) <= self._max_paths and size_bytes <= self._max_bytes
 
-    def _seal(self, place: str) -> KeptFolder | None:
+    def _seal(self, destination: str) -> KeptFolder | None:
         tree = self._tree
-        root = os.path.join(place, os.path.basename(tree.root))
+        root = os.path.join(destination, os.path.basename(tree.root))
         tree.check_folder()
-        os.mkdir(place)
+        os.mkdir(destination)
         os.rename(tree.root, root)
         canary = Canary(root)
         tree.let_go()
-        if tree.has_met_cleaner() or not users.becomes_unused(os.path.basename(place), self._began_at_s):
+        if tree.has_met_cleaner() or not users.becomes_unused(
+            os.path.basename(destination), self._began_at_s
+        ):
             return None
         idle = self._idle_files()
         tree.watcher.close()
-        plain = _Plain(place)
+        plain = _Plain(destination)
         plain.check_root(root)
         record: list[_Line] = []
 

@@ -15,13 +15,13 @@ import sqlite3
 from collections.abc import Callable
 from contextlib import suppress
 
-__all__ = ["SparedTables"]
+__all__ = ["ProtectedTables"]
 
 _NAME = "ringreduce_spares"  # of the function in SQL, and the start of the triggers' names
 _OWN_TABLES = "select name, sql from sqlite_master where type = 'table' and substr(name, 1, 7) != 'sqlite_'"
 
 
-class SparedTables:
+class ProtectedTables:
     """Guards the tables that a new connection's database has, until `release`.
 
     Args:

@@ -39,19 +39,19 @@ from mapreduce.system.sharing.share_errors import Failures
 from mapreduce.system.whole_files import discard
 from p2p.client.launches.changes import Change
 from p2p.client.launches.departure import SinceDeparture
-from p2p.client.launches.homes import HomeNote
+from p2p.client.launches.run_notes import RunNote
 from p2p.client.shares.arrivals import Arrival, Destination, reason_of
 from p2p.client.shares.harvest_context import HarvestContext
 from p2p.client.shares.harvests import Harvests
 from p2p.client.shares.ledger import Ledger, Verdict
-from p2p.client.shares.named_paths import NamedPaths, Place
+from p2p.client.shares.named_paths import AnchoredPath, NamedPaths
 from p2p.client.shares.trash import Trash
 from p2p.client.shares.trash.takeover import take_over
-from p2p.client.shares.writing import Occupant, StagedFile, is_leftover, look_at, spare_name
+from p2p.client.shares.writing import Occupant, StagedFile, is_leftover, look_at, sibling_name
 from p2p.messages import shares as q
 from p2p.messages.shares import ABSENT, FOLDER
 
-__all__ = ["PassResult", "bring_home", "obstacle_at_home"]
+__all__ = ["PassResult", "copy_back", "local_obstacle"]
 
 _PEER = "the ring"
 
@@ -75,17 +75,17 @@ class PassResult:
     error: ShareFailed | None
 
 
-def obstacle_at_home(home: HomeNote, changes: Sequence[Change]) -> tuple[str, str] | None:
+def local_obstacle(run_note: RunNote, changes: Sequence[Change]) -> tuple[str, str] | None:
     """Return why changes must wait, and a folder that the user can name to overrule that, or "".
 
     At the mount point of a missing disk, deletions would count as done, and files would fill that folder.
     """
-    shared = home.shared
+    shared = run_note.shared
     named = NamedPaths(shared)
     names = {_name_of(change.path, shared) for change in changes}
-    waiting = list(filter(named.covers, names.difference(home.settled)))
-    since = SinceDeparture(home.departure, shared.project, changes)
-    if point := since.missing_disk({os.fspath(named.place_of(name)) for name in waiting}):
+    waiting = list(filter(named.covers, names.difference(run_note.settled)))
+    since = SinceDeparture(run_note.departure, shared.project, changes)
+    if point := since.missing_disk({os.fspath(named.anchored(name)) for name in waiting}):
         on_disk = (place for place in sorted(named.real_places) if is_below(place, point))
         return f"the disk that was at {point} is not mounted", next(on_disk, point)
     for place in shared.places:
@@ -98,28 +98,28 @@ def obstacle_at_home(home: HomeNote, changes: Sequence[Change]) -> tuple[str, st
     return None
 
 
-def bring_home(
-    home: HomeNote, changes: Sequence[Change], pieces: Iterator[bytes], tell: Callable[[str], None]
+def copy_back(
+    run_note: RunNote, changes: Sequence[Change], pieces: Iterator[bytes], tell: Callable[[str], None]
 ) -> PassResult:
     """Apply the changes that are shared and not settled. `pieces` are the record's rows of content."""
-    since = SinceDeparture(home.departure, home.shared.project, changes)
-    homecoming = _Homecoming(home.shared, since.held_by_companions(), tell)
-    names = [homecoming.name_of(change.path) for change in changes]
-    settled = {"", *home.settled}
+    since = SinceDeparture(run_note.departure, run_note.shared.project, changes)
+    copying = _CopyBack(run_note.shared, since.held_by_companions(), tell)
+    names = [copying.name_of(change.path) for change in changes]
+    settled = {"", *run_note.settled}
     wanted = {name: change for name, change in zip(names, changes, strict=True) if name not in settled}
     try:
-        homecoming.remove_leftovers(wanted)
-        removed = homecoming.remove_for_room(wanted)
+        copying.remove_leftovers(wanted)
+        removed = copying.remove_for_room(wanted)
         for name, change in zip(names, changes, strict=True) if wanted else ():
             content = islice(pieces, change.pieces)
             if wanted.get(name) is change and name not in removed:
-                homecoming.take(name, change, content)
+                copying.take(name, change, content)
             for _ in content:  # the next file's pieces follow these
                 pass
-        error = homecoming.commit()
+        error = copying.commit()
     finally:
-        homecoming.close()
-    pending = homecoming.pending(wanted, has_failed=error is not None)
+        copying.close()
+    pending = copying.pending(wanted, has_failed=error is not None)
     unshared = [os.fsdecode(change.path) for name, change in zip(names, changes, strict=True) if not name]
     folders = {os.path.dirname(os.fsdecode(change.path)) for change in changes}
     return PassResult(
@@ -136,7 +136,7 @@ def _name_of(path: bytes, shared: SharedPaths) -> str:
     return shared.without_alias(name) if path and name else ""
 
 
-class _Homecoming:
+class _CopyBack:
     def __init__(self, shared: SharedPaths, held: Mapping[str, str], tell: Callable[[str], None]) -> None:
         self._shared = shared
         self._held = held  # see `SinceDeparture.held_by_companions`
@@ -166,9 +166,9 @@ class _Homecoming:
         """Remove the temporary files of a pass that has crashed."""
         folders: set[str] = set()
         for name in names:
-            place = self._named.place_of(name).in_existing_folder()
-            depths = range(len(place.folders) + 1)
-            folders.update(os.path.join(place.anchor, *place.folders[:depth]) for depth in depths)
+            location = self._named.anchored(name).in_existing_folder()
+            depths = range(len(location.folders) + 1)
+            folders.update(os.path.join(location.anchor, *location.folders[:depth]) for depth in depths)
         for folder in folders:
             with suppress(OSError):
                 discard(*(os.path.join(folder, name) for name in os.listdir(folder) if is_leftover(name)))
@@ -181,20 +181,20 @@ class _Homecoming:
         sources = {change.moved_from for change in wanted.values()}
         if not any(change.kind == "removed" and change.path not in sources for change in wanted.values()):
             return set()
-        spare_bytes: dict[int, int] = {}  # by device, once all files have arrived
+        free_bytes: dict[int, int] = {}  # by device, once all files have arrived
         sizes: dict[int, dict[str, int]] = {}  # of the files to delete, likewise
         for name, change in wanted.items():
             with suppress(OSError):
-                place = self._named.place_of(name)
-                folder = os.path.dirname(place.in_existing_folder())
+                location = self._named.anchored(name)
+                folder = os.path.dirname(location.in_existing_folder())
                 device = os.stat(folder).st_dev
-                if device not in spare_bytes:
-                    spare_bytes[device] = shutil.disk_usage(folder).free
-                spare_bytes[device] -= 0 if change.moved_from else change.size_bytes
+                if device not in free_bytes:
+                    free_bytes[device] = shutil.disk_usage(folder).free
+                free_bytes[device] -= 0 if change.moved_from else change.size_bytes
                 if change.kind == "removed" and change.base != FOLDER and change.path not in sources:
-                    size_bytes = os.lstat(place).st_size
+                    size_bytes = os.lstat(location).st_size
                     sizes.setdefault(device, {})[name] = size_bytes
-        tight = [one for device, one in sizes.items() if 0 < -spare_bytes[device] <= sum(one.values())]
+        tight = [one for device, one in sizes.items() if 0 < -free_bytes[device] <= sum(one.values())]
         names = {name for one in tight for name in one}
         for name in sorted(names):
             self.take(name, wanted[name], iter(()))
@@ -206,14 +206,14 @@ class _Homecoming:
         try:
             origin = q.Origin(change.base, is_edit=change.is_edit, base_mode=change.base_mode)
             arrival = Arrival(name, self._state_of(change), origin)
-            place, version, found = self._context.compare(arrival)
+            location, version, found = self._context.compare(arrival)
             is_conflict = self._context.judge(name, version, found) is Verdict.CONFLICT
             if is_conflict or not self._taken_folders.isdisjoint(with_parents(name)):
-                self._keep_both(name, change, place, content)
+                self._keep_both(name, change, location, content)
                 return
             companion = self._held.get(os.fsdecode(change.path), "")
             if companion and found.state != arrival.state and change.kind != "folder":
-                self._keep_both(name, change, place, content, companion)
+                self._keep_both(name, change, location, content, companion)
                 return
             has_changed_kind = ABSENT not in (change.base, change.state) and (
                 (change.base == FOLDER) != (change.state == FOLDER)
@@ -240,13 +240,13 @@ class _Homecoming:
         unfinished: set[str] = set()  # those, and their folders
         for name, change in sorted(wanted.items(), reverse=True):  # a folder after its content
             with suppress(OSError):
-                place = self._named.place_of(name)
-                self._disks.check(place)
+                location = self._named.anchored(name)
+                self._disks.check(location)
                 if not has_failed or name in self._conflicts:
                     continue
-                state = look_at(place, self._named).state
+                state = look_at(location, self._named).state
                 is_left_for_user = change.kind == "removed" and state == FOLDER and name not in unfinished
-                if state == self._state_of(change) or (is_left_for_user and names_in(os.fspath(place))):
+                if state == self._state_of(change) or (is_left_for_user and names_in(os.fspath(location))):
                     continue
             pending.add(name)
             unfinished.update(with_parents(name))
@@ -274,7 +274,7 @@ class _Homecoming:
         other_name = os.fsencode(self.name_of(change.other_name))
         header = q.FileBegan(path, origin, change.size_bytes, change.mode, change.mtime_ns, other_name)
         source = self.name_of(change.moved_from)
-        if source and look_at(self._named.place_of_name(source), self._named).state == change.state:
+        if source and look_at(self._named.anchored_name(source), self._named).state == change.state:
             self._harvests.take(q.FileMoved(header, os.fsencode(source), change.state))
             return
         self._harvests.take(header)
@@ -283,7 +283,7 @@ class _Homecoming:
         self._harvests.take(q.FileEnded(change.state))
 
     def _keep_both(
-        self, name: str, change: Change, place: Place, content: Iterator[bytes], companion: str = ""
+        self, name: str, change: Change, location: AnchoredPath, content: Iterator[bytes], companion: str = ""
     ) -> None:
         shown = self._shared.shown(name)
         problem = f"{shown} has changed on this machine since the start, so it stays"
@@ -298,32 +298,32 @@ class _Homecoming:
                 self._failures.add(f"{problem}; the script has a folder there")
             self._taken_folders.add(name)
         else:
-            copy = self._named.shown(self._store_beside(place, change, content))
+            copy = self._named.shown(self._store_beside(location, change, content))
             self._failures.add(f"{problem}; the script's version is {copy}")
         self._conflicts.add(name)
 
-    def _store_beside(self, place: Place, change: Change, content: Iterator[bytes]) -> Place:
+    def _store_beside(self, location: AnchoredPath, change: Change, content: Iterator[bytes]) -> AnchoredPath:
         state = self._state_of(change)
-        spare = place.in_existing_folder().sibling(spare_name(place.name, "conflict", state))
-        found = look_at(spare, self._named)
+        sibling = location.in_existing_folder().sibling(sibling_name(location.name, "conflict", state))
+        found = look_at(sibling, self._named)
         if found.state == state:
-            return spare
+            return sibling
         if found.state != ABSENT:
-            spare = spare.sibling(spare_name(place.name, "conflict"))
-        staged = StagedFile(spare)
+            sibling = sibling.sibling(sibling_name(location.name, "conflict"))
+        staged = StagedFile(sibling)
         try:
             if change.link is not None:
                 staged.make_link(self._text_of(change.link))
             else:
-                self._trash.make_room(change.size_bytes, spare)
+                self._trash.make_room(change.size_bytes, sibling)
                 staged.open()
                 for piece in content:
                     staged.write(piece)
                 staged.finish(state, change.mode, change.mtime_ns, syncs=False)
-            staged.replace(spare, Occupant(ABSENT, None))
+            staged.replace(sibling, Occupant(ABSENT, None))
         finally:
             staged.discard()
-        return spare
+        return sibling
 
     def _state_of(self, change: Change) -> str:
         """A link's state depends on where the shared paths are."""

@@ -8,7 +8,7 @@ import pytest
 
 from mapreduce.interfaces.calls.direct.standing import Standing, StateChanges
 from mapreduce.interfaces.calls.repeated_calls import Shown
-from mapreduce.interfaces.stand_in.coming_home import PoolFacts, obstacle
+from mapreduce.interfaces.stand_in.fallback_rule import PoolFacts, obstacle
 from mapreduce.system.difference_rule import Difference
 
 MISS = Difference("calls need 'labels', which m1 lacks")
@@ -41,7 +41,7 @@ def test_what_cannot_be_undone_keeps_a_pool_from_coming_home(
 @pytest.mark.parametrize(
     ("met", "pool", "standing"),
     [
-        (MISS._replace(follows_home=True), POOL, Standing()),
+        (MISS._replace(outlasts_fallback=True), POOL, Standing()),
         (MISS, POOL, Standing(workers_have_work=True, lost_calls_changed_state=True)),
         (MISS, PoolFacts(has_one_worker=True), Standing(finished_calls_changed_state=True)),
         (MISS, PoolFacts(tells_workers_apart=True), Standing(has_changed_files=True)),

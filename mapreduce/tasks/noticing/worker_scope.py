@@ -2,7 +2,7 @@
 
 Theory
 ------
-An absolute path usually names a place on the worker on purpose. It counts in three cases:
+An absolute path usually names a location on the worker on purpose. It counts in three cases:
 
 - The program itself did not find it. Or a library did not, and the path is in the submitter's project or in
   an argument that the program has given to the library.
@@ -32,16 +32,16 @@ from mapreduce.tasks.noticing.this_machine import directory_mark, file_mark, fro
 from mapreduce.tasks.noticing.working_paths import in_working_folder, is_shared, is_stub
 from mapreduce.tasks.shared_folder import current_folder
 
-__all__ = ["WorkPlace"]
+__all__ = ["WorkerScope"]
 
 MAX_PACKAGES = 4
 
 
-class WorkPlace:
-    """The `Place` of a worker: the working directory in which it began, and that of the job's files.
+class WorkerScope:
+    """The `Scope` of a worker: the working directory in which it began, and that of the job's files.
 
     Attributes:
-        seen: for each kind, the subjects with their marks. A path has its place instead.
+        seen: for each kind, the subjects with their marks. A path has its location instead.
         globs: the `listing_mark` of each folder and selection.
         has_news: something was noted since this was last set to False.
         serves_calls: its notices go straight to the client, so they may be many.
@@ -79,19 +79,19 @@ class WorkPlace:
         self.new_names()  # what appeared between two jobs is the work of neither
 
     def keep(self, kind: str, subject: str, mark: str = "", *, replaces: bool = False) -> None:
-        """See `Place.keep`."""
+        """See `Scope.keep`."""
         seen = self.seen[kind]
         if (replaces and seen[subject] != mark) if subject in seen else self._has_room(kind):
             seen[subject] = mark
             self.has_news = True
 
     def keep_path(self, kind: str, path: str) -> None:
-        """Note a path as the client knows it, together with its place on this machine."""
+        """Note a path as the client knows it, together with its location on this machine."""
         with suppress(OSError):  # the task may have removed its current directory
             self.keep(kind, self.on_client(path), os.path.abspath(path))
 
     def may_differ(self, path: str, access: Access) -> bool:
-        """See `Place.may_differ`."""
+        """See `Scope.may_differ`."""
         kind = notices.WROTE if access is Access.WRITE else notices.READ
         if (
             path in self.seen[kind]
@@ -103,7 +103,7 @@ class WorkPlace:
         return access is not Access.NEED or not os.path.lexists(path)
 
     def use(self, use: PathUse) -> None:
-        """See `Place.use`."""
+        """See `Scope.use`."""
         writes = use.access is Access.WRITE
         if use.whose is not Whose.USERS:
             counts_writes = use.whose is Whose.PACKAGE and self.is_unedited
@@ -115,7 +115,7 @@ class WorkPlace:
         self._note(use)
 
     def miss(self, path: str) -> None:
-        """See `Place.miss`."""
+        """See `Scope.miss`."""
         folder = current_folder()
         name = in_working_folder(path)
         if folder is None or name is None or not folder.shared.covers(name):

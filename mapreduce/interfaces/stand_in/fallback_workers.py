@@ -22,13 +22,13 @@ from mapreduce.system.machine import current_directory
 if TYPE_CHECKING:
     from mapreduce.interfaces.calls.direct.departure import OnEnd
 
-__all__ = ["ExecutorWorkers", "HomeWorkers", "PoolWorkers", "postpone_initializer"]
+__all__ = ["ExecutorWorkers", "FallbackWorkers", "PoolWorkers", "postpone_initializer"]
 
 _postponed: list[Callable[[], object]] = []  # in a worker of a `Pool`: its initializer, until that has run
 
 
-class HomeWorkers(Protocol):
-    """The methods are those of `mapreduce.interfaces.calls.direct.departure.WayHome`."""
+class FallbackWorkers(Protocol):
+    """The methods are those of `mapreduce.interfaces.calls.direct.departure.Fallback`."""
 
     def are_available(self) -> bool:
         """Whether `start` can work."""
@@ -84,16 +84,16 @@ class PoolWorkers:
         self._placeholders = [module.ApplyResult(self._owner, None, None)]
 
     def are_available(self) -> bool:
-        """See `HomeWorkers`."""
+        """See `FallbackWorkers`."""
         pool = self._pool()
         return pool is not None and pool._state != self._module.TERMINATE
 
     def anchor(self) -> object:
-        """See `HomeWorkers`."""
+        """See `FallbackWorkers`."""
         return self._pool()
 
     def start(self) -> int:
-        """See `HomeWorkers`."""
+        """See `FallbackWorkers`."""
         self._on_start()
         pool = self._living_pool()
         pool._change_notifier.put(None)  # Ctrl-C may have ended some
@@ -101,17 +101,17 @@ class PoolWorkers:
         return count
 
     def prepared(self, call: Callable[[], object]) -> Callable[[], object]:
-        """See `HomeWorkers`. The input of `imap` may change an item once the next is asked for."""
+        """See `FallbackWorkers`. The input of `imap` may change an item once the next is asked for."""
         return partial(_run_pickled, self._package, bytes(_pickler_of(self._package).dumps(call)))
 
     def run(self, call: Callable[[], object], on_end: OnEnd) -> None:
-        """See `HomeWorkers`."""
+        """See `FallbackWorkers`."""
         self._living_pool()
         result = self._module.ApplyResult(self._owner, partial(on_end, True), partial(on_end, False))
         self._tasks.put(([(result._job, 0, call, (), {})], None))
 
     def close(self, *, kills: bool) -> None:  # noqa: ARG002  # the pool's own `terminate` follows
-        """See `HomeWorkers`."""
+        """See `FallbackWorkers`."""
         while self._placeholders:
             self._placeholders.pop()._set(0, (True, None))
 
@@ -140,30 +140,30 @@ class ExecutorWorkers:
             self._forks.launch(self._executor)
 
     def are_available(self) -> bool:
-        """See `HomeWorkers`."""
+        """See `FallbackWorkers`."""
         return self._forks is None or self._forks.are_alive()
 
     def anchor(self) -> object:
-        """See `HomeWorkers`."""
+        """See `FallbackWorkers`."""
         return None
 
     def start(self) -> int:
-        """See `HomeWorkers`."""
+        """See `FallbackWorkers`."""
         if self._forks is not None:
             self._forks.release(self._executor)
         count: int = self._executor._max_workers
         return count
 
     def prepared(self, call: Callable[[], object]) -> Callable[[], object]:
-        """See `HomeWorkers`."""
+        """See `FallbackWorkers`."""
         return call
 
     def run(self, call: Callable[[], object], on_end: OnEnd) -> None:
-        """See `HomeWorkers`."""
+        """See `FallbackWorkers`."""
         self._executor.submit(call).add_done_callback(partial(_pass_on, on_end))
 
     def close(self, *, kills: bool) -> None:
-        """See `HomeWorkers`."""
+        """See `FallbackWorkers`."""
         if self._forks is not None:
             self._forks.dismiss()
         for process in list((self._executor._processes or {}).values()) if kills else ():
