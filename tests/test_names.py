@@ -14,7 +14,7 @@ CENTRAL_WORDS = {
     "Engine": "mapreduce.engines.engine",
     "Executor": "mapreduce.interfaces.calls.executor",
     "Gate": "p2p.shares.gate",
-    "LazyShare": "mapreduce.system.sharing.homes",
+    "LazyShare": "mapreduce.system.sharing.lazy_share",
     "Ledger": "p2p.client.shares.ledger",
     "Owner": "mapreduce.interfaces.calls.direct.owner",
     "Pool": "mapreduce.interfaces.calls.pool",

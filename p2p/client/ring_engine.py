@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from mapreduce.packing.specs.options import RunOptions
     from mapreduce.records.inputs.split_planning import InputSource
     from mapreduce.reports.report.result import Result
-    from mapreduce.system.sharing.homes import Share
+    from mapreduce.system.sharing.lazy_share import Share
     from mapreduce.system.sharing.paths import SharedPaths
     from mapreduce.system.sharing.share_errors import Failures
     from membership.view import Member

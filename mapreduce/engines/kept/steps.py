@@ -108,12 +108,12 @@ class KeptSteps:
 
     def write(self, keep_id: str, path: str | os.PathLike[str], *, overwrite: bool = False) -> None:
         """Publish the parts of a completed step that was kept with an `out_format`."""
-        from mapreduce.records.outputs.places import place_of
+        from mapreduce.records.outputs.destinations import destination_of
         from mapreduce.records.outputs.publishing import writing
 
         done = self.done(keep_id)
         store = self._kept[keep_id].store
-        place = place_of(path, style_of(done.out_format), overwrite=overwrite)
+        place = destination_of(path, style_of(done.out_format), overwrite=overwrite)
         place.prepare()
         try:
             for number, part in enumerate(done.parts):

@@ -39,7 +39,7 @@ from mapreduce.records.columns.layouts import layout_warnings, without_layouts
 from mapreduce.records.inputs.damage import damage_warnings
 from mapreduce.records.inputs.remarks import Remarks
 from mapreduce.records.inputs.split_planning import InputSource, expand
-from mapreduce.records.outputs.places import place_of
+from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.reports.report.job_report import check_reports, is_page, write_report
 from mapreduce.reports.report.result import Result
 from mapreduce.system.compatibility import requested_release
@@ -124,7 +124,7 @@ def _target(options: RunOptions, finishers: Workers | None, inputs: Sequence[str
         if options["by_key"]:
             raise UsageError("by_key=True needs output=: a directory for the files")
         return None
-    target = place_of(
+    target = destination_of(
         options["output"],
         output_style(options),
         overwrite=options["overwrite"],

@@ -58,7 +58,7 @@ from mapreduce.packing.user_code.state.shared_memory import (
     shares_memmaps,
 )
 from mapreduce.reports.report.waits import Wait
-from mapreduce.system.sharing.homes import LazyShare
+from mapreduce.system.sharing.lazy_share import LazyShare
 from mapreduce.system.warning_lines import warn
 
 __all__ = ["Packer", "Pickled", "Program", "Series"]

@@ -25,7 +25,7 @@ from mapreduce.plan import DEFAULT_SPLIT_BYTES, MAX_TASKS, default_partitions
 from mapreduce.records.inputs.names import without_secrets
 from mapreduce.records.inputs.split_planning import SPLIT_SLOP
 from mapreduce.system.plain_text import size_text
-from mapreduce.system.sharing.homes import planning_with
+from mapreduce.system.sharing.lazy_share import planning_with
 
 __all__ = ["explain"]
 

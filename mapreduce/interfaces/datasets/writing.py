@@ -48,7 +48,7 @@ from mapreduce.records.columns.plain_rows import Names, check_width, row_of
 from mapreduce.records.inputs.local_files import with_home
 from mapreduce.records.inputs.names import codec_of, is_remote, is_ring, is_shared_url, is_url, shown
 from mapreduce.records.outputs.cells import cell_of
-from mapreduce.records.outputs.places import local_directory, place_of
+from mapreduce.records.outputs.destinations import destination_of, local_directory
 from mapreduce.records.outputs.repeats import may_read
 from mapreduce.records.outputs.styles import (
     COMPRESSIONS,
@@ -299,7 +299,7 @@ def _check_places(
         if any(place.startswith(other) for other in places[:at] + places[at + 1 :]):
             raise UsageError(f"{path} is, or is inside, another output; give each a directory of its own")
         if len(paths) > 1 or not is_ring(path):  # only a job's own output can be on the ring
-            place_of(path, style_of(out_format, compress), overwrite=overwrite, inputs=inputs).check()
+            destination_of(path, style_of(out_format, compress), overwrite=overwrite, inputs=inputs).check()
 
 
 # -- CSV -----------------------------------------------------------------------------------------------

@@ -20,9 +20,9 @@ from mapreduce.errors import OutputError, UsageError
 from mapreduce.interfaces.each_and_launch.command_rows import PIECE_BYTES
 from mapreduce.records.inputs.names import is_on_peers, is_ring, is_url, shown
 from mapreduce.records.inputs.split_planning import expand
+from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.records.outputs.growing import GrowingDirectory
 from mapreduce.records.outputs.named_files import NamedFiles
-from mapreduce.records.outputs.places import place_of
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY
 from mapreduce.records.outputs.styles import Style
 from mapreduce.system.plain_text import counted
@@ -37,7 +37,7 @@ def without_leftovers(inputs: Sequence[str], output: str, *, hidden: bool) -> Se
 
     So a run whose output is inside its inputs reads the same files again after Ctrl-C.
     """
-    path = place_of(output, Style()).path
+    path = destination_of(output, Style()).path
     leftovers = set() if is_url(path) else GrowingDirectory(path).leftovers()
     if not leftovers:
         return inputs
@@ -74,7 +74,7 @@ class FileDestination:
         append: bool,
         keep: bool,
     ) -> None:
-        path = place_of(output, Style()).path
+        path = destination_of(output, Style()).path
         if append and is_url(path):
             raise UsageError("--append needs a local directory, not a URL")
         self._output = path

@@ -42,7 +42,7 @@ from mapreduce.job import Job, identity
 from mapreduce.packing.specs.options import checked
 from mapreduce.packing.user_code.state.job_pickles import packed_captures
 from mapreduce.plan import DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S
-from mapreduce.system.sharing.homes import LazyShare
+from mapreduce.system.sharing.lazy_share import LazyShare
 from mapreduce.system.sharing.paths import SharedPaths, configured_paths, shared_paths
 from mapreduce.system.sharing.readonly_paths import configured_readonly, readonly_paths, with_readonly
 

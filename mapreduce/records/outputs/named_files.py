@@ -15,8 +15,8 @@ from typing import Any, cast
 
 from mapreduce.errors import BadValue, OutputError
 from mapreduce.records.inputs.names import is_url
+from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.records.outputs.part_writing import writing
-from mapreduce.records.outputs.places import place_of
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY, Destination
 from mapreduce.records.outputs.styles import Style
 from mapreduce.records.values.columns import short_repr
@@ -61,7 +61,7 @@ class NamedFiles:
     """
 
     def __init__(self, path: str, *, overwrite: bool, inputs: Sequence[str] = ()) -> None:
-        self._place = cast("Destination", place_of(path, Style(), overwrite=overwrite, inputs=inputs))
+        self._place = cast("Destination", destination_of(path, Style(), overwrite=overwrite, inputs=inputs))
         self._is_flat = is_url(self._place.path)
         self._place.check()
 
@@ -75,17 +75,17 @@ class NamedFiles:
 
     def write_pieces(self, files: Iterable[tuple[str, Iterable[bytes], int]]) -> None:
         """Like `write`, for files of any size: each is its name, its content in pieces, and its mode."""
-        place = self._place
-        place.prepare()
+        destination = self._place
+        destination.prepare()
         try:
             # Under their own names, so that the file system says which of them collide.
-            staged = os.path.join(os.path.dirname(place.attempt_path(0, 0)), "files")
+            staged = os.path.join(os.path.dirname(destination.attempt_path(0, 0)), "files")
             names = [self._stage(staged, *file) for file in files]
             for name in names:
-                place.publish(os.path.join(staged, name), name)
-            place.finish("".join(f"{json.dumps([name])}\n" for name in sorted(names)).encode())
+                destination.publish(os.path.join(staged, name), name)
+            destination.finish("".join(f"{json.dumps([name])}\n" for name in sorted(names)).encode())
         except BaseException:
-            place.abort()
+            destination.abort()
             raise
 
     def _stage(self, staged: str, name: str, pieces: Iterable[bytes], mode: int) -> str:

@@ -12,7 +12,7 @@ is refused.
 Parts have no ending, in any format: they are found by scripts that expect `part-00000`.  `Pairs` tells the
 formats apart by their first bytes.  Only compressed parts have one, as other programs need it to read them.
 
-There are other destinations than a new directory, with the same methods (`mapreduce.records.outputs.places`).
+There are other destinations than a new directory, with the same methods (`destinations`).
 
 *Durability.*  Nothing is forced to the disk: renames order what other processes see, but after a power cut
 `_SUCCESS` may stand beside parts whose bytes were never written, as after any `cp`.

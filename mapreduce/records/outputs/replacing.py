@@ -127,7 +127,7 @@ class ReplacedDirectory(OutputDirectory):
         parent, name = os.path.split(marked[-1])
         outside = os.path.join(parent, _hidden(name) + os.urandom(4).hex())
         with suppress(OSError):  # it stays inside if the output is a mount point, or its parent read-only
-            _sweep(parent, name, spares_old=True)
+            _sweep(parent, name, leaves_old=True)
             os.rename(self._directory, outside)
             self._directory = outside
 
@@ -197,7 +197,7 @@ class WaitingRoom:
             parent = os.path.dirname(parent)
         if os.path.ismount(place):
             raise OSError(errno.EXDEV, os.strerror(errno.EXDEV), place)
-        _sweep(parent, name, spares_old=True)
+        _sweep(parent, name, leaves_old=True)
         self._directory, self._lock = _locked(parent, name)
         self.path = os.path.join(self._directory, TEMPORARY)
         try:
@@ -285,13 +285,13 @@ def _locked(parent: str, name: str) -> tuple[str, int]:
     raise OSError(errno.EBUSY, "other jobs keep removing the temporary directory", parent)
 
 
-def _sweep(parent: str, name: str, *, spares_old: bool = False) -> None:
+def _sweep(parent: str, name: str, *, leaves_old: bool = False) -> None:
     """Remove what killed jobs have left of outputs with this name. Before `_put_back`, leave the old one."""
     import fcntl
 
     leftover = re.compile(re.escape(_hidden(name)) + f"([0-9a-f]{{8}}|{_OLD})")
     for entry in os.listdir(parent):
-        if leftover.fullmatch(entry) and not (spares_old and entry.endswith(_OLD)):
+        if leftover.fullmatch(entry) and not (leaves_old and entry.endswith(_OLD)):
             path = os.path.join(parent, entry)
             with suppress(OSError):  # it is in use, or has just gone
                 lock = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW)

@@ -263,9 +263,8 @@ class LocalTemplate(Template):
     def end(self) -> float:
         """Close it; return the processor time that it and its children have used."""
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
-        if (
-            not self.is_in_use and self._standby is None
-        ):  # it has reaped them all, so nothing is left to guard
+        # It has reaped them all, so nothing is left to guard.
+        if not self.is_in_use and self._standby is None:
             self.is_ready = False
         self.close()
         after = resource.getrusage(resource.RUSAGE_CHILDREN)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from mapreduce.errors import ShareFailed
 from mapreduce.interfaces.calls.direct.sites import Handover
-from mapreduce.system.sharing.homes import LazyShare
+from mapreduce.system.sharing.lazy_share import LazyShare
 
 __all__ = ["BatchFiles"]
 

@@ -49,7 +49,7 @@ from mapreduce.interfaces.calls.direct.sites import (
 )
 from mapreduce.system.difference_rule import catching
 from mapreduce.system.peer_names import name_of, named
-from mapreduce.system.sharing.homes import LazyShare
+from mapreduce.system.sharing.lazy_share import LazyShare
 from mapreduce.tasks.orders import CallReport, unpack_report
 from mapreduce.tasks.worker_numbers import ASK_FOR_NUMBER
 from p2p.calls.channel import MAX_TO_PEER_BYTES

@@ -19,7 +19,7 @@ from typing import assert_never
 
 from mapreduce.interfaces.calls.direct.sites import Event, Notice, Output, SiteLost, WorkersEnded
 from mapreduce.system.peer_names import named
-from mapreduce.system.sharing.homes import LazyShare
+from mapreduce.system.sharing.lazy_share import LazyShare
 from p2p.client.calls.links import Links
 from p2p.messages import calls as q
 

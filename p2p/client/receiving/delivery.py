@@ -29,7 +29,7 @@ from mapreduce.reports.report.result import Result
 from mapreduce.system import terminal
 from mapreduce.system.machine import current_directory
 from mapreduce.system.peer_names import named
-from mapreduce.system.sharing.homes import check_action
+from mapreduce.system.sharing.lazy_share import check_action
 from p2p.client.connection import Moved
 from p2p.client.jobs import ID_CHARS, JobClient, JobEvent, JobHandle
 from p2p.client.progress import running_progress
@@ -67,12 +67,12 @@ def check_directory(
     path: str | os.PathLike[str], style: Style, *, overwrite: bool, inputs: Sequence[str] = ()
 ) -> None:
     """Create an output directory and remove it again: permissions alone do not show that this works."""
-    from mapreduce.records.outputs.places import place_of
+    from mapreduce.records.outputs.destinations import destination_of
 
-    place = place_of(path, style, overwrite=overwrite, inputs=inputs)
-    place.check()
-    place.prepare()
-    place.abort()
+    destination = destination_of(path, style, overwrite=overwrite, inputs=inputs)
+    destination.check()
+    destination.prepare()
+    destination.abort()
 
 
 def write_reports(
@@ -206,8 +206,8 @@ class DeliveringHandle(JobHandle):
                 self.result().deliver(output, overwrite=options["overwrite"], tell=tell or print_message)
             except (EnvironmentFailed, OutputError, OSError) as error:
                 # A script never sees the job's id, so its user would compute everything again.
-                place = "URL" if is_url(output) else "DIR"
-                command = f"ringreduce result {self.id} -o {place} --peer {self.client.addresses[0]}"
+                destination = "URL" if is_url(output) else "DIR"
+                command = f"ringreduce result {self.id} -o {destination} --peer {self.client.addresses[0]}"
                 error.add_note(f"the job is done; while the ring keeps its result, fetch it with  {command}")
                 raise
 

@@ -40,8 +40,8 @@ from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.packing.specs.spec import RingOutput
 from mapreduce.plan import LAUNCH_VARIABLE
 from mapreduce.records.inputs.names import is_ring, is_shared_url, shown
+from mapreduce.records.outputs.destinations import destination_of, styled
 from mapreduce.records.outputs.part_writing import writing
-from mapreduce.records.outputs.places import place_of, styled
 from mapreduce.records.outputs.publishing import Output
 from mapreduce.records.outputs.staging import StagedPart, Staging, Storage
 from mapreduce.records.outputs.styles import PARQUET, Style
@@ -135,11 +135,11 @@ def check_ring_output(client: JobClient, output: str, *, overwrite: bool, job: s
     Args:
         job: It is a prefix of the job's id, if the job exists already. Peers may have written its output.
     """
-    with _place(Target(client, output, Style(), overwrite), ResultOrigin()) as (place, _):
+    with _place(Target(client, output, Style(), overwrite), ResultOrigin()) as (destination, _):
         known = _stored(client, output) if job else None
         if not (known and known.output and known.output.job.startswith(job)):
-            place.prepare()  # a listing does not tell whether the name can be given
-            place.abort()
+            destination.prepare()  # a listing does not tell whether the name can be given
+            destination.abort()
 
 
 def promised_output(client: JobClient, output: str, *, overwrite: bool) -> RingOutput | None:
@@ -216,7 +216,7 @@ def _write(
     result: SwarmResult, target: Target, source: ResultOrigin | None, download: Download | None = None
 ) -> None:
     client, output, style, overwrite, _ = target
-    with _place(target, source) as (place, is_settled):
+    with _place(target, source) as (destination, is_settled):
         if is_settled():
             return
         rows = result._rows()
@@ -230,17 +230,17 @@ def _write(
                 return
         fetched: dict[int, str] = {}
         if download is not None and download.is_possible:
-            place.check()
+            destination.check()
             fetched = download.complete(
                 client, result._handle.id, [row for row in rows if not row.is_uploaded]
             )
         try:
-            place.prepare()
+            destination.prepare()
         except OutputError:
             if is_settled():  # a peer has just written it
                 return
             raise
-        _fill(place, result, target, rows, {}, fetched)
+        _fill(destination, result, target, rows, {}, fetched)
 
 
 def _publish_task_folder(
@@ -253,14 +253,21 @@ def _publish_task_folder(
     own.check()
     if own.is_published:  # a killed client had begun
         return
-    place = styled(own, target.style, uploaded.workers(target.tell))
-    place.prepare()
-    place.staging()  # tells it where its workers find the parts
-    _fill(place, result, target, rows, {row.part: one for row in rows if (one := uploaded.staged(row))}, {})
+    destination = styled(own, target.style, uploaded.workers(target.tell))
+    destination.prepare()
+    destination.staging()  # tells it where its workers find the parts
+    _fill(
+        destination,
+        result,
+        target,
+        rows,
+        {row.part: one for row in rows if (one := uploaded.staged(row))},
+        {},
+    )
 
 
 def _fill(
-    place: Output,
+    destination: Output,
     result: SwarmResult,
     target: Target,
     rows: Sequence[PartRow],
@@ -272,19 +279,21 @@ def _fill(
     try:
         # An empty part is not worth a process that must reach a store.
         left = [row for row in rows if row.part not in staged and (row.size_bytes or is_ring(output))]
-        if (is_ring(output) or (left and is_shared_url(output))) and (staging := place.staging()):
+        if (is_ring(output) or (left and is_shared_url(output))) and (staging := destination.staging()):
             with DeliveryClient(client.keys, client.addresses) as asking:
                 staged = staged | stage_on_peers(asking, result._handle.id, left, staging, style, tell)
         for row in rows:
             if row.part in staged:
-                place.adopt(row.part, 1, staged[row.part])
+                destination.adopt(row.part, 1, staged[row.part])
             else:
-                with writing(place.attempt_path(row.part, 1)):
-                    result._save_part(row, place.attempt_path(row.part, 1), style, fetched.get(row.part))
-            place.commit(row.part, 1)
-        place.finish()
+                with writing(destination.attempt_path(row.part, 1)):
+                    result._save_part(
+                        row, destination.attempt_path(row.part, 1), style, fetched.get(row.part)
+                    )
+            destination.commit(row.part, 1)
+        destination.finish()
     except BaseException:
-        place.abort()
+        destination.abort()
         raise
 
 
@@ -356,7 +365,7 @@ def _place(target: Target, source: ResultOrigin | None) -> Iterator[tuple[Output
     """Yield an output, and what tells that nothing is left to write. With a `source` it is one entry."""
     client, output, style, overwrite, _ = target
     if not is_ring(output):
-        yield place_of(output, style, overwrite=overwrite), bool
+        yield destination_of(output, style, overwrite=overwrite), bool
         return
     from mapreduce.records.outputs.remote_outputs import RemoteOutput
     from p2p.client.files import FileClient

@@ -32,8 +32,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from mapreduce.plan import LAUNCH_VARIABLE
+from mapreduce.records.outputs.destinations import local_directory
 from mapreduce.records.outputs.part_writing import writing
-from mapreduce.records.outputs.places import local_directory
 from p2p.client.progress import is_launch
 from p2p.client.receiving.part_streams import (
     STOP_WAIT_S,

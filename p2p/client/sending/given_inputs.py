@@ -40,7 +40,7 @@ from mapreduce.packing.specs.step_inputs import all_sources, is_from_memory
 from mapreduce.records.inputs.identities import local_file
 from mapreduce.records.inputs.names import is_on_peers, is_ring
 from mapreduce.records.inputs.split_planning import InputSource, expand
-from mapreduce.system.sharing.homes import current_share
+from mapreduce.system.sharing.lazy_share import current_share
 from p2p.client.resubmitting.draft import Draft, PackedParams
 from p2p.client.sending.in_place import InPlace
 from p2p.client.sending.submit_client import InputsNotThere, SubmitClient

@@ -51,7 +51,7 @@ from mapreduce.system.next_command import advised_by, advising
 from mapreduce.system.peer_names import named
 from mapreduce.system.plain_text import size_text, some_of
 from mapreduce.system.resting_threads import RestingThread
-from mapreduce.system.sharing.homes import Progress, ShareTicket
+from mapreduce.system.sharing.lazy_share import Progress, ShareTicket
 from mapreduce.system.sharing.missed_files import made_by_peers
 from mapreduce.system.sharing.paths import SharedPaths
 from mapreduce.system.sharing.share_errors import Failures
@@ -104,7 +104,7 @@ class _Promise:
 
 
 class RingShare:
-    """The `mapreduce.system.sharing.homes.Share` that keeps a working folder on each peer of a ring."""
+    """The `mapreduce.system.sharing.lazy_share.Share` that keeps a working folder on each peer of a ring."""
 
     def __init__(
         self,

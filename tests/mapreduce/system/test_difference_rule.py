@@ -20,7 +20,7 @@ from mapreduce.system.next_command import Options
 from mapreduce.system.path_texts import Spelling, paths_in
 from mapreduce.system.plain_text import plain_lines
 from mapreduce.system.sharing import share_errors
-from mapreduce.system.sharing.homes import LazyShare
+from mapreduce.system.sharing.lazy_share import LazyShare
 from mapreduce.system.sharing.share_advice import options_for
 from mapreduce.tasks.noticing import differences, notices
 from mapreduce.tasks.noticing.notices import Notice

@@ -21,7 +21,7 @@ from unittest.mock import patch
 
 from mapreduce.engines.protocol.effects import DirectCalls, RunTask
 from mapreduce.engines.protocol.outcome import Failure, FailureKind
-from mapreduce.system.sharing.homes import ShareTicket
+from mapreduce.system.sharing.lazy_share import ShareTicket
 from mapreduce.system.sharing.paths import SharedPaths
 from mapreduce.system.sharing.worker_files import NOTES
 from mapreduce.system.sharing.working_folder import WorkingFolder

@@ -28,7 +28,7 @@ from mapreduce.errors import ShareFailed
 from mapreduce.interfaces.calls.objects.ledger import Asker, Reply
 from mapreduce.system.changes import locks
 from mapreduce.system.sharing import events
-from mapreduce.system.sharing.homes import LazyShare, current_share
+from mapreduce.system.sharing.lazy_share import LazyShare, current_share
 from mapreduce.system.sharing.paths import SharedPaths, shared_paths
 from mapreduce.system.sharing.share_errors import Failures
 from membership.view import Status

@@ -45,7 +45,7 @@ from mapreduce.packing.user_code.state.shared_memory import copies
 from mapreduce.system import difference_rule
 from mapreduce.system.difference_rule import Difference
 from mapreduce.system.next_command import without_ring
-from mapreduce.system.sharing.homes import Progress
+from mapreduce.system.sharing.lazy_share import Progress
 from mapreduce.system.warning_lines import warn
 
 __all__ = ["DepartingDispatcher", "Fallback", "OnEnd"]

@@ -42,7 +42,7 @@ def with_setup(pickled_job: bytes) -> bytes:
 
     A command has none. But its workers must learn of read-only and outside paths, which only they can mount.
     """
-    from mapreduce.system.sharing.homes import current_share
+    from mapreduce.system.sharing.lazy_share import current_share
 
     setup, ticket = present_setup(), current_share()
     needs_mounts = ticket is not None and bool(ticket.shared.readonly or ticket.shared.is_wide)

@@ -225,7 +225,7 @@ def _affects(call: Change, found: Reach) -> bool:
             names_locale or any(map(re.compile(_FORMAT_BY_LOCALE).search, found.texts))
         )
     if call.package == "contextlib" and call.path[-1] == "chdir":
-        from mapreduce.system.sharing.homes import current_share  # other jobs start sooner without it
+        from mapreduce.system.sharing.lazy_share import current_share  # other jobs start sooner without it
 
         return current_share() is None  # with it, the directory travels
     sets_display = ".".join(call.path).startswith(_DISPLAY_SETTERS.get(call.package, ()))

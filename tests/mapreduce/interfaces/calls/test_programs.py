@@ -17,7 +17,7 @@ from mapreduce.interfaces.calls.pickle_pieces import unpickler_of
 from mapreduce.interfaces.calls.programs import Packer, Series
 from mapreduce.packing.user_code.imported_names import in_pickle
 from mapreduce.packing.user_code.inherited.preamble import directory_in
-from mapreduce.system.sharing.homes import LazyShare, ShareTicket
+from mapreduce.system.sharing.lazy_share import LazyShare, ShareTicket
 from mapreduce.system.sharing.paths import SharedPaths
 
 SCRIPT = """

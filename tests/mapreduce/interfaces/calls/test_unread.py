@@ -13,7 +13,7 @@ from contextlib import suppress
 import pytest
 import ringreduce as rr
 
-from mapreduce.system.sharing.homes import LazyShare
+from mapreduce.system.sharing.lazy_share import LazyShare
 
 LOCK = threading.Lock()  # no call can take it
 

@@ -18,7 +18,7 @@ from mapreduce.interfaces.stand_in import choosing, standard_pool
 from mapreduce.interfaces.stand_in.first_call import rehearse
 from mapreduce.interfaces.stand_in.wrapping import FirstCall, PoolRequest, RunsHere
 from mapreduce.system import difference_rule
-from mapreduce.system.sharing.homes import LazyShare
+from mapreduce.system.sharing.lazy_share import LazyShare
 from mapreduce.tasks.noticing.notices import VARIABLE, Notice
 
 

@@ -18,8 +18,8 @@ import ringreduce as rr
 
 from mapreduce.errors import BadValue, TaskFailed
 from mapreduce.interfaces.datasets.writing import _takes_drafts
+from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.records.outputs.part_writing import write_part
-from mapreduce.records.outputs.places import place_of
 from mapreduce.records.outputs.styles import Dialect, Style
 
 URL = "memory://drafts"
@@ -179,7 +179,7 @@ def test_a_final_part_that_is_published_again_stays(row: Any, has_header: bool, 
     style = Style(str(Dialect(has_header, True, True, ",")))
 
     def published(write: Callable[[Any], object]) -> bytes:
-        place = place_of(tmp_path / "out", style, overwrite=True)
+        place = destination_of(tmp_path / "out", style, overwrite=True)
         place.prepare()
         with open(place.attempt_path(0, 1), "wb") as file:
             write(file)

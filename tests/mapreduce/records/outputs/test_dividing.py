@@ -12,8 +12,8 @@ import pytest
 from mapreduce.engines.finishing_jobs import FinishingJobs
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.records.outputs import file_plans, finishing
+from mapreduce.records.outputs.destinations import destination_of, styled
 from mapreduce.records.outputs.part_writing import write_part
-from mapreduce.records.outputs.places import place_of, styled
 from mapreduce.records.outputs.publishing import Output
 from mapreduce.records.outputs.remote_outputs import RemoteOutput
 from mapreduce.records.outputs.sections import frames_in
@@ -50,7 +50,7 @@ def test_workers_write_the_same_files_even_if_their_tasks_run_twice(
     style: Style, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     parts = ("ab", "cba", "", "ca")
-    filled(place_of(tmp_path, style), style, *parts).finish()
+    filled(destination_of(tmp_path, style), style, *parts).finish()
     reads = [(UrlStorage, "download", UrlStorage.download), (file_plans, "frames_in", frames_in)]
 
     def twice(*job: Any, **options: Any) -> Any:
@@ -65,7 +65,7 @@ def test_workers_write_the_same_files_even_if_their_tasks_run_twice(
     monkeypatch.setattr(finishing, "FEW_BYTES", 0)
     monkeypatch.setattr(file_plans, "BATCH_BYTES", 1)
     workers = FinishingJobs(twice, {"on_message": pytest.fail})
-    filled(place_of(URL, style, workers=workers), style, *parts).finish()
+    filled(destination_of(URL, style, workers=workers), style, *parts).finish()
     assert files_at(URL) == files_at(str(tmp_path))
 
 
@@ -73,11 +73,11 @@ def test_workers_write_the_same_files_even_if_their_tasks_run_twice(
 def test_a_kill_at_any_request_leaves_all_folders_of_one_job(
     store: Any, tmp_path: Path, copies: bool
 ) -> None:
-    filled(place_of(tmp_path, FOLDERS), FOLDERS, "bc").finish()
+    filled(destination_of(tmp_path, FOLDERS), FOLDERS, "bc").finish()
     new = files_at(str(tmp_path))
     for changes in count():
         store.store.clear()
-        filled(place_of(URL, FOLDERS, overwrite=True), FOLDERS, "ab").finish()
+        filled(destination_of(URL, FOLDERS, overwrite=True), FOLDERS, "ab").finish()
         old = visible()
         storage = Dying(changes, copies=copies)
         dying = RemoteOutput(storage, overwrite=True)
@@ -85,7 +85,7 @@ def test_a_kill_at_any_request_leaves_all_folders_of_one_job(
             filled(styled(dying, FOLDERS), FOLDERS, "bc").finish()
         dying._let_go()
         assert "_SUCCESS" not in visible() or visible() in (old, new)
-        place_of(URL, FOLDERS, overwrite=True).check()
+        destination_of(URL, FOLDERS, overwrite=True).check()
         assert visible() in (old, new)
         if storage.left >= 0:
             break
@@ -93,9 +93,9 @@ def test_a_kill_at_any_request_leaves_all_folders_of_one_job(
 
 
 def test_no_damaged_byte_reaches_the_output(tmp_path: Path) -> None:
-    filled(place_of(tmp_path / "right", FOLDERS), FOLDERS, "ab").finish()
+    filled(destination_of(tmp_path / "right", FOLDERS), FOLDERS, "ab").finish()
     for at in count():
-        output = filled(place_of(tmp_path / "out", FOLDERS), FOLDERS, "ab")
+        output = filled(destination_of(tmp_path / "out", FOLDERS), FOLDERS, "ab")
         part = Path(output.attempt_path(0, 1))
         data = bytearray(part.read_bytes())
         if at == len(data):

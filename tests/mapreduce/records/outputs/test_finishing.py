@@ -14,8 +14,8 @@ from mapreduce.engines.finishing_jobs import FinishingJobs
 from mapreduce.engines.local.run import run
 from mapreduce.errors import BadValue, EnvironmentFailed
 from mapreduce.records.outputs import early_uploads, finishing
+from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.records.outputs.part_writing import write_part
-from mapreduce.records.outputs.places import place_of
 from mapreduce.records.outputs.remote_outputs import RemoteOutput
 from mapreduce.records.outputs.staging import stage
 from mapreduce.records.outputs.styles import Dialect, Style
@@ -36,7 +36,7 @@ def any_part_is_worth_a_job(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 def publish(output: str, style: Style, rows: list[Any], workers: Any = None) -> dict[str, bytes]:
-    place = place_of(output, style, overwrite=True, workers=workers)
+    place = destination_of(output, style, overwrite=True, workers=workers)
     place.prepare()
     try:
         for part, row in enumerate(rows):

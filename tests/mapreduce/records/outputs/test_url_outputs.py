@@ -15,7 +15,7 @@ from fsspec.implementations.memory import MemoryFileSystem
 
 from mapreduce import Job, Pairs
 from mapreduce.errors import EnvironmentFailed, OutputError
-from mapreduce.records.outputs.places import place_of
+from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.records.outputs.publishing import OutputDirectory
 from mapreduce.records.outputs.styles import Style
 from mapreduce.records.outputs.url_outputs import UrlDirectory
@@ -131,12 +131,12 @@ def test_a_password_is_not_shown(store: Any) -> None:
 
 
 def test_a_url_of_this_machine_is_a_directory(tmp_path: Path) -> None:
-    assert isinstance(place_of(f"file://{tmp_path}/out", Style()), OutputDirectory)
+    assert isinstance(destination_of(f"file://{tmp_path}/out", Style()), OutputDirectory)
 
 
 def test_ring_files_need_a_swarm() -> None:
     with pytest.raises(OutputError, match="ring:out: an output on the ring needs peers"):
-        place_of("ring:out", Style())
+        destination_of("ring:out", Style())
 
 
 def count(line: str) -> Iterator[tuple[str, int]]:

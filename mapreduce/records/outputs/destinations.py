@@ -22,12 +22,12 @@ from mapreduce.records.outputs.styles import PARQUET, Style
 if TYPE_CHECKING:
     from mapreduce.records.outputs.part_workers import Workers
 
-__all__ = ["local_directory", "place_of", "styled"]
+__all__ = ["destination_of", "local_directory", "styled"]
 
 _LOCAL = ("file://", "local://")
 
 
-def place_of(
+def destination_of(
     path: str | os.PathLike[str],
     style: Style,
     *,
@@ -56,18 +56,20 @@ def place_of(
             f"./{shown(path)} for a local directory"
         )
     path = local_directory(path) or path
-    place: Destination
+    destination: Destination
     if is_url(path):
         from mapreduce.records.outputs.url_outputs import UrlDirectory
 
-        place = UrlDirectory(path, ending=style.ending, overwrite=overwrite, temp_dir=temp_dir, inputs=inputs)
+        destination = UrlDirectory(
+            path, ending=style.ending, overwrite=overwrite, temp_dir=temp_dir, inputs=inputs
+        )
     elif overwrite:
         from mapreduce.records.outputs.replacing import ReplacedDirectory
 
-        place = ReplacedDirectory(path, ending=style.ending, inputs=inputs)
+        destination = ReplacedDirectory(path, ending=style.ending, inputs=inputs)
     else:
-        place = OutputDirectory(path, ending=style.ending)
-    return styled(place, style, workers)
+        destination = OutputDirectory(path, ending=style.ending)
+    return styled(destination, style, workers)
 
 
 def local_directory(output: str | os.PathLike[str]) -> str | None:
@@ -79,22 +81,22 @@ def local_directory(output: str | os.PathLike[str]) -> str | None:
     return None if is_ring(path) or is_url(path) else path
 
 
-def styled(place: Destination, style: Style, workers: Workers | None = None) -> Output:
+def styled(destination: Destination, style: Style, workers: Workers | None = None) -> Output:
     """Return the output that writes files of this style to a destination."""
     if style.in_folders:
         from mapreduce.records.columns.partitioned import PartitionedOutput
 
-        return PartitionedOutput(place, style, workers)
+        return PartitionedOutput(destination, style, workers)
     if style.format == PARQUET:
         from mapreduce.records.outputs.parquet_parts import ParquetParts
 
-        return ParquetParts(place, style, workers)
+        return ParquetParts(destination, style, workers)
     if style.dialect:
         from mapreduce.records.outputs.csv_parts import CsvParts
 
-        return CsvParts(place, style, workers)
+        return CsvParts(destination, style, workers)
     if style.by_key:
         from mapreduce.records.outputs.by_key import KeyedOutput
 
-        return KeyedOutput(place, style, workers)
-    return place
+        return KeyedOutput(destination, style, workers)
+    return destination
