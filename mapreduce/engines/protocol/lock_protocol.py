@@ -106,7 +106,7 @@ class LockClaim(Struct, frozen=True, kw_only=True, array_like=True):
     """A task wants a lock, or holds it.
 
     Attributes:
-        lock: `lock_key_of` its name.
+        lock: It is the key that `lock_key_of` makes of the lock's name.
         serial: the number of the first list with this claim.
         token: the token given to the task; 0 while it waits.
     """

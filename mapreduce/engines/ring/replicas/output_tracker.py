@@ -73,10 +73,6 @@ class _Version:
 class OutputTracker:
     """Keeps the outputs of one job, for its leader.
 
-    Args:
-        graph: the job's stages.
-        job: identifies the job.
-
     Attributes:
         free_bytes: the room in the store of each peer that has reported it.
     """

@@ -143,7 +143,6 @@ class Copies:
     """The copy orders of one job.
 
     Args:
-        job: identifies the job.
         replicas: is R, the number of copies to maintain.
     """
 
@@ -167,7 +166,7 @@ class Copies:
         """Choose the next copies, as (source peer, order without its ballot).
 
         Args:
-            stages: whose outputs are needed.
+            stages: The outputs of these stages are still needed.
             ring: holds the staying peers that accept copies.
             present: the members that can be sources.
         """
@@ -214,7 +213,7 @@ class Copies:
 
         Args:
             reason: why it could not be done; "" if it was.
-            stages: whose outputs are needed.
+            stages: The outputs of these stages are still needed.
         """
         copy = self._under_way.pop(number, None) or self._abandoned.pop(number, None)
         if copy is None:

@@ -34,10 +34,7 @@ class StageOffer:
     """What a worker knows of the stage that a job is in.
 
     Args:
-        job: identifies the job.
         offer: comes from the leader, and must be for a stage of the graph.
-        plan, graph: belong to the job.
-        me: identifies this worker.
         before: an earlier offer of the same stage with the same inputs, whose settings go on to hold.
     """
 
