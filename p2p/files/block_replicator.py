@@ -79,12 +79,13 @@ class BlockReplicator:
         keeps_unnamed: No file is dropped for lacking a name, because some stored entries cannot be read.
 
     Attributes:
-        is_behind: this peer may not know which files are named or read, so it drops none.
-        stored_at_start: the jobs and files that were on the disk when this peer started.
-        staying: the members that answer and are not leaving.
-        peers: the members and the awaited peers, for the rule.
-        room_bytes: how much repairs may add to each peer that has said so.
-        on_file_changed: is told each file that gets a name while it is held here, or gains or loses blocks.
+        is_behind: This peer may not know which files are named or read, so it drops none.
+        stored_at_start: These jobs and files were on the disk when this peer started.
+        staying: These members answer and are not leaving.
+        peers: It describes the members and the awaited peers for `p2p.files.replication.decide`.
+        room_bytes: Repairs may add this much to each peer. A peer that has not reported its room is missing.
+        on_file_changed: It is called with each file that gets a name while it is held here, or that gains or
+            loses blocks here.
     """
 
     _context: Context

@@ -1,4 +1,4 @@
-"""Compares this peer's catalogue with another's, page by page, and exchanges the differences.
+"""Compares this peer's catalogue of file names with another's, page by page, and exchanges the differences.
 
     CompareNames  ->  NamesHere, a page of rows  ->  KeepName for what they lack, AskNames for what we lack
 
@@ -51,7 +51,7 @@ class Comparisons:
         on_page: It sees each page and its sender before it is compared.
 
     Attributes:
-        progressed_at: when a numbered comparison last got further.
+        progressed_at: A numbered comparison last made progress at this time.
     """
 
     _context: Context

@@ -59,8 +59,9 @@ class JobInputs:
         is_over: It tells whether a job is known to have ended.
 
     Attributes:
-        announces_named: a peer is awaited (`p2p.files.absences`).
-        reused: the ended jobs whose parts unfinished jobs read, as of the last look.
+        announces_named: Inputs with a name are announced too. It is set while the ring waits for an absent
+            peer (`p2p.files.absences`).
+        reused: At the last look, unfinished jobs read the parts of these ended jobs.
     """
 
     _context: Context

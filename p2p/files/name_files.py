@@ -1,4 +1,4 @@
-"""Durable storage for catalogue entries: one file per name.
+"""Stores a peer's catalogue of the ring's file names on disk: one file for each name's entry.
 
 A `put` succeeds when a majority has acknowledged its entry, so an acknowledged entry must survive a power
 cut. It is written to a temporary file, synced and renamed over the old one, and the directory is synced.
@@ -49,7 +49,8 @@ class NameFiles:
         log: It reports entries that cannot be decoded or read.
 
     Attributes:
-        unknown: the paths of those entries. While there are any, no block counts as unnamed.
+        unknown: The files at these paths cannot be decoded or read. While there are any, no block is dropped
+            for lacking a name.
 
     Raises:
         OSError: it cannot be made.

@@ -1,5 +1,8 @@
 """Writes a peer's name claims and catalogue entries to disk in batches.
 
+A *claim* reserves a file name for one put, and an *entry* says which file has the name
+(`p2p.files.catalogue`). Both come from the put's *coordinator*, the peer that names the file for a client.
+
 A `put` of many files names many at a time, and syncing ten files takes hardly longer than the few
 milliseconds for one. So the coordinators' messages from one turn of the loop are written together and
 answered when all are on disk. Names are independent, so order matters only between messages about the same
@@ -48,7 +51,7 @@ class NameWriting:
         is_outdated: It tells whether the ring has replaced or removed one of our entries and forgotten that.
 
     Attributes:
-        error: why the last entries could not be saved; "" if they were.
+        error: It says why the last entries could not be saved, and is "" if they were saved.
     """
 
     _context: Context

@@ -1,4 +1,4 @@
-"""The one rule for stored copies: copy, wait or drop.
+"""Decides whether stored data needs another copy, has one too many, or should wait for peers or room.
 
 Theory
 ------
@@ -78,11 +78,11 @@ class Peers(Struct, frozen=True, kw_only=True):
         ring: It has all members, and gives the ranks.
         zones: It has the zone of each peer that names one, even if the peer is absent.
         present: The copies on these peers count.
-        takers: they answer and accept copies, but may not have reported yet.
-        failing: no drop relies on their disks.
-        awaited: they are absent or leaving, and expected back.
-        retiring: they are leaving, and not expected back.
-        is_mixed: some member runs release 0.8.0.
+        takers: These peers answer and accept copies, but may not have reported what they hold yet.
+        failing: The disks of these peers are failing, so no other peer relies on them when it drops a copy.
+        awaited: These peers are absent or leaving, and are expected back.
+        retiring: These peers are leaving, and are not expected back.
+        is_mixed: Some member runs release 0.8.0, so no copy is dropped.
     """
 
     ring: Ring
@@ -125,12 +125,13 @@ class Item(Struct, frozen=True, kw_only=True):
     """A block or a part.
 
     Attributes:
-        key: its position on the ring. All peers must give the same, and the same `recorded`.
-        holders: the members that answer and have it, leaving ones too.
-        awaited: the awaited peers that have it, or may have it.
-        is_read: an unfinished job reads it.
+        key: Its hash is the item's position on the ring. All peers must use the same key, and the same
+            `recorded`.
+        holders: These members answer and have the item. Some may be leaving.
+        awaited: These peers are expected back, and have or may have the item.
+        is_read: An unfinished job reads the item, so its repair does not wait for absent peers.
         targets: These peers get new copies first.
-        recorded: the holders that a job's final record names. Readers ask them first.
+        recorded: A job's final record names these holders. Readers ask them first.
     """
 
     key: str

@@ -1,4 +1,4 @@
-"""What a peer remembers of scrubbing (`p2p.files.scrubbing`) for its next start.
+"""Saves how far a peer has verified its store (`p2p.files.scrubbing`), so that it resumes after a restart.
 
 The file is a hint. Without it, or with a later format, the first pass begins a week after the start.
 
@@ -26,8 +26,8 @@ class Position(Struct, frozen=True, kw_only=True):
     """How far the latest pass has come.
 
     Attributes:
-        began_at_s: in ring time.
-        segment: the next one to read, as "JOB/FILE"; "" if the pass has ended.
+        began_at_s: The pass began at this ring time.
+        segment: This segment is read next. It has the form "JOB/FILE", and is "" if the pass has ended.
     """
 
     format: int = FORMAT

@@ -46,9 +46,9 @@ class Scrubber:
         ring_time: It converts `now` to a time that goes on while the machine is off.
 
     Attributes:
-        due_at: when to be ticked again.
-        checked: how many segments the present or last pass has read in this process.
-        damaged: how many of them were damaged, or not there any more.
+        due_at: The next call of `tick` is due at this time.
+        checked: The current or last pass has read this many segments since this process started.
+        damaged: So many of the checked segments were damaged or had vanished from the disk.
     """
 
     def __init__(

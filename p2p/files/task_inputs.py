@@ -75,7 +75,7 @@ class _Waiting:
         lacking: The blocks with these numbers in `blocks` are being fetched.
         later: These blocks wait for their turn, in order.
         awaited: No peer has these waiting blocks yet, and a client is expected to send them.
-        read: the request of a task that is running; None if it has not begun.
+        read: The running task has made this request for a block. It is None if the task has not begun.
     """
 
     task: RunTask
@@ -95,7 +95,7 @@ class RingInputs(JobPart):
 
     Args:
         arrivals: It fetches blocks.
-        blocks: It knows which blocks are here, and their holders.
+        block_replicator: It knows which blocks are here, and their holders.
         side_copies: It makes the side files that a task needs.
         failed: It takes a job's attempt that could not begin, and why.
         waits: It takes a job's attempt, and whether it now waits for blocks.

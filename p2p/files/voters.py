@@ -1,4 +1,4 @@
-"""The peers whose majority decides about names, and how that list follows the ring.
+"""The peers whose majority decides about the ring's file names, and how that list follows the membership.
 
 Theory of operation
 -------------------
@@ -103,11 +103,13 @@ class Voters:
         remembered: This peer knew these voters before its start.
 
     Attributes:
-        own: its list; empty until it has founded or adopted one.
+        own: This peer's list is empty until it has founded or adopted one.
         partings: They record the latest `MAX_PARTINGS` voters that were dropped.
-        returned_s: it has caught up with its own partings until this ring time.
-        former: the voters in the backup that it has started from. It founds no list without most of them.
-        is_settled: it has passed a whole check since its start.
+        returned_s: This peer has caught up after each time that it was dropped as a voter, up to this ring
+            time.
+        former: These were the voters in the backup from which this peer has started. It founds no list until
+            most of them answer.
+        is_settled: This peer has passed a whole check since its start.
     """
 
     def __init__(self, me: NodeId, remembered: Remembered) -> None:

@@ -1,4 +1,4 @@
-"""Turns a task's output file into a segment in place, without copying it.
+"""Lets the store take over a task's output file as a segment (`p2p.storage.segments`), without copying it.
 
 Theory
 ------
@@ -47,7 +47,7 @@ def adopt(path: str, header: bytes, parsed: Header, segment: str) -> bool:
     """Make a file a segment.
 
     Args:
-        header: `heading` has made these bytes, and `parsed` is their parsed form.
+        header: These bytes come from `p2p.storage.segments.heading`, and `parsed` is their parsed form.
         segment: The file gets this name in the store.
 
     Returns:

@@ -50,7 +50,7 @@ class Disk:
         max_held_bytes: It is the store's quota. None means no quota.
 
     Attributes:
-        failing: the error message of a failing disk; "" if the disk works.
+        failing: It holds the error message while the disk is failing, and is "" otherwise.
     """
 
     directory: str

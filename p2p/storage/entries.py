@@ -1,4 +1,6 @@
-"""A segment's entries, stored as columns: about twenty bytes per entry instead of an object.
+"""The table of contents of a segment (`p2p.storage.segments`), in about twenty bytes of memory per entry.
+
+An *entry* locates a whole output or a *run*: pairs that a map task has written for one partition.
 
 Theory
 ------
@@ -35,10 +37,11 @@ class Entry(Struct, frozen=True, kw_only=True, gc=False):
     """One output, or one partition of a map task's output, within a body.
 
     Attributes:
-        offset, length: its bytes in the body.
+        offset, length: They locate the entry's bytes in the body.
         keys, values, is_sorted, saved_bytes: They describe a run; see
             `mapreduce.records.shuffle.run_ranges.RunRange`.
-        digest: the xxh3-128 of its bytes, as their producer made it; of a run, the first half. May be empty.
+        digest: It is the xxh3-128 that the producer computed of these bytes, or is empty. A run has only the
+            first half of it.
     """
 
     task: int

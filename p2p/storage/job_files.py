@@ -61,12 +61,15 @@ class OpenedJob:
     Attributes:
         code: Child processes load it; see `mapreduce.tasks.loads.packed_code`.
         side_files: It maps each name to a local path.
-        private: the ways to write the directory of the code, each with a "/" at the end, the longest first.
-        root: the code directory on the user's machine; "" if unknown.
-        environment: its variables, time zone and packages.
-        packages: the directory of those, which may not exist yet; "" if the installed ones serve.
-        choice: what it needs beside its spec.
-        session: equal for the jobs of a session that have the same files, variables and packages; else "".
+        private: These are the spellings of the code's directory on this peer, longest first. Each ends with
+            "/".
+        root: The code is in this directory on the user's machine. It is "" if that is unknown.
+        environment: It describes the job's environment variables, time zone and packages.
+        packages: The job's packages belong in this directory, which may not exist yet. It is "" if the job
+            uses only the installed ones.
+        choice: It lists the archives of code and packages that the job needs here besides its spec.
+        session: Jobs of one session have the same value if their files, variables and packages are equal, and
+            may then share child processes. It is "" for a job that shares none.
     """
 
     plan: JobPlan

@@ -64,8 +64,8 @@ class _Stage:
 
     Attributes:
         segments: The key is the segment's path.
-        by_attempt: the segments that cover each attempt, the preferred one first.
-        partitions: what segments cover, each set of partitions once.
+        by_attempt: It lists the segments that cover each attempt. Reads prefer the first.
+        partitions: It holds each distinct set of covered partitions once, so that segments can share it.
     """
 
     segments: dict[str, _Segment] = field(default_factory=dict)

@@ -132,7 +132,7 @@ class EntrySource(Struct, frozen=True, kw_only=True, gc=False):
     """Where to read an entry's bytes. `entry.offset` is not yet an offset in the new body.
 
     Attributes:
-        own: the file, if it is the attempt's own.
+        own: It describes the file at `path` if that holds only this attempt's output.
     """
 
     entry: Entry
@@ -168,9 +168,9 @@ class Header(Struct, frozen=True, kw_only=True):
         size: The body has this many bytes.
         digest: It covers the body. It is empty if each entry has its own.
         checksum: It covers the header, and so detects a different segment at the same path.
-        bytes_before: where the body begins in a file.
-        file_bytes: the length of such a file.
-        hole_bytes: how much of that file is freed. `covers` then omits the freed partitions.
+        bytes_before: The body begins at this offset in the segment's file.
+        file_bytes: The whole file has this length, including head and header.
+        hole_bytes: This much of the file has been freed. `covers` then omits the freed partitions.
     """
 
     job: str

@@ -1,5 +1,7 @@
 """Lists the data that a peer may drop: whatever a client has, or can send again.
 
+Each such item is called a *spare*. Its owner adds it to the list, with a function that deletes it.
+
 =================================  ==========================================  ===========
 spare                              owner                                       is a cache
 =================================  ==========================================  ===========
@@ -44,9 +46,10 @@ class Spares:
     """Spare data, oldest first. An owner discards what it deletes, so the disk's contents bound the list.
 
     Attributes:
-        budget_bytes: how much all caches together may take.
-        outside_bytes: the size of the spares that are not segments.
-        last_resorts: has a function that deletes each such job, oldest first.
+        budget_bytes: All caches together may use this much.
+        outside_bytes: This much of the listed data is not stored in segments.
+        last_resorts: It maps each job with an unfetched result that may go to a function that deletes it. The
+            oldest job is first.
         drop_mapped_input: It deletes a block, or returns False.
     """
 

@@ -26,10 +26,11 @@ class Found:
 
     Attributes:
         segments: Each item is a segment's header and path.
-        unknown: segments that another release wrote, or that cannot be read, and why.
-        unfinished: what was being written when its writer died.
-        damaged: files that are no longer valid segments.
-        number: the highest in any name.
+        unknown: Another release wrote these segments, or they cannot be read. Each item is a path and the
+            reason.
+        unfinished: These files were being written when their writer died.
+        damaged: These files are no longer valid segments, because their header or length is wrong.
+        number: It is the highest serial number in any segment's name. The store counts on from there.
     """
 
     segments: list[tuple[Header, str]] = field(default_factory=list)

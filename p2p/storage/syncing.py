@@ -46,8 +46,8 @@ class Syncing:
         temporary: The file has this name now. It is "" if the file already has the final one.
 
     Attributes:
-        is_over: whether its bytes and its name are on disk, or `error` says why not.
-        is_unwanted: it was cancelled, and is removed when the sync ends.
+        is_over: The sync has ended. The file's bytes and name are on disk, unless `error` is set.
+        is_unwanted: The write was cancelled, so the file is removed when the sync ends.
     """
 
     __slots__ = ("error", "file", "is_over", "is_unwanted", "path", "temporary")

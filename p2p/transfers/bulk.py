@@ -126,7 +126,7 @@ class SendFailed:
     """A transfer did not arrive, and why.
 
     Attributes:
-        damaged_attempt: the attempt whose output file is corrupt; 0 if none is known to be.
+        damaged_attempt: This attempt's output file is corrupt. It is 0 if no such file is known.
     """
 
     tag: object

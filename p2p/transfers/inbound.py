@@ -88,7 +88,7 @@ class Stored(Struct, frozen=True, kw_only=True, array_like=True):
     """A transfer was stored (`reason` is empty) or rejected.
 
     Attributes:
-        is_damaged: because its bytes are not those that were announced.
+        is_damaged: The transfer was rejected because its bytes differ from those that were announced.
     """
 
     session: UInt

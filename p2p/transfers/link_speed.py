@@ -1,4 +1,4 @@
-"""Measures how fast a peer sends, for leaders that weigh fetching against waiting.
+"""Measures how fast a peer sends, so that a leader can weigh fetching its data against waiting for a slot.
 
 While a large transfer is under way, the link always has something to carry. So all bytes that the peer
 delivers in that time, over its length, are a sample of the link's speed. A small transfer would only measure
@@ -25,7 +25,8 @@ class LinkSpeed:
     """The speed of one peer's link.
 
     Attributes:
-        bytes_per_s: 0 until it is measured.
+        bytes_per_s: It is a moving average. It is 0 until the link is measured, and again after `TRUSTED_S`
+            without a large transfer.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,7 @@
-"""Tracks this peer's outgoing transfers and calls back when each ends."""
+"""Tracks this peer's outgoing transfers and calls back when each ends.
+
+The parts of a peer send stored data through `Transfers`. `p2p.transfers.bulk` moves the bytes.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ class Transfers:
     """What one peer sends from its store.
 
     Attributes:
-        share: says when calm copies may begin.
+        share: It says when repairs of idle data (*calm* copies) may begin.
     """
 
     def __init__(self, bulk: Bulk) -> None:

@@ -24,8 +24,8 @@ class RepairShare:
     """When one peer may begin calm copies. Times are in seconds.
 
     Attributes:
-        is_busy: a job is running.
-        under_way: how many calm copies have not ended.
+        is_busy: This peer works on a job, so the smaller share applies.
+        under_way: So many calm copies have begun and not ended.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,7 @@
-"""Makes local files of extents of ring files: large values, shared files, side files and packages.
+"""Copies data that is stored on the ring into local files: large values, shared files, side files, packages.
+
+A *blob* is a ring file without a name (`p2p.blobs`). An *extent* is the range of a blob that holds one file's
+bytes. A caller starts a copy with `ExtentCopies.begin`, and polls the result until it is done.
 
 A copy goes blob by blob, a few at a time. The missing blocks are fetched from other peers, so they cross the
 client's link only once. A thread then verifies them and writes the files. A damaged block is removed and
@@ -71,9 +74,9 @@ class ExtentCopy:
     """Files on their way. After a failure or cancellation, their owner removes them once it `is_done`.
 
     Attributes:
-        problem: why it failed, or "".
-        is_lost: the problem is that no peer has a block, so the client must send it again.
-        leaves_reserve: it fails if its files would use the space that the store keeps free.
+        problem: It says why the copy failed, and is "" otherwise.
+        is_lost: The copy failed because no peer has one of its blocks. The client must send that again.
+        leaves_reserve: The copy fails if its files would use the space that the store keeps free.
     """
 
     problem: str = ""
