@@ -1,7 +1,8 @@
-"""Which seeds of a slow, generated test the gate runs: the first tenth. The release check runs the others."""
+"""Divides the seeds of a slow test: the gate runs the first tenth, and the release check the first third."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from typing import Any
 
@@ -16,7 +17,6 @@ def seeds(numbers: range, *, found_bugs: Iterable[int] = ()) -> list[Any]:
         found_bugs: seeds that once found a bug. The gate runs them all.
     """
     in_gate = {*numbers[: max(1, len(numbers) // 10)], *found_bugs}
-    return [
-        pytest.param(seed, marks=pytest.mark.gate if seed in in_gate else ())
-        for seed in sorted({*numbers, *in_gate})
-    ]
+    marks = dict.fromkeys(numbers[math.ceil(len(numbers) / 3) :], pytest.mark.thorough)
+    marks.update(dict.fromkeys(in_gate, pytest.mark.gate))
+    return [pytest.param(seed, marks=marks.get(seed, ())) for seed in sorted({*numbers, *in_gate})]

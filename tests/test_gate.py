@@ -1,4 +1,4 @@
-"""The gate and the release check report every failure, and leave no slow test out."""
+"""The gate and the release check report every failure, and divide the slow tests between them."""
 
 from __future__ import annotations
 
@@ -87,17 +87,25 @@ def test_the_gate_replaces_an_unoptimised_python_if_it_can(
 
 
 def test_the_release_check_runs_on_after_a_failure(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
+    monkeypatch.setattr(check, "LOGS", tmp_path)
     monkeypatch.setattr(check, "PARTS", {"first": ["false"], "second": ["true"], "third": ["false"]})
     assert check.main([]) == 1
     assert capsys.readouterr().out.endswith("tools.release.check first third\n")
     assert check.main(["second"]) == 0
 
 
+def test_the_gate_ends_before_other_parts_begin_and_each_part_has_a_log(monkeypatch, tmp_path) -> None:
+    monkeypatch.setattr(check, "LOGS", tmp_path)
+    parts = {"other": ["cat", str(tmp_path / "gate.log")], "gate": [sys.executable, "-c", "print('ended')"]}
+    assert check.run_parts(parts) == []
+    assert (tmp_path / "other.log").read_text() == "ended\n"
+
+
 def test_the_release_check_has_the_slow_tests_that_the_gate_lacks() -> None:
     assert "-m 'slow and gate'" in (ROOT / ".ci" / "run").read_text()
-    assert check.PARTS["tests"][-2:] == ("-m", "slow and not gate")
+    assert check.PARTS["tests"][-2:] == ("-m", "slow and not gate and not thorough")
 
 
 def test_each_module_that_the_release_check_runs_exists() -> None:
@@ -110,13 +118,15 @@ def test_each_module_that_the_release_check_runs_exists() -> None:
 def test_each_path_that_the_gate_names_exists() -> None:
     paths = re.findall(r"(?m)^  (tests/\S+)$", (ROOT / ".ci" / "run").read_text())
     assert paths
+    paths += [word for word in check.PARTS["newest"] if word.startswith("tests/")]
     assert [path for path in paths if not (ROOT / path).exists()] == []
 
 
 def test_the_gate_has_a_tenth_of_the_seeds_and_those_that_found_bugs() -> None:
     parameters = seeds(range(20), found_bugs=[7, 99])
     assert [one.values[0] for one in parameters] == [*range(20), 99]
-    assert [one.values[0] for one in parameters if one.marks] == [0, 1, 7, 99]
+    assert [one.values[0] for one in parameters if pytest.mark.gate in one.marks] == [0, 1, 7, 99]
+    assert [one.values[0] for one in parameters if not one.marks] == [2, 3, 4, 5, 6]
 
 
 def test_the_commands_for_the_parts_run_the_tests_of_each_safety_argument() -> None:

@@ -13,7 +13,7 @@ permissions:
 jobs:
   check:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ github.event_name == 'workflow_dispatch' && 300 || 40 }}
+    timeout-minutes: ${{ github.event_name == 'workflow_dispatch' && 150 || 40 }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -25,3 +25,5 @@ jobs:
         run: bash .ci/run
       - if: github.event_name == 'workflow_dispatch'
         run: python3 -m venv .venv && .venv/bin/python -m tools.release.check # its first part fills .venv
+      - if: failure() && github.event_name == 'workflow_dispatch'
+        run: tail -n 200 build/release/*.log

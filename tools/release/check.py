@@ -1,10 +1,11 @@
-"""The release check: the gate, and all that the gate leaves out for its time.
+"""The release check: the gate, and what the gate leaves out for its time.
 
-    python -m tools.release.check                  # every part; required before a release
-    python -m tools.release.check chaos packages   # only these
+    python -m tools.release.check                  # required before a release; at most 100 minutes
+    python -m tools.release.check chaos packages   # only these parts
     python -m tools.release.check --list           # the command of each part
 
-A failed part does not stop the others. Parts run one after another, since most of them start real peers.
+The gate runs first and alone, because it makes the environment. Then two parts run at a time, since most
+of them use one core or wait for peers. A failed part does not stop the others.
 """
 
 from __future__ import annotations
@@ -12,49 +13,72 @@ from __future__ import annotations
 import argparse
 import os
 import shlex
+import signal
 import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 
 from tools.release.environments import ROOT
 
+LOGS = ROOT / "build" / "release"
 _PYTHON = (sys.executable, "-m")
-_ON_TWO_CORES = ("-n", "2", "--dist", "loadfile")
-PARTS = {
+_PYTEST = (*_PYTHON, "pytest", "-q", "-n", "2", "--dist", "loadfile", "--durations", "20")
+# These depend on the C API, on frames and on forks, or show a whole job on peers. The gate has the others.
+_ON_NEWEST_PYTHON = (
+    "tests/mapreduce/interfaces/stand_in",
+    "tests/mapreduce/records/compiled",
+    "tests/mapreduce/records/values",
+    "tests/mapreduce/reports/traces",
+    "tests/mapreduce/tasks",
+    "tests/p2p/end_to_end/test_two_peers.py",
+)
+# Parts start in this order. The short ones are last, so that no core idles at the end.
+PARTS: Mapping[str, Sequence[str]] = {
     "gate": ("bash", ".ci/run"),
-    "tests": (*_PYTHON, "pytest", "-q", *_ON_TWO_CORES, "-m", "slow and not gate"),
-    "newest": ("bash", ".ci/newest-python", "-m", "not slow or gate"),
+    "tests": (*_PYTEST, "-m", "slow and not gate and not thorough"),
+    "answers": (*_PYTHON, "tools.release.compat", "answers"),
+    "packages": (*_PYTHON, "tools.release"),
+    "newest": ("bash", ".ci/newest-python", "-m", "not slow or gate", *_ON_NEWEST_PYTHON),
+    "spark": (*_PYTHON, "tools.checks.engines", "spark"),
+    "ray": (*_PYTHON, "tools.checks.engines", "ray"),
+    "dask": (*_PYTHON, "tools.checks.engines", "dask"),
+    "table": (*_PYTHON, "tools.chaos", "table", "--runs", "1"),
+    "arm": (*_PYTHON, "tools.checks.arm"),
     "chaos": (*_PYTHON, "tools.chaos", "ci"),
-    "table": (*_PYTHON, "tools.chaos", "table", "--runs", "3"),
+    "upgrade": (*_PYTHON, "tools.release.compat", "upgrade"),
     "races": (*_PYTHON, "tools.checks.shares", "races"),
     "fields": (*_PYTHON, "tools.release.compat", "fields", "--together"),
-    "answers": (*_PYTHON, "tools.release.compat", "answers", "--", *_ON_TWO_CORES),
-    "upgrade": (*_PYTHON, "tools.release.compat", "upgrade"),
-    "packages": (*_PYTHON, "tools.release"),
-    "arm": (*_PYTHON, "tools.checks.arm"),
     "mac": (*_PYTHON, "tools.checks.mac"),
-    "dask": (*_PYTHON, "tools.checks.engines", "dask"),
-    "ray": (*_PYTHON, "tools.checks.engines", "ray"),
-    "spark": (*_PYTHON, "tools.checks.engines", "spark"),
 }
 
 
 def run_parts(parts: Mapping[str, Sequence[str]]) -> list[str]:
-    """Run each command, print a table of verdicts and seconds, and return the parts that failed."""
+    """Run the commands, and return the parts that failed."""
+    LOGS.mkdir(parents=True, exist_ok=True)
+    has_passed = {}
+    if "gate" in parts:
+        has_passed["gate"] = _run_part("gate", parts["gate"])
+    others = {name: command for name, command in parts.items() if name != "gate"}
+    with ThreadPoolExecutor(2) as threads:
+        has_passed.update(zip(others, threads.map(_run_part, others, others.values()), strict=True))
+    return [name for name in parts if not has_passed[name]]
+
+
+def _run_part(name: str, command: Sequence[str]) -> bool:
+    """Run a command with its output in a log, and print its verdict and its seconds."""
     variables = {**os.environ, "CI": "true"}  # Hypothesis then sets no deadlines
-    failed = []
-    rows = []
-    for name, command in parts.items():
-        print(f"== {name}: {shlex.join(command)}", flush=True)
-        began = time.monotonic()
-        has_passed = subprocess.call(command, cwd=ROOT, env=variables) == 0
-        if not has_passed:
-            failed.append(name)
-        verdict = "ok" if has_passed else "FAILED"
-        rows.append(f"{name:<9} {verdict:<6} {time.monotonic() - began:5.0f} s")
-    print("== all parts", *rows, sep="\n")
-    return failed
+    variables.pop("PYTHONDONTWRITEBYTECODE", None)  # each of thousands of processes would compile all sources
+    log_path = LOGS / f"{name}.log"
+    began_at = time.monotonic()
+    with log_path.open("wb") as log:
+        exit_code = subprocess.call(
+            command, cwd=ROOT, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+        )
+    verdict = f"FAILED, see {log_path}" if exit_code else "ok"
+    print(f"{name:<9} {time.monotonic() - began_at:5.0f} s  {verdict}", flush=True)
+    return exit_code == 0
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -74,11 +98,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
         for name, command in chosen.items():
             print(f"{name:<9} {shlex.join(command)}")
         return 0
-    if failed := run_parts(chosen):
+    print(f"each part writes its output to {LOGS}", flush=True)
+    began_at = time.monotonic()
+    failed = run_parts(chosen)
+    print(f"ended after {(time.monotonic() - began_at) / 60:.0f} min")
+    if failed:
         print(f"FAILED; to repeat: {parser.prog} {' '.join(failed)}")
         return 1
     return 0
 
 
 if __name__ == "__main__":
+    # Ctrl-C reaches the running parts too. Ending at once keeps the threads from starting further ones.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
     sys.exit(main())

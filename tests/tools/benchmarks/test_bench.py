@@ -90,6 +90,7 @@ def test_a_folder_without_words_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_the_standard_library_serves_where_there_are_no_books() -> None:
     assert sum(len(line.split()) for book in read_books("") for line in book) > 100_000
 
@@ -141,6 +142,7 @@ def test_where_order_counts_it_counts_across_parts_too(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", list(bench.ROWS))
 def test_all_sides_of_a_row_give_the_same_answer(tmp_path: Path, books: Path, name: str) -> None:
     kind = bench.ROWS[name].kind
@@ -184,6 +186,7 @@ def test_a_command_that_fails_says_what_it_printed(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_a_command_that_takes_too_long_ends_with_all_that_it_started(tmp_path: Path) -> None:
     said = tmp_path / "child"
     child = f"import os, time; open({str(said)!r}, 'w').write(str(os.getpid())); time.sleep(60)"
@@ -234,6 +237,7 @@ def test_tables_show_every_line_for_people_and_for_markdown() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_startup_measures_a_bare_interpreter_beside_our_job(tmp_path: Path) -> None:
     single, ours = bench.measure_startup(tmp_path, rounds=1)
     assert single.ratio == 1
@@ -261,6 +265,7 @@ def test_a_wrong_command_line_is_refused_before_any_work(
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_the_command_makes_inputs_and_prints_a_table(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -93,6 +93,7 @@ def test_numbers_may_differ_in_their_last_digits_and_no_further() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", ["join", "similarity", "pagerank"])
 def test_the_scripts_by_hand_and_our_engine_agree_on_joins_and_pagerank(tmp_path: Path, name: str) -> None:
     inputs = make(InputSpec(kind=QUESTIONS[name].kind, size_bytes=20_000), tmp_path)
@@ -244,6 +245,7 @@ def test_files_of_other_machines_or_other_programs_are_refused(
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_what_was_measured_before_a_side_failed_is_written_all_the_same(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -260,6 +262,7 @@ def test_what_was_measured_before_a_side_failed_is_written_all_the_same(
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_another_checkout_takes_turns_and_the_conditions_of_both_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -391,6 +394,7 @@ def test_an_engine_whose_program_is_missing_is_left_out_with_the_reason_in_a_lin
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_a_warm_client_answers_and_its_own_start_is_not_the_jobs(tmp_path):
     (tmp_path / "in.txt").write_text("a b a\n")
     side = WarmClient(1, 1, tmp_path / "peers")
@@ -400,6 +404,7 @@ def test_a_warm_client_answers_and_its_own_start_is_not_the_jobs(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, loopback has one address")
 def test_peers_apart_run_a_job_with_an_address_each(tmp_path: Path) -> None:
     with standing(2, tmp_path, is_apart=True) as swarm:

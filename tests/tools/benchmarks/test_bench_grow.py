@@ -50,6 +50,7 @@ def test_the_slope_is_what_one_more_costs() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_the_command_measures_the_curves_that_are_asked_for_and_writes_them(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -159,6 +159,7 @@ def test_saved_rows_are_shown_again_and_other_sizes_stay_apart(tmp_path, capsys)
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("job", JOBS)
 def test_each_job_gives_the_answer_of_plain_python(job, tmp_path):
     case = generated(job, tmp_path)
@@ -168,6 +169,7 @@ def test_each_job_gives_the_answer_of_plain_python(job, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_the_links_carry_the_input_the_output_and_at_least_their_copies(tmp_path, capsys):
     if reason := why_not():
         pytest.skip(reason)
@@ -179,6 +181,7 @@ def test_the_links_carry_the_input_the_output_and_at_least_their_copies(tmp_path
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_a_peer_is_killed_amid_a_job_on_the_users_own_log(tmp_path, capsys):
     if reason := why_not():
         pytest.skip(reason)

@@ -30,6 +30,7 @@ def test_a_slow_peer_counts_by_its_speed_in_the_ideal_time():
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_a_run_that_misses_the_edit_gets_no_time(capsys, monkeypatch):
     if reason := why_not():
         pytest.skip(reason)

@@ -6,7 +6,7 @@ import pytest
 
 from tools.benchmarks import whole_scripts
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.thorough]
 
 LOSSY = """
 import multiprocessing.pool

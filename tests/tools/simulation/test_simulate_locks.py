@@ -28,6 +28,7 @@ def test_a_hundred_histories_have_one_holder_at_a_time_and_end_with_nobody_waiti
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("plant", PLANTS.values(), ids=lambda plant: plant.name)
 def test_a_mistake_is_found(plant: LockPlant) -> None:
     assert any(violates(seed, plant) for seed in range(200))

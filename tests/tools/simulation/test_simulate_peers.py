@@ -119,6 +119,7 @@ def test_a_planted_mistake_replaces_a_name_that_the_product_has(plant: str) -> N
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("plant", PLANTS)
 def test_a_planted_mistake_breaks_a_promise(plant: str) -> None:
     """A change of the product may shift the pinned seed. Then a search follows, which can take minutes."""

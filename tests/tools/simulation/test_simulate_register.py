@@ -107,6 +107,7 @@ def test_the_same_seed_is_the_same_history_whatever_pythons_hash_seed() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("plant", PLANTS.values(), ids=PLANTS)
 def test_a_planted_mistake_breaks_safety_within_a_thousand_seeds(plant: Plant) -> None:
     make = register_maker(machine=plant.machine, process=plant.process, codec=False)

@@ -61,6 +61,7 @@ def test_a_real_pool_shares_a_file_by_appends_and_locks(shared_ring, seed):
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("plant", PLANTS)
 def test_a_planted_mistake_is_found(plant):
     with PLANTS[plant]():

@@ -46,6 +46,7 @@ def test_a_race_ends_as_on_one_machine_or_fails(text):
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("plant", RARE_PLANTS)
 def test_the_list_finds_a_planted_mistake(plant):
     (race,) = (race for text, race in RACES.items() if re.search(FINDERS[plant], text))

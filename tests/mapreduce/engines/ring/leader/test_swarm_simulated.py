@@ -133,6 +133,7 @@ def test_in_calm_each_task_is_tried_once_and_nothing_is_repaired() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("plant", PLANTS.values(), ids=lambda plant: plant.name)
 def test_every_planted_mistake_is_found(plant: Plant) -> None:
     for seed in range(plant.first_seed, plant.first_seed + PLANT_SEEDS):
