@@ -185,6 +185,8 @@ def test_after_install_a_pool_that_needs_an_unknown_hash_seed_runs_here() -> Non
 
 def test_a_pool_that_tells_its_workers_apart_has_as_many_as_it_asked_for() -> None:
     main = script("""
+        from mapreduce.interfaces.calls.direct import backlog
+
         def by_number(_):
             global device
             device = "ab"[mp.current_process()._identity[0] - 1]
@@ -200,6 +202,7 @@ def test_a_pool_that_tells_its_workers_apart_has_as_many_as_it_asked_for() -> No
             return device
 
         if __name__ == "__main__":
+            backlog.LASTING_S = 3600.0  # or a busy machine gets the advice to allow more workers
             with mp.Pool(2, globals()[sys.argv[1]], [mp.Value("i", 0)]) as pool:
                 stages = [pool.map_async(one, range(20), 1) for one in (work, lambda _: device, abs)]
                 first, second, _ = (set(stage.get()) for stage in stages)
