@@ -143,9 +143,10 @@ class Layout:
     """What a file's id says about the targets of its blocks.
 
     Attributes:
-        seed: four hexadecimal digits. They name a sequence of runs, which is spread evenly over the ring.
-        run_blocks: how many blocks make a run; a power of two, at most `MAX_BLOCKS`.
-        first_run: where in the sequence the file begins, 0 to 15. Small files can thus share a sequence.
+        seed: These four hexadecimal digits name a sequence of runs, which is spread evenly over the ring.
+        run_blocks: A run has this many blocks. It is a power of two, and at most `MAX_BLOCKS`.
+        first_run: The file begins at this run of the sequence, 0 to 15. Small files can thus share a
+            sequence.
     """
 
     seed: str
@@ -173,7 +174,8 @@ class RingPath:
         file: It is the file's id.
         block_bytes, size_bytes: They are the sizes of one block and of the whole file.
         name: Readers take the file's extension from it.
-        span: the bytes of an extent; None for the whole file. Offsets of splits count from its start.
+        span: The path stands for this range of bytes, or for the whole file if it is None. Offsets of splits
+            count from its start.
     """
 
     file: str

@@ -48,7 +48,8 @@ class StepStages(msgspec.Struct, frozen=True, array_like=True):
     """The stages of a job that count for a step.
 
     Attributes:
-        uncounted: the stage whose tasks only pass pairs on; -1 if it has none.
+        uncounted: The tasks of this stage only pass pairs on, so they are not counted. It is -1 if there is
+            none.
     """
 
     group: str
@@ -67,14 +68,15 @@ class Index(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """What one job computes of one named step.
 
     Attributes:
-        stage: the one that writes its parts.
+        stage: This stage of the job writes the step's parts.
         task_keys: A per-file first step has a key for each task. It is "" for a task that the job does not
             run.
-        reads: as `PlannedStep.reads`.
-        unkept: the stages of its segment, and its own before `stage`.
-        brings: a digest of the job's modules and parameters, which keys leave to the records.
-        found_by: the keys of a step without `task_keys`; None until they are known. They only select the
-            index in a search: those that decide about reuse come from `reads` and the job's record.
+        reads: The step reads these steps, which are the nearest kept ones before it.
+        unkept: The output of these stages is not kept. They belong to the steps between `reads` and this one,
+            or to this one before `stage`.
+        brings: It is a digest of the job's modules and parameters, which the keys leave to the records.
+        found_by: A search finds a step without `task_keys` by these keys. It is None until they are known.
+            The keys that decide about reuse come from `reads` and the job's record instead.
     """
 
     spec_digest: str

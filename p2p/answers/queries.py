@@ -148,8 +148,8 @@ class ResultQueries:
     """The peer's side of `p2p.client.results`.
 
     Attributes:
-        keepers: returns the peers that should know a job.
-        short_circuits: clients on this machine may read results from its disk.
+        keepers: It returns the peers that should know a job.
+        short_circuits: Clients on this machine may read results directly from its disk.
     """
 
     context: Context

@@ -68,13 +68,13 @@ class _Watch:
 
     Attributes:
         followers: The key is a client and the number of its question.
-        cancels: the clients that wait for the job to end.
-        unknown_at: when followers are told that nobody knows the job.
-        rounds: questions since the leader has answered.
-        heard_at, led_at: the last answer of any peer, and of the leader.
-        leader_waits: why the job gets no further, in the leader's last words.
-        answered: the peers that have replied, even if they do not know the job.
-        due_at: when there is something to do for it.
+        cancels: These clients have cancelled the job, and wait for it to end.
+        unknown_at: At this time the followers are told that no peer knows the job.
+        rounds: This peer has asked so many times since the leader last answered.
+        heard_at, led_at: They are the times of the last answer from any peer, and from the leader.
+        leader_waits: The leader last gave this reason why the job does not advance.
+        answered: These peers have replied, even if they do not know the job.
+        due_at: The watch has nothing to do before this time.
     """
 
     job: str

@@ -1,4 +1,4 @@
-"""What a run has printed and written, and how two such answers differ.
+"""Compares the *answers* of two runs of `ringreduce chaos`: what each has printed and written.
 
 Files are compared as streams, so an answer may be of any size. To compare lines in any order, their digests
 are added up. Only the search for repeated lines in standard output needs memory for each line.
@@ -36,8 +36,8 @@ class Answer:
     """The outcome of one run.
 
     Attributes:
-        files: by name, where each file's bytes are now, or else words such as "deleted".
-        messages: the file with its standard error, which is not compared.
+        files: It maps each name to the file that now has its bytes, or else to words such as "deleted".
+        messages: This file holds the run's standard error, which is not compared.
     """
 
     exit_code: int
@@ -51,8 +51,8 @@ class Difference:
     """One point at which two answers differ, and what each has there.
 
     Attributes:
-        is_of_order: both have the same lines.
-        is_of_repeats: both print the same lines, and the second prints some more often.
+        is_of_order: Both have the same lines, in a different order.
+        is_of_repeats: Both print the same lines, but the second prints some more often.
     """
 
     place: str
@@ -67,8 +67,9 @@ class Extent:
     """How much of an answer is compared, and how much is ignored.
 
     Attributes:
-        paths: changes without content, such as deleted files.
-        markers: empty files, whose names are all that they say. A job's empty parts say nothing.
+        paths: It counts the changes without content, such as deleted files.
+        markers: It counts the empty files, of which only the names matter. A job's empty parts are not
+            counted.
     """
 
     printed_bytes: int = 0
@@ -95,9 +96,9 @@ class Comparison:
     """How answers are compared.
 
     Attributes:
-        ignore: patterns of lines, names of files, and counters that do not count.
-        any_order: the order of a file's lines does not count.
-        repeated_prints: the second answer may print lines again, and in any order.
+        ignore: Lines, file names and counters that match one of these patterns are not compared.
+        any_order: The lines of a file may come in any order.
+        repeated_prints: The second answer may print lines again, and in any order.
     """
 
     ignore: tuple[re.Pattern[str], ...] = ()

@@ -1,4 +1,4 @@
-"""The user's command, as a process that is turned to our ring and away from the user's files.
+"""Runs the user's command for `ringreduce chaos`, on the trial's ring and away from the user's files.
 
 It is the real `ringreduce submit` or `ringreduce python`, so the client's own way through a loss is tried
 too. Flags beat variables, and those beat `ringreduce.toml`. So our flags follow the user's, and each setting
@@ -37,8 +37,8 @@ class Run:
 
     Attributes:
         folder: The run's answer is stored there.
-        is_held: the turnstile delays its tasks, so the user's time limits must not apply.
-        ring_files: what `take_ring_files` has fetched.
+        is_held: The turnstile delays the run's tasks, so the user's time limits must not apply.
+        ring_files: The method `take_ring_files` adds the files that it has fetched.
     """
 
     scratch: Scratch
@@ -124,8 +124,8 @@ class JobProgram:
     """`submit`, `streaming` or `mrjob`. It runs in the current directory, and writes to the run's folder.
 
     Attributes:
-        before, after: the words on either side of our options. Either may hold `OUTPUT`.
-        has_timeout: the user has set --timeout.
+        before, after: Our options go between these two parts of the command. Either may hold `OUTPUT`.
+        has_timeout: The user has set --timeout.
     """
 
     before: Sequence[str]
@@ -171,7 +171,7 @@ class ScriptProgram:
     Attributes:
         options, script: They are the arguments of `ringreduce python` and of Python itself.
         limits: The user has set these flags for time limits. A held run overrides them.
-        ignores: whether a file does not count.
+        ignores: It tells whether a file is left out of the comparison.
     """
 
     project: Project

@@ -1,4 +1,4 @@
-"""A fresh copy of the current directory for each run of a script, and what the run has changed in it.
+"""Copies the current directory for each run of a script in `ringreduce chaos`, and finds the run's changes.
 
 The copy is below a mirror of the project's parents, at the same path in every run. Read-only paths outside
 the project are linked into the mirror, so `../data` leads where it did. Nothing else outside is there.
@@ -39,8 +39,8 @@ class Project:
         readonly: These paths are absolute, and spelled as the user wrote them.
 
     Attributes:
-        copy: where a run finds it.
-        left_out: the links that the copy lacks.
+        copy: Each run finds its copy of the project at this path.
+        left_out: These links lead to the user's other files, so the copy lacks them.
 
     Raises:
         UsageError: it cannot be copied.

@@ -1,4 +1,4 @@
-"""The directory and the processes of a trial, none of which outlives it.
+"""The directory and the processes of a *trial*, one call of `ringreduce chaos`. None of them outlives it.
 
 Every process of a trial has one variable that no other process has, so the tasks of killed peers and the
 daemons of user code are found too. If the command itself is killed, the kernel kills the peers, frozen ones
@@ -38,7 +38,7 @@ class Scratch:
 
     Attributes:
         environment: All processes of the trial get these variables.
-        holding: descriptors that keep the directory for as long as a process has them.
+        holding: The directory stays for as long as any process has these descriptors open.
     """
 
     def __enter__(self) -> Scratch:

@@ -2,7 +2,7 @@
 
 Each fault takes the same steps:
 
-1. The turnstile holds an attempt, so the job cannot end.
+1. The turnstile (`p2p.chaos.turnstile`) holds an attempt, so the job cannot end.
 2. The ring is whole (`p2p.chaos.recovery`), so one loss is within the guarantees.
 3. The victim is killed or frozen.
 4. All other peers declare it dead, and the job has a leader. Only now does the turnstile open, up to the next
@@ -65,7 +65,7 @@ class Storm:
         say: It prints a line.
 
     Attributes:
-        hits: how many faults have hit running work.
+        hits: This many faults have hit running work.
     """
 
     ring: ChaosRing

@@ -1,4 +1,4 @@
-"""Which runs are made, and the verdict.
+"""Decides which runs `ringreduce chaos` makes, and gives the verdict. A *calm* run is one without faults.
 
 Theory
 ------
@@ -95,8 +95,8 @@ class Trial:
     """A program, and the options of `ringreduce chaos`.
 
     Attributes:
-        stdin: what each run reads from standard input.
-        say: prints a line of the transcript.
+        stdin: Each run reads this file as its standard input.
+        say: It prints a line of the transcript.
     """
 
     program: Program

@@ -43,9 +43,9 @@ class Work:
     """An attempt that a child has begun.
 
     Attributes:
-        data: its peer's directory.
-        task: such as "count/map-00003"; "" for a batch of calls.
-        units: 0 while it runs; then it waits at the turnstile.
+        data: The attempt runs on the peer with this data directory.
+        task: It is a name such as "count/map-00003", or "" for a batch of calls.
+        units: The attempt waits at the turnstile with this many units. It is 0 while the attempt runs.
     """
 
     data: Path
@@ -67,9 +67,9 @@ class Passages:
     Attributes:
         repeats: None in a calm run.
         open: The key is the number of the attempt's connection.
-        begun_on: the peers of each task's attempts, in order.
-        takers: process ids of the peers that have taken submissions, the latest last.
-        before_last_stage: the units that had passed before the first task of the latest stage.
+        begun_on: It lists the peers on which each task's attempts began, in order.
+        takers: The peers with these process ids have taken submissions. The latest comes last.
+        before_last_stage: This many units had passed before the first task of the latest stage.
     """
 
     limit: float = 0
@@ -146,8 +146,8 @@ class Turnstile:
     """Serves a `Passages` to the peers whose directories are in `root`.
 
     Attributes:
-        variables: what those peers need in their environment.
-        heard_at: when an attempt last began or ended, in monotonic seconds.
+        variables: Those peers need these variables in their environment.
+        heard_at: An attempt last began or ended at this time, in monotonic seconds.
     """
 
     def __init__(self, root: Path) -> None:

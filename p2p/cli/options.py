@@ -212,8 +212,8 @@ class Where:
 
     Attributes:
         peer: It gives the addresses of the peers to contact.
-        timeout: how long each has to answer, in seconds.
-        keys, cluster, token: see `key_source`.
+        timeout: Each peer has this many seconds to answer.
+        keys, cluster, token: They select the ring's keys, as `key_source` describes.
     """
 
     peer: str

@@ -39,15 +39,18 @@ class Contact:
         is_gone: It tells that the ring has ended for good, so that waiting is useless.
 
     Attributes:
-        until: wait for a peer until then, in monotonic seconds.
-        answered, silent: the peers that have ever answered, and those that were silent when last asked.
-        resolved: the numeric address that each given one had last.
-        members: the ring as a client last heard of it.
-        learned: the addresses of its living peers; later clients fall back on them.
-        abandoned: the jobs that were given up for lost.
-        outage_since: the time of day since which some client waits, or "". So all give one warning.
-        lines: where its clients borrow their connections; None if each makes its own.
-        inward, outward: what the flows of all its clients have delivered, since they share one link.
+        until: Clients wait for a peer until this time, in monotonic seconds.
+        answered: These peers have answered at least once.
+        silent: These peers did not answer when they were last asked.
+        resolved: It maps each given address to the numeric one that it had last.
+        members: The ring had these members when a client last heard of it.
+        learned: Later clients fall back on these addresses of living peers.
+        abandoned: These jobs were given up as lost.
+        outage_since: Some client has been waiting since this time of day; otherwise it is "". It lets all
+            clients give a single warning.
+        lines: Clients borrow their connections from it. If it is None, each makes its own.
+        inward, outward: They measure what all these clients have received and sent, since they share one
+            link.
     """
 
     def __init__(self, is_gone: Callable[[], bool] = bool) -> None:

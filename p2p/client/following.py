@@ -19,12 +19,12 @@ class Following:
     """The state of one call of `JobClient.follow`. Times are in seconds of the monotonic clock.
 
     Attributes:
-        question: the request, which is repeated to renew its lease.
-        renewed_at: when it was last sent.
-        asked_members_at: when the client last asked for the ring's members.
-        answered_at: when any peer last answered.
-        silent_since: since when the client has been waiting for its current peer.
-        denials_left: how many more denials make the job unknown.
+        question: The client repeats this request to renew its lease.
+        renewed_at: The request was last sent at this time.
+        asked_members_at: The client last asked for the ring's members at this time.
+        answered_at: The last answer from any peer came at this time.
+        silent_since: The client has been waiting for its current peer since this time.
+        denials_left: After this many more denials, the job counts as unknown.
     """
 
     def __init__(self, question: Follow, denials: int, now: float) -> None:

@@ -102,12 +102,12 @@ class JobEvent:
     """Something that happened to a job.
 
     Attributes:
-        kind: "progress", "moved" (to another peer to follow from), "waiting", "ended", or that of an entry of
-            the job's log: "leader", "stage", "lost", "again", "healed", …
-        text: a description in one line.
-        node: the peer it is about, "" for none.
-        at_s: when it happened, in seconds since the Unix epoch.
-        view: the job's status at that time; None if `kind` is "moved".
+        kind: It is "progress", "moved" (the client follows through another peer), "waiting", "ended", or the
+            kind of an entry in the job's log: "leader", "stage", "lost", "again", "healed", …
+        text: It describes the event in one line.
+        node: The event is about this peer. It is "" if there is none.
+        at_s: The event happened at this time, in seconds since the Unix epoch.
+        view: The job had this status then. It is None if `kind` is "moved".
     """
 
     kind: str
@@ -173,16 +173,17 @@ class JobHandle(AbstractContextManager["JobHandle"]):
     """Follows and controls a job on a ring. `Swarm.submit` and `Swarm.job` return one.
 
     Args:
-        client: for this handle alone; it is closed with it.
-        job: the job's id.
-        warnings: what the ring said of the submission.
-        began_at: when it was handed in, monotonic seconds; None for a job of earlier.
-        brought: names of inputs that were put on the ring for it; removed when it is seen to have ended.
-        left_out: {kind: how many names} of inputs that are not read, or read twice.
-        promised: the ring output that its submitter has named in the spec.
+        client: Only this handle uses the client, and closes it.
+        job: It is the job's id.
+        warnings: The ring gave these warnings about the submission.
+        began_at: The job was submitted at this time, in monotonic seconds. It is None for an earlier job.
+        brought: The inputs with these names were put on the ring for the job. The handle removes them when it
+            sees that the job has ended.
+        left_out: It counts, by kind, the inputs that are not read or are read twice.
+        promised: The submitter has named this ring output in the spec.
 
     Attributes:
-        id: the job's id, which `Swarm.job` and commands such as `ringreduce status` take.
+        id: Pass this id to `Swarm.job`, or to commands such as `ringreduce status`.
     """
 
     def __init__(
@@ -250,7 +251,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         """Yield a `JobEvent` for each change, until the job finishes, fails or is cancelled.
 
         Args:
-            timeout_s: for how many seconds to follow the job. None means no limit.
+            timeout_s: Follow the job for at most this many seconds. None means no limit.
 
         Raises:
             JobTimeout, QuorumMissing: the time is up. The job is not cancelled.
@@ -303,7 +304,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         A job that has failed raises no error here: check the `state`, or call `result` instead.
 
         Args:
-            timeout_s: for how many seconds to wait. None means no limit.
+            timeout_s: Wait for at most this many seconds. None means no limit.
 
         Raises:
             JobTimeout, QuorumMissing, NoPeerReached: as in `events`.
@@ -316,7 +317,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         """Wait until the job has finished, and return its output as a `SwarmResult`.
 
         Args:
-            timeout_s: for how many seconds to wait. None means no limit.
+            timeout_s: Wait for at most this many seconds. None means no limit.
 
         Raises:
             JobError: the job has failed, or was cancelled.

@@ -36,10 +36,10 @@ class LocalSwarm(Swarm):
     """Starts a ring on this machine, and is a client of it. Use it in a `with` block, or call `close`.
 
     Args:
-        peers: the number of peers to start.
-        slots: how many tasks each peer runs at a time. Default: its share of the cores.
-        data: a directory below which the peers store their data, and which remains afterwards. By default,
-            they use temporary directories.
+        peers: This many peers are started.
+        slots: Each peer runs this many tasks at a time. The default is its share of the cores.
+        data: The peers store their data below this directory, which remains afterwards. By default, they use
+            temporary directories.
         quiet: True discards what the peers write to standard error.
 
     Raises:

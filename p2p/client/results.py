@@ -111,10 +111,11 @@ class SwarmResult(Result):
         They are text, unless the job was submitted with another `out_format`.
 
         Args:
-            path: the directory or URL.
+            path: The parts go to this directory or URL.
             overwrite: True replaces an earlier job's output.
-            compress: "gzip" or "zstd"; default: as the job was submitted.
-            tell: is called with a warning if the peers cannot write there, so that the parts must pass
+            compress: Choose "gzip" or "zstd". The default is the compression with which the job was
+                submitted.
+            tell: It is called with a warning if the peers cannot write there, so that the parts must pass
                 through this machine.
 
         Raises:

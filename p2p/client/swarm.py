@@ -75,13 +75,13 @@ class Swarm(Ring):
     """A client of a running ring. It submits jobs, and stores and fetches files.
 
     Args:
-        peers: the "host:port" of any peer, or several, in a list or separated by commas. Default:
+        peers: Give the "host:port" of any peer, or several in a list or separated by commas. The default is
             `RINGREDUCE_PEER`, else the ring that `ringreduce up` started, else 127.0.0.1:7700.
-        keys: the directory that holds the ring's keys.
-        cluster: the ring's name.
-        token: a token instead of key files.  If none of the three is given, they come from the environment
-            (`RINGREDUCE_KEYS`, `RINGREDUCE_CLUSTER`, `RINGREDUCE_TOKEN`), as for the command line.
-        via: an SSH host through which this process reaches the ring; by default `RINGREDUCE_VIA`.
+        keys: This directory holds the ring's keys.
+        cluster: It is the ring's name.
+        token: A token replaces the key files. If you give none of `keys`, `cluster` and `token`, they come
+            from `RINGREDUCE_KEYS`, `RINGREDUCE_CLUSTER` and `RINGREDUCE_TOKEN`, as for the command line.
+        via: This process reaches the ring through this SSH host. The default is `RINGREDUCE_VIA`.
 
     Raises:
         BadAddress: `peers` is empty, or has an invalid address.
@@ -130,14 +130,14 @@ class Swarm(Ring):
         """Submit a job without waiting for it to finish.
 
         Args:
-            job: what to run.
-            inputs: files, directories, globs, fsspec URLs, "ring:NAME", or "-" for standard input. Inputs
-                that all peers can read are read in place, and others are uploaded first.
-            more_inputs: further inputs.
-            options: `lines` or `records` instead of inputs, `limit`, `params`, `output`, `replicas` and
-                others; `SubmitOptions` lists them all. `output`, `report` and `bad_records` are written when
-                you follow the job to its end with the handle's `wait`, `result` or `events`. Peers write an
-                output "ring:NAME" even if you do not.
+            job: The ring runs this `Job`.
+            inputs: Give files, directories, globs, fsspec URLs, "ring:NAME", or "-" for standard input.
+                Inputs that all peers can read are read in place, and others are uploaded first.
+            more_inputs: They are added to `inputs`.
+            options: You can give `lines` or `records` instead of inputs, and `limit`, `params`, `output`,
+                `replicas` and others; `SubmitOptions` lists them all. `output`, `report` and `bad_records`
+                are written when you follow the job to its end with the handle's `wait`, `result` or `events`.
+                Peers write an output "ring:NAME" even if you do not.
 
         Returns:
             A `JobHandle`, as soon as the ring has stored the job, so that it no longer depends on the peer
@@ -267,11 +267,11 @@ class Swarm(Ring):
         """Put a file, or a directory with all its files, on the ring.
 
         Args:
-            path: a file or directory on this machine.
-            name: the name on the ring; for a directory, the prefix of its files' names.
-            replicas: how many peers hold each block.
+            path: This file or directory is read from this machine.
+            name: The file gets this name on the ring. For a directory, it is the prefix of its files' names.
+            replicas: This many peers hold each block.
             replaces: True replaces an existing file of that name.
-            ttl_s: for how many seconds to keep it. By default, it stays until you remove it.
+            ttl_s: The ring keeps the file for this many seconds. By default, it stays until you remove it.
 
         Raises:
             TypeError: `name` is not a string.
@@ -293,8 +293,8 @@ class Swarm(Ring):
         """Fetch a file from the ring, or with a name that ends in "/" all files below it.
 
         Args:
-            name: the name on the ring.
-            path: the local file to write, or the directory if `name` ends in "/".
+            name: The file has this name on the ring.
+            path: The content is written to this local file, or into this directory if `name` ends in "/".
 
         Returns:
             The file's content if you give no `path`, else None.

@@ -55,7 +55,7 @@ class TraceClient(JobClient):
     """A connection of its own to the ring of another client.
 
     Attributes:
-        silent: the peers that did not answer the last call of `history` or `log_lines`, or a trace's fetch.
+        silent: These peers did not answer the last call of `history` or `log_lines`, or a trace's fetch.
     """
 
     topics = frozenset({"jobs", "traces"})

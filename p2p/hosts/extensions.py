@@ -33,8 +33,8 @@ class Extension:
     """An entry of `ext-modules` in `pyproject.toml`.
 
     Attributes:
-        sources: a pattern below site-packages.
-        check: a program that fails unless the extension is usable.
+        sources: This pattern matches the source files, below site-packages.
+        check: This Python code fails unless the extension is usable.
     """
 
     module: str

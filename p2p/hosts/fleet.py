@@ -32,17 +32,17 @@ class Host:
     """A host during one command.
 
     Attributes:
-        facts: what `Agent.open` has returned.
-        own_sshd: what `Agent.describe_sshd` has returned.
+        facts: They describe the host, and come from `Agent.open`.
+        own_sshd: It describes the host's SSH server; see `Agent.describe_sshd`.
         ip: Other hosts reach it at this address.
-        target: the IP on which its peer should listen, if that is another one.
-        over_ssh: its peer should dial through SSH.
-        digest: names the environment that its peer should run.
-        has_started: this command has started its peer as wanted.
-        is_placed: this command has chosen its directory, below `--remote-dir`.
-        needs_person: its logins are attended.
-        lack: what it has said when it had no Python of our version.
-        is_expendable: the command may leave it out, and reports its failure later.
+        target: Its peer should listen on this IP address. It is "" unless that differs from `ip`.
+        over_ssh: Its peer should dial through SSH.
+        digest: Its peer should run the environment with this digest.
+        has_started: This command has started its peer with the wanted settings.
+        is_placed: This command has chosen its directory, below `--remote-dir`.
+        needs_person: A login to it may ask the user, for example for a password.
+        lack: The login raised this error because the host had no Python of our version.
+        is_expendable: The command may leave the host out, and reports its failure later.
     """
 
     saved: SavedHost
@@ -121,12 +121,12 @@ class Fleet:
     """The logins of a command. Call `close` at the end.
 
     Attributes:
-        saved: the ring, with the hosts that this command leaves alone.
-        ring_id: tells it from other rings on a host.
-        tell: takes a line of progress.
-        warn: takes a line about a failure.
-        may_ask: a person may be asked for the hosts themselves, not only for jump hosts.
-        hosts: `log_in` fills this list with the hosts of the command.
+        saved: It describes the whole ring, including the hosts that this command leaves alone.
+        ring_id: It distinguishes this ring from others on a host.
+        tell: It takes a line of progress.
+        warn: It takes a line about a failure.
+        may_ask: Logins may prompt the user for the hosts themselves, and not only for jump hosts.
+        hosts: The method `log_in` fills this list with the hosts of the command.
     """
 
     def __init__(

@@ -88,7 +88,7 @@ class NoPython(HostFailed):
     """A host has no Python that will do.
 
     Attributes:
-        facts: what its shell says about it, by the keys of `_FACTS`.
+        facts: The host's shell has reported these values, under the keys of `_FACTS`.
     """
 
     def __init__(self, text: str, facts: dict[str, str]) -> None:
@@ -109,8 +109,8 @@ class Approach:
     """How a login goes; see `p2p.transport.person`. A person may always be asked for its jump hosts.
 
     Attributes:
-        is_attended: ssh may ask for the host itself: for a password, or whether to trust it.
-        is_cancelled: tells that the command no longer waits for the login.
+        is_attended: The user may also be asked about the host itself: for a password, or whether to trust it.
+        is_cancelled: It tells whether the command has stopped waiting for the login.
     """
 
     is_attended: bool = False

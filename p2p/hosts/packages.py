@@ -60,7 +60,7 @@ class Packages:
         scratch: Downloads and archives go into this directory.
 
     Attributes:
-        editable: packages that are left out. Their files are source code, which each job brings itself.
+        editable: These packages are left out. Their files are source code, which each job brings itself.
 
     Raises:
         BadConfig: a package is not installed.

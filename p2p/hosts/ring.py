@@ -70,12 +70,13 @@ class Wishes:
     """What the command line of `up` says about the whole ring.
 
     Attributes:
-        named: the hosts that it names.
-        parent: where new hosts get their directory; "" for the user's state directory.
+        named: The command line names these hosts.
+        parent: New hosts get their directory below this one. "" means the user's state directory.
         port: The peers listen on this port. It is None if the user gave none.
-        via: the SSH host for clients; "" to find out whether they need one.
-        over_ssh: whether peers dial each other through SSH; None for as before.
-        prefers_new_ring: without keys, take up only a ring that holds the wanted port.
+        via: Clients reach the ring through this SSH host. If it is "", `up` finds out whether they need one.
+        over_ssh: Peers dial each other through SSH. None keeps the ring's setting.
+        prefers_new_ring: If this machine has no keys, `up` takes up an existing ring only if that holds the
+            wanted port.
     """
 
     named: Collection[str]
@@ -96,7 +97,7 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
         warn: It takes a line about a failure.
 
     Attributes:
-        left_out: the hosts that `up` has stopped instead of failing.
+        left_out: Instead of failing, `up` has stopped the peers of these hosts.
 
     Raises:
         BadConfig: another command holds the lock, or `ring.json` cannot be read.

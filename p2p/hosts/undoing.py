@@ -16,7 +16,7 @@ class Undoing:
     """Undoes a failed `up`. Make it before the command changes any setting.
 
     Attributes:
-        before: the saved hosts as they were then, by name.
+        before: It maps each saved host's name to its settings before the command.
     """
 
     def __init__(self, fleet: Fleet, access: SshAccess) -> None:

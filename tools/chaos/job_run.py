@@ -93,18 +93,16 @@ class JobRun:
     """One job.
 
     Args:
-        number: of the run, from 1.
-        workload, expected: what to run and what is right.
-        cluster: where.
-        invariants: the table to enter what was found.
-        rng: decides how and through which peers.
-        bounds: see there.
+        number: Runs are numbered from 1.
+        expected: It is the right result of `workload`.
+        invariants: The findings are entered in this table.
+        rng: It decides how the job is submitted, and through which peers.
 
     Attributes:
-        id: the job's, as soon as it is known.
-        report: what `--report` wrote.
-        wall_s: from submission to the result.
-        problems: what was wrong with it.
+        id: It is the job's id, as soon as that is known.
+        report: It holds what `--report` wrote.
+        wall_s: The job took this long from submission to result.
+        problems: They say what was wrong with the job.
     """
 
     number: int

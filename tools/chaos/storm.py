@@ -56,19 +56,18 @@ class Settings:
     """What to run.
 
     Attributes:
-        seed: of all that is drawn.
-        peers, replicas, slots: of the cluster.
-        allowed_down: how many peers may be down at once.
-        jobs: how many to run, and more until each kind of fault has come; 0: as many as fit into `minutes`.
-        minutes: when to begin no more of them; 0: no such limit.
-        lanes: how many jobs run at the same time.
-        kinds: the faults.
-        every_s: the mean distance between two faults of a kind, where it is not the kind's own.
-        lasts_s: how long a fault of a kind lasts, where it is not the kind's own.
-        workloads: names, see `tools.chaos.workloads`.
-        size_bytes: of an input.
-        bounds: see there.
-        sees_expiry: wait at the end until results have expired, and look.
+        seed: All random choices derive from it.
+        peers, replicas, slots: They configure the cluster.
+        allowed_down: This many peers may be down at once.
+        jobs: This many jobs run, and more until each kind of fault has occurred. With 0, as many run as fit
+            into `minutes`.
+        minutes: No job begins after this time. 0 means no limit.
+        lanes: This many jobs run at the same time.
+        every_s: It overrides the mean time between two faults of a kind.
+        lasts_s: It overrides how long a fault of a kind lasts.
+        workloads: They are names from `tools.chaos.workloads`.
+        size_bytes: Each input has this size.
+        sees_expiry: The run waits at its end until the results have expired, and checks that.
     """
 
     seed: int = 1
@@ -117,9 +116,8 @@ class Storm:
     """One run.
 
     Args:
-        settings: see there.
-        directory: an empty one for everything; see `Cluster`.
-        say: takes a line of progress.
+        directory: All files of the run go there, and it must be empty; see `Cluster`.
+        say: It takes a line of progress.
     """
 
     def __init__(self, settings: Settings, directory: Path, say: Callable[[str], None] = _say) -> None:

@@ -19,7 +19,7 @@ class JobDisplay:
     """Connects a `Follower` to the terminal.
 
     Attributes:
-        script_output: what was shown, if the job is a launched script.
+        script_output: If the job is a launched script, this remembers which of its output was shown.
     """
 
     def __init__(self, handle: JobHandle, reporter: Reporter, *, quiet: bool) -> None:

@@ -38,11 +38,10 @@ class FollowOptions:
 
     Attributes:
         where: It says how to reach the ring.
-        output: the result's directory or URL; None: standard output.
-        is_output_temporary: the command made the directory for itself, so messages do not name it.
-        overwrite, report, bad_records, timeout_s, quiet: the command's options.
-        share: where a detached script's changes may be stored, besides the paths of its start.
-        on_report: is called with the report when the job has ended.
+        output: The result goes to this directory or URL. None means standard output.
+        is_output_temporary: The command made the directory for itself, so messages do not name it.
+        share: A detached script's changes may be stored at these paths, besides those named at its start.
+        on_report: It is called with the report when the job has ended.
     """
 
     where: Where

@@ -31,7 +31,7 @@ class _Launcher:
     """Runs jobs where the command line says, with the progress and summary of other commands.
 
     Attributes:
-        given: the options before the job's file.
+        given: These options came before the job's file on the command line.
     """
 
     given: dict[str, Any]

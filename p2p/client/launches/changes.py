@@ -1,4 +1,6 @@
-"""Records what a life of a detached script has changed, as rows of its task.
+"""Records which files a detached script has changed, as output rows of its task.
+
+A *life* is one attempt to run the script on a peer. The *start* is the set of files that the user sent.
 
 Theory
 ------
@@ -58,11 +60,11 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unkno
     """One path that differs from the start.
 
     Attributes:
-        state, base: what is there now, and what was there at the start.
-        link: if it is rooted, its target is relative to the project.
-        is_edit: the file or folder is the one of the start, and not a successor under its name.
-        other_name: a hard link to the same file, which comes earlier or has not changed.
-        moved_from: the path at which the start had this file.
+        state, base: They describe what is at the path now, and what was there at the start.
+        link: If the link is rooted, its target is relative to the project.
+        is_edit: The file or folder is still the one of the start, and not a new one under its name.
+        other_name: This path is a hard link to the same file. It comes earlier, or has not changed.
+        moved_from: The file was at this path at the start.
         moved_to: If the path is a folder that is gone, all its files are now there.
         is_emptied: The path is a folder that is gone. It had files, and none of them was moved.
     """
@@ -105,10 +107,10 @@ class Start:
 
     Args:
         top: It is the path of the folder. A *name* is relative to it.
-        project: the script's working directory, at or below `top`.
+        project: The script works in this directory, which is at or below `top`.
         states: It maps names to their states on the user's machine. Other files are read to find their
             states.
-        ignores: takes a name. Nothing below an ignored folder counts.
+        ignores: It tells whether to ignore a name. All that is below an ignored folder is ignored too.
     """
 
     def __init__(

@@ -2,7 +2,7 @@
 
 Theory
 ------
-The record becomes one harvest, which `p2p.client.shares.storing` applies as it does a pool's. Days may have
+`p2p.client.shares.storing` applies the record in one batch, as it does the changes of a pool. Days may have
 passed since the start, so each change is first compared with what is at its path:
 
 ==================================  ======================================================================
@@ -61,11 +61,12 @@ class PassResult:
     """The result of one pass over a detached script's changes.
 
     Attributes:
-        settled: the names that it has dealt with.
+        settled: The pass has dealt with these names.
         pending: A later pass must try these names again.
-        unshared: the changed paths that the user has not named, relative to the project.
-        edited_inputs: the paths that only the user has changed since the start, likewise.
-        error: tells of conflicts, and why names are pending.
+        unshared: The script has changed these paths, but the user has not named them. They are relative to
+            the project.
+        edited_inputs: Only the user has changed these paths since the start. They are relative too.
+        error: It reports the conflicts, and why names are pending.
     """
 
     settled: list[str]

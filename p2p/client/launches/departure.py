@@ -49,8 +49,8 @@ class Departure:
     """What `attach` compares with. Release 0.7 has noted nothing, which is the default.
 
     Attributes:
-        files: the size and the time of each file that was sent, by its path.
-        disks: the mark of each disk by its mount point; "" if nothing of it was sent.
+        files: It maps the path of each file that was sent to its size and modification time.
+        disks: It maps each disk's mount point to its mark, or to "" if nothing of the disk was sent.
     """
 
     at_ns: int = 0

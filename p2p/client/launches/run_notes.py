@@ -1,4 +1,4 @@
-"""What this machine remembers of a detached script: where its changes belong, and whether they have come.
+"""What this machine remembers of a detached script: where its changes belong, and which were copied back.
 
 `attach` takes the shared paths only from this note, so nothing that a peer sends can add one.
 
@@ -33,7 +33,7 @@ class RunNote:
     """The note that this machine keeps of one detached run.
 
     Attributes:
-        settled: the names that an earlier `attach` has dealt with. The user may have changed them since.
+        settled: An earlier `attach` has dealt with these names. The user may have changed them since.
     """
 
     shared: SharedPaths

@@ -1,5 +1,8 @@
 """Copies a launched script's files to the ring, in threads of the task that runs the script.
 
+A *life* is one attempt to run the script on a peer. A *look* is one scan for changed files
+(`p2p.client.launches.tracking`).
+
 Theory
 ------
 =====================================  ===============  ==================================================
@@ -75,11 +78,11 @@ class Saver:
     Pickles name this class and its arguments.
 
     Args:
-        life: the token of the life's lock.
-        root: the life's folder, with its inputs.
-        staging: an empty folder in the task's work directory.
-        watched: the paths in `root` that users can fetch.
-        project: the script's directory, if that is below `root`.
+        life: It is the token of the lock that this life holds.
+        root: The life runs in this folder, which holds its inputs.
+        staging: Copies wait in this folder of the task's work directory. It must be empty.
+        watched: Users can fetch these paths in `root`.
+        project: It names the script's directory, if that is below `root`.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Follows the files that a running script writes, and stages whole versions of them.
+"""Follows the files that a running script writes, and copies whole versions of them aside for the `Saver`.
 
 A version is whole if no process had the file open for writing, and the file did not change while it was
 copied. While a file is being written again, its last whole version stands.
@@ -34,10 +34,10 @@ class Tracker:
     """The changes below some paths of `root`, from now on.
 
     Args:
-        paths: files, folders and patterns.
-        staging: a folder on the same disk, for the copies.
-        is_shared: whether the next life gets these files.
-        ignores: takes a relative path.
+        paths: Each is a file, a folder or a pattern.
+        staging: The copies go into this folder, which must be on the same disk.
+        is_shared: The script gets these files back when it is restarted.
+        ignores: It tells whether to ignore a path, which is relative to `root`.
     """
 
     def __init__(
@@ -105,7 +105,7 @@ class Tracker:
         """Stage what has changed, and return whether the folder was at rest since the last look.
 
         Args:
-            is_frozen: the script will never write again, so hard links serve as copies.
+            is_frozen: The script will never write again, so hard links serve as copies.
         """
         changes = self._watcher.changes()
         self.open_files = self._wanted(changes.being_written)

@@ -113,7 +113,7 @@ class PartStreams:
         directory: It takes the files. They stay there after `close`.
 
     Attributes:
-        cannot_write: a file could not be written since the last `add`.
+        cannot_write: Writing a file has failed since the last `add`.
     """
 
     def __init__(self, connect: Callable[[], PartClient], directory: str) -> None:

@@ -1,4 +1,7 @@
-"""What the submissions of one piece of work share, so that a successor computes what the lost job would."""
+"""What a client keeps of a submission, so that it can submit the same work again if the ring loses the job.
+
+The new job is the lost one's *successor* (`p2p.client.resubmitting.rules`), and must compute the same result.
+"""
 
 from __future__ import annotations
 
@@ -37,9 +40,9 @@ class PackedJob(NamedTuple):
     """What cannot be made twice: globals change, and iterators and standard input are used up.
 
     Attributes:
-        files: hold `lines` or `records`.
-        stdin_path: a copy of standard input.
-        workers: see `mapreduce.engines.local.warm.name_on_peers`.
+        files: They hold the values of the option `lines` or `records`.
+        stdin_path: This file is a copy of standard input.
+        workers: They are the values of `JobPlan.session` and `JobPlan.stays_loaded`.
     """
 
     job: Job
@@ -65,24 +68,27 @@ class Draft:
     """The state that passes from one call of `submit_job` to the next, for the same work.
 
     Attributes:
-        stack: owns the files of `packed` and `items_file`.
-        on_change: takes the name of what differs from the last job's. It empties `arrived`, or raises.
-        found, remarks: the files that each local input stood for at first, and those that were left out.
-        sources, items_file: all inputs, if none is on peers, and the values of those from memory.
-        originals: the local inputs and side files.
-        obstacle: why the job must not be submitted again, or "".
+        stack: It owns the files of `packed` and `items_file`.
+        on_change: It is called with the name of what has changed since the last job. It empties `arrived`, or
+            raises.
+        found: It maps each local input to the files that it stood for at first.
+        remarks: They name the files that were left out then.
+        sources: It lists all inputs, provided that none is on the peers.
+        items_file: It holds the values of the inputs that come from memory.
+        originals: It notices changes to the local inputs and side files.
+        obstacle: It says why the job must not be submitted again, and is "" if it may be.
         plan: It is the plan of the last job that was accepted.
         whole_plan: It is that plan with the tasks that the job left out.
         uploads: These ring files were put for that job alone.
         blobs: That job reads these blobs.
-        is_followed: a `Resubmission` follows each job to its end, so its blobs may arrive after it.
+        is_followed: A `Resubmission` follows each job to its end, so the job's blobs may arrive after it.
         upload: It sends the blobs that arrive after the job.
         mapped: It knows which of their blocks the job no longer needs.
-        own_paths: the user's files that travel with its code.
-        began_at_ns: a time of day before they were read.
-        arrived: the tasks that the next job leaves out.
-        has_rival: an abandoned job may still run.
-        writes_output: this client is to publish the option `output`, so tasks may upload their parts.
+        own_paths: These files of the user are sent with the job's code.
+        began_at_ns: Those files were read after this time of day.
+        arrived: The next job leaves these tasks out.
+        has_rival: An abandoned job may still be running.
+        writes_output: This client will publish the option `output`, so tasks may upload their parts.
         task_folder: The last job's tasks upload their parts there.
     """
 

@@ -1,4 +1,4 @@
-"""Leaves the tasks whose parts have arrived out of a job's successor.
+"""When a lost job is submitted again, leaves the tasks whose parts have arrived out of that *successor*.
 
 They enter the plan as reused tasks with empty parts. So the other tasks keep their numbers, and peers add the
 counters of the lost job to the successor's.
@@ -31,7 +31,7 @@ class Arrived:
     """Tasks of a job that `has_independent_tasks`, and what they have counted.
 
     Attributes:
-        is_in_use: the program has their parts already.
+        is_in_use: The user's program already has the parts of these tasks.
     """
 
     tasks: frozenset[int] = frozenset()

@@ -123,9 +123,9 @@ class LossWatch:
     """Tells from the news of one job when to stop waiting for it. Times are monotonic seconds.
 
     Attributes:
-        view: the latest news.
-        members: every peer that was in the ring meanwhile.
-        uses_locks: a task has asked for a lock.
+        view: It is the latest status of the job.
+        members: It holds every peer that was in the ring while the job was watched.
+        uses_locks: A task has asked for a lock.
     """
 
     def __init__(self) -> None:

@@ -92,8 +92,8 @@ def submitted_with_packages(
     """Call `submit` until no peer asks for the job's packages or files.
 
     Args:
-        code, shipment: `code` goes into the spec. `shipment` has all that the job imports, if that is to be
-            sent.
+        code: It goes into the spec.
+        shipment: It has all that the job imports, if that is to be sent.
         submit: It offers the job.
         tell: It receives lines for the user.
         on_progress: It receives (additional bytes, total bytes). Without it, `tell` gets a line now and then.
@@ -131,7 +131,7 @@ class _Supply:
     """Puts archives on the ring as peers ask for them.
 
     Attributes:
-        unserved: the requests that cannot be met.
+        unserved: The client cannot meet these requests.
     """
 
     _client: JobClient

@@ -67,13 +67,14 @@ class GivenInputs:
     """The inputs of one submission.
 
     Attributes:
-        on_ring: how many of `sources` were given as files of the ring.
+        on_ring: This many of `sources` were given as files of the ring.
         ring: None until an input is on the ring, or has to be put there.
         peers: None unless an input is on the peers' own disks.
         reuse: None unless the job keeps or reads steps.
-        packed, plan: the spec that was sent last, and its plan.
-        output: the ring output that the spec names.
-        side_inputs, side_uploads: the side files on the ring, and how many of them were put there.
+        packed, plan: They are the spec that was sent last, and its plan.
+        output: The spec names this ring output.
+        side_inputs: These side files are on the ring.
+        side_uploads: This many of them were put there for the job.
     """
 
     _client: SubmitClient

@@ -84,8 +84,8 @@ class RingSources(contextlib.AbstractContextManager["RingSources"]):
         on_progress: It receives (additional bytes, total bytes) during uploads.
 
     Attributes:
-        brought: names of the inputs that were put on the ring.
-        blobs: hold the other inputs of this machine, in the order of their tasks.
+        brought: The inputs with these names were put on the ring.
+        blobs: They hold the other inputs of this machine, in the order of their tasks.
     """
 
     _jobs: JobClient

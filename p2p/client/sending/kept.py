@@ -203,8 +203,8 @@ class SwarmStore:
         ttl_s: Named steps stay this long after their last use.
 
     Attributes:
-        temporary: the jobs that keep nothing under a name, and how many of their steps are still needed.
-        used: the jobs that the session has reused or submitted.
+        temporary: For each job that keeps nothing under a name, it counts the steps that are still needed.
+        used: The session has reused or submitted these jobs.
     """
 
     is_remote = True

@@ -56,8 +56,8 @@ class KeptClient(FileClient):
     """Asks all peers about jobs; see `Client` for its arguments.
 
     Attributes:
-        peers: {peer: address} as of the last question.
-        has_heard_all: every one of them answered it.
+        peers: It maps each peer to its address, as of the last question.
+        has_heard_all: All those peers answered the last question.
     """
 
     topics = frozenset({"jobs", "files", "kept"})

@@ -144,10 +144,10 @@ class SubmitClient(JobClient):
     """A client that also submits jobs; see `Client` for its arguments.
 
     Attributes:
-        submitting: the id of a job that may have begun while this client still waits for the answer; else "".
-        submitted: the id of the last job that has begun; else "".
-        on_view: sees each state of a followed job first, and returns it as it is to be shown. It may
-            end the wait with an exception.
+        submitting: The job with this id may have begun, but the answer has not come yet. Otherwise it is "".
+        submitted: It is the id of the last job that has begun, or "" if none has.
+        on_view: It sees each state of a followed job first, and returns the state to show. It may end the
+            wait with an exception.
     """
 
     submitting = ""

@@ -54,7 +54,7 @@ class Block:
     """A block on its way. Its body is in memory only while it is being sent.
 
     Attributes:
-        read: returns the header and the body of its segment; None if it is to be skipped.
+        read: It returns the header and the body of the block's segment, or None to skip the block.
         header, size_bytes: If they are known beforehand, the block is read only when its bytes are needed.
     """
 

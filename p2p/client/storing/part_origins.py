@@ -30,7 +30,8 @@ class Nearby:
     Attributes:
         address: The peer at this address is on this machine. It gets the first copy of a block that no peer
             has.
-        job, parts: the stored parts whose bytes, in order, are the file's; none if it was converted.
+        job, parts: The file consists of these stored parts of the job, in order. There are none if the file
+            was converted.
         output_bytes: It is the size of all files of the output. One entry lists all their blocks, so this
             size decides the length of a block.
         digests: If these are given for each block, the file is read only for a peer that lacks the part.

@@ -31,8 +31,8 @@ class Command:
     """A script, a module or a text of code, with its arguments.
 
     Attributes:
-        label: names it in messages.
-        root: the folder that Python puts first on the module path.
+        label: Messages call the command by this name.
+        root: Python puts this folder first on the module path.
     """
 
     label: str
@@ -60,9 +60,10 @@ class OwnCode:
     """The user's code that can be at its own path on a peer.
 
     Attributes:
-        places: the script, and each top-level module or package.
-        files: those in the places that travel with a job.
-        module_path: where the places are found, apart from what Python or the script adds.
+        places: They are the paths of the script, and of each top-level module or package.
+        files: These files in `places` are sent with a job.
+        module_path: Imports find `places` in these folders. Those that Python or the script adds are left
+            out.
     """
 
     places: tuple[str, ...]

@@ -1,4 +1,4 @@
-"""Mounts a life's folder at the user's paths, as a worker does, and then becomes the user's command.
+"""Mounts a detached script's folder at the user's paths, as a worker does, and then executes the command.
 
 Python makes the script's path absolute before it imports anything, so the script's own process cannot mount.
 Without a command this is a trial, which prints the obstacle and the exempt names of its `FolderView`.
@@ -25,8 +25,8 @@ class Entrance:
     """The folder that a detached script's process mounts, and the command that it runs there.
 
     Attributes:
-        work: the task's directory, which stays visible.
-        directory: where the command begins.
+        work: This directory of the task stays visible after the mount.
+        directory: The command starts in this directory.
         variables: The command gets these variables, which this process must not have itself.
     """
 

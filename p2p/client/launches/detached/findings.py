@@ -1,4 +1,7 @@
-"""What becomes of a detached script's notices: their file, their rows, and the words for their verdicts.
+"""Stores and judges a detached script's notices, and words the verdicts for the user.
+
+A *notice* records that the script used something, such as a path or a variable, that may be different on the
+user's machine. A *life* is one attempt to run the script on a peer.
 
 The judge is that of workers (`mapreduce.tasks.noticing.judge`). It is asked twice:
 
@@ -168,8 +171,8 @@ def judged(data: bytes, *, is_from_here: bool, next_run: NextRun | None = None) 
     """Return the failures in a row `outside` or `more outside`, and warn of what need not be one.
 
     Args:
-        is_from_here: the script was detached from this machine.
-        next_run: gets the options that remove the failures.
+        is_from_here: The script was detached from this machine.
+        next_run: The options that would remove the failures are added to it.
     """
     host, rows = json.loads(data)
     notices = [_notice_of(row, plain(host)) for row in rows]

@@ -1,4 +1,6 @@
-"""The folder of one life, which stands for the `/` of the user's machine.
+"""The folder in which a detached script runs. It stands for the `/` of the user's machine.
+
+A *life* is one attempt to run the script on a peer. Each life has its own folder.
 
 It is laid out as a pool's working folder is, so that `p2p.shares.places` and
 `mapreduce.system.sharing.same_path` serve it too. If the host allows no mount, the script runs at the
@@ -36,12 +38,12 @@ class LifeFolder:
     """The folder in which one life of a detached script runs. Call `fill` first, and `close` in any case.
 
     Args:
-        top: an empty folder in `work`, the task's directory.
+        top: It is an empty folder in `work`, which is the task's directory.
 
     Attributes:
-        path: the folder, as the task sees it.
-        notes: a folder beside it.
-        obstacle: why it is not mounted; "" if it is.
+        path: The task sees the folder at this path.
+        notes: Notes go into this folder, which is beside `path` because the script may list that.
+        obstacle: It says why the folder is not mounted, and is "" if it is.
     """
 
     def __init__(self, plan: Plan, top: str, work: str) -> None:

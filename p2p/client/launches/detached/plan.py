@@ -1,4 +1,6 @@
-"""What a life needs to know of the user's command and files. It travels as JSON, in the job's side file.
+"""What a peer needs to know of a detached script's command and files.
+
+The plan is sent as JSON, in the job's side file. A *life* is one attempt to run the script on a peer.
 
 A *name* is an absolute path of the user's machine without its first slash.
 """
@@ -27,8 +29,9 @@ class Item(NamedTuple):
     """One path of the start.
 
     Attributes:
-        target: a link's text on the user's machine; for a file, the name of an earlier hard link to it.
-        state: of a link, as in `p2p.messages.shares`.
+        target: For a link, it is the link's text on the user's machine. For a file, it names an earlier hard
+            link to the same file.
+        state: Only a link has a state here. `p2p.messages.shares` defines states.
     """
 
     name: str
@@ -49,16 +52,16 @@ class Plan:
     """One detached command.
 
     Attributes:
-        words: Python's. They end with `arguments`.
-        script: the name of the word before those; "" for `-m` and `-c`.
-        command_start: the words before Python's, for advice.
+        words: Python gets these arguments. They end with `arguments`.
+        script: It is the name of the file that precedes `arguments`, or "" for `-m` and `-c`.
+        command_start: This part of the command precedes `words`. Advice to the user repeats it.
         options: They are the stand-in's options, without `share` and the values of `env`.
         fixed_variables: The user has given a value for these variables of `env`.
-        shared: what the script's pools share.
-        seen: what the script sees. It is wide, and also has the program's own files.
-        module_path: the folders from which the user's machine imports the program's own modules.
-        items: each folder precedes its content.
-        left_behind: the names in those folders that have not travelled.
+        shared: The script's pools share these paths.
+        seen: The script sees these paths, which include the program's own files. Their root is `/`.
+        module_path: The user's machine imports the program's own modules from these folders.
+        items: A life starts with these paths. Each folder precedes its content.
+        left_behind: These names in those folders were not sent.
         variables: These variables are sent without being asked for. No secret is among them.
         variable_marks: They describe the user's environment; see `mapreduce.tasks.noticing.this_machine`.
     """

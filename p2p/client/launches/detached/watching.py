@@ -1,4 +1,6 @@
-"""The place of a detached script: which of the paths that it uses the user's machine has, and the life lacks.
+"""Notices when a detached script uses a path that the user's machine has and the peer lacks.
+
+A *life* is one attempt to run the script on a peer.
 
 The observer is that of workers (`mapreduce.tasks.noticing.observer`). The script's own workers lack what the
 life lacks, so their notices come here too.
@@ -43,14 +45,14 @@ class Situation:
     """How a life differs from the user's machine.
 
     Attributes:
-        file, misses_file: take the notices.
+        file, misses_file: Notices are appended to `file`, except that the `MISSES` go to `misses_file`.
         share: The script's pools share these paths.
-        folder: the life's, at its own path.
-        own: the host's folders that serve the life.
-        unreached: the places to which absolute paths do not lead; `obstacle` says why.
-        left_behind: as in `Plan`.
-        variables: the user's mark of each variable that the life has otherwise.
-        arguments: what the script's may name.
+        folder: The life's folder has this path on the host.
+        own: These folders of the host serve the life, so their files are not the user's.
+        unreached: Absolute paths do not lead to these shared paths, and `obstacle` says why.
+        left_behind: The user's machine has these names, but did not send them.
+        variables: These variables differ in the life. Each maps to the mark of the user's value.
+        arguments: The script's arguments may name these paths.
     """
 
     file: str
