@@ -1,4 +1,4 @@
-"""Contains unexpected exceptions in a peer's work for a job: the job fails, and the peer continues.
+"""Keeps a peer running when its work for a job raises an unexpected exception: only the job fails.
 
 Theory
 ------
@@ -93,8 +93,9 @@ class JobFaults(JobPart):
         tell_fate: It tells a peer what became of a job.
 
     Attributes:
-        count: how many jobs and questions have failed so.
-        paused_until: delays a failed state machine, which would otherwise be due in every turn of the loop.
+        count: This many jobs and client requests have failed with such an exception.
+        paused_until: A state machine that has raised waits until this time. It would otherwise be due in
+            every turn of the loop.
     """
 
     _context: Context

@@ -1,4 +1,4 @@
-"""Named locks of jobs on this peer: its tasks' claims, the lock tables of jobs that it leads, registers.
+"""Serves `task.lock` on one peer: requests locks for its tasks, and grants those of the jobs that it leads.
 
 Theory
 ------
@@ -83,11 +83,13 @@ class _ManagedLocks:
     """The locks of a job that this peer leads.
 
     Attributes:
-        generation: of the job's register, and of its locks'.
-        manager: None until its register is founded.
-        naming: number of the proposal to the job's register that names the group, or NOTHING.
-        named: the epoch of the group that the job's record names, as far as is known here; NOTHING: none.
-        amending: number of the proposal to the lock register that is under way, or NOTHING.
+        generation: The job's register and its lock register both belong to this generation.
+        manager: It is None until the lock register is founded.
+        naming: The pending proposal with this number writes the lock group into the job's record. It is
+            `NOTHING` if none is pending.
+        named: As far as this peer knows, the job's record names the lock group of this epoch. It is `NOTHING`
+            if the record names none.
+        amending: It is the number of the latest proposal to the lock register, or `NOTHING`.
     """
 
     generation: int

@@ -1,4 +1,9 @@
-"""What a script tells the leader of a carrier job; see `mapreduce.engines.ring.leader.carried_calls`."""
+"""The message by which a script tells its job's leader how its calls are going.
+
+A *carrier* is the job under which a pool or an executor runs calls. The script sends those straight to the
+workers, so the leader (`mapreduce.engines.ring.leader.carried_calls`) knows only what this message says. A
+*span* is an entry of the job's trace.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +22,13 @@ class CallNews(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         serial: It grows with each message.
-        at_s: the script's clock, by which the spans are timed.
-        calls, ended, failed: how many were submitted, have ended, and have ended with an error.
-        spans_before: how many spans have ended before `ended_spans`.
+        at_s: The script's clock showed this time. The spans are timed by the same clock.
+        calls, ended, failed: They count the calls that were submitted, have ended, and have ended with an
+            error.
+        spans_before: This many spans ended before the first of `ended_spans`.
         ended_spans, open_spans: Each item is one span, as `pack_span` encodes it.
-        stacks: sampled since the last news.
-        status: what holds the calls up, in words.
+        stacks: These call stacks were sampled since the previous message.
+        status: It tells the user what holds the calls up.
     """
 
     serial: UInt

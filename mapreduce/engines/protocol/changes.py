@@ -1,5 +1,7 @@
 """The only ways in which a job's record changes: proposals, and what each change in them does.
 
+A *winner* is the one attempt of a task that counts. A *target* is a peer that should hold an output.
+
 Theory of operation
 -------------------
 A leader never writes the record (`mapreduce.engines.protocol.record`): it makes *proposals*, lists of changes
@@ -26,7 +28,7 @@ CommitTasks     writes winners, merges their counters and totals       for a tas
                                                                        a stage that is not open
 Lost            takes back winners whose every copy is gone            for another attempt than the winner
 Redo            takes back a whole stage, also a dropped one           for its reused tasks
-MoveTargets      moves a stage's targets                                if the stage is not open
+MoveTargets     moves a stage's targets                                if the stage is not open
 DropStages      forgets winners that are no longer needed              for stages not complete, or current
 NoteDeaths      replaces the list of crashed peers                     -
 CountCalls      replaces the counters of a carrier job                 -
@@ -262,7 +264,7 @@ class Proposal(Struct, frozen=True, kw_only=True):
 
     Attributes:
         leader, token: They name the proposing peer and its leadership. A token is never used again.
-        number: counts the proposals of a leadership; the first is its takeover.
+        number: Each leadership numbers its proposals from 1. The first is its takeover.
     """
 
     leader: NodeId

@@ -1,4 +1,4 @@
-"""Assigns tasks to peers by their position on the ring.
+"""Assigns each task a *home*, the peer that should run it, by its position on the ring.
 
 A task's key (its split's, see `mapreduce.packing.specs.spec.InputSplit`) goes to the first peer clockwise
 whose load stays within 1.25 times its share (Mirrokni, Thorup, Zadimoghaddam, *Consistent Hashing with
@@ -29,8 +29,8 @@ def homes(keys: Sequence[str], ring: Ring) -> list[NodeId]:
     """Return the peer that should run each task.
 
     Args:
-        keys: holds the key of each task, in task order.
-        ring: holds the peers that take tasks. If it is empty, so is the result.
+        keys: Each task has one key, in task order.
+        ring: Its peers take the tasks. If it is empty, so is the result.
     """
     peers = ring.peers
     if not peers:

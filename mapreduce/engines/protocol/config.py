@@ -17,42 +17,44 @@ class JobsConfig:
     """Settings of leaders and workers; peers of one cluster should use the same.
 
     Attributes:
-        beat_s: the interval of a leader's beats and of a worker's reports of its attempts.
-        lease_s: an attempt that its worker has not reported for this long is granted again.
-        commit_window_s: how long winners are collected, so that one register write commits many.
-        commit_window_task_s: added to that window per task of the stage, since the record grows with them.
-        commit_batch: the most winners in one commit.
-        report_window_s: how long a busy worker collects reports.
-        push_window_s: how long a busy worker collects small outputs for one target, at least.
-        push_batch: the most attempts in one push.
-        push_pending: the most attempts awaiting acknowledgement; beyond that no task is claimed.
-            Attempts with many partitions reach a limit sooner (`mapreduce.engines.ring.worker.claiming`).
-        push_retry_s: the delay before a failed push is retried.
-        queue_s: the seconds of work that a worker keeps queued, if task durations are known.
-        queue_most: the most queued tasks per slot.
-        asking_s: how long a slot is reserved for a job that is below its share and has claimed a task.
-        local_wait_s: how long a task is reserved for the home that holds its input.
-        gather_s: how long a new leader waits for the inventories of live workers.
-        lost_grace_s: an output without a known copy counts as lost after this time.
-        retry_s: the delay before an unanswered request is repeated.
-        copies_in_flight: the most pending copy orders per job.
-        copy_batch: tasks in one copy order.
-        copy_timeout_s: an unanswered copy order is then reissued, perhaps to another holder.
-        slow_factor: an attempt that takes this many times the stage's median is slow.
-        slow_least_s: no shorter attempt counts as slow.
-        stall_s: a job without progress for this long reports why.
-        room_wait_s: a job whose outputs find no room waits at least this long before it fails.
-        freed_shuffle_bytes: a smaller shuffle keeps all its runs until its last part is committed.
-        freed_run_bytes: so does a shuffle whose mean run is smaller.
-        finish_wait_s: how long a completed job waits for the last copies of its result.
-        linger_s: how long a leader answers stragglers after the job's end.
-        orphan_s: a worker without a leader for this long asks the group for the job's outcome.
-        forget_s: a worker forgets a job that no peer knows after this time.
-        jobs_most: the most jobs that a worker serves at once; later ones wait.
-        lock_renew_s: the interval at which a worker resends its lock claims.
-        lock_hold_s: a worker ends an attempt whose claim is not confirmed for this long.
-        lock_lease_s: a claim that is not renewed for this long is dropped.
-        lock_wait_s: a task fails after waiting this long for a lock.
+        beat_s: A leader sends beats, and a worker lists its attempts, at this interval.
+        lease_s: A task is granted again if its worker has not reported the attempt for this long.
+        commit_window_s: Winners are collected for this long, so that one register write commits many.
+        commit_window_task_s: Each task of the stage adds this to that window, since the record grows with
+            them.
+        commit_batch: One commit has at most this many winners.
+        report_window_s: A busy worker collects its reports for this long.
+        push_window_s: A busy worker collects small outputs for one target for at least this long.
+        push_batch: One push carries the outputs of at most this many attempts.
+        push_pending: A worker claims no task while this many outputs await acknowledgement. Outputs with many
+            partitions reach a limit sooner (`mapreduce.engines.ring.worker.claiming`).
+        push_retry_s: A failed push is retried after this delay.
+        queue_s: A worker keeps this much work queued, once it knows how long tasks take.
+        queue_most: A worker queues at most this many tasks per slot.
+        asking_s: A slot stays reserved this long for a job that is below its share and has claimed a task.
+        local_wait_s: A task that reads a part is reserved this long for the worker that stores the part.
+        gather_s: A new leader waits at most this long for live workers to list their outputs.
+        lost_grace_s: An output must have had no known copy for this long before it counts as lost.
+        retry_s: An unanswered request is repeated after this delay.
+        copies_in_flight: It limits the pending copy orders of a job.
+        copy_batch: One copy order covers at most this many tasks.
+        copy_timeout_s: A copy order is reissued, perhaps to another holder, if it has no answer for this
+            long. An order for runs gets more time, according to their size.
+        slow_factor: An attempt is slow once it has taken this many times the stage's median.
+        slow_least_s: An attempt is never slow before it has run for this long.
+        stall_s: After this long without progress, a job reports what it waits for.
+        room_wait_s: A job whose outputs find no room waits at least this long before it fails.
+        freed_shuffle_bytes: A shuffle below this size keeps all its runs until its last part is committed.
+        freed_run_bytes: A shuffle also keeps all its runs if their mean size is below this.
+        finish_wait_s: A completed job waits at most this long for the last copies of its result.
+        linger_s: A leader stays this long after the job's end, to tell the workers that have missed it.
+        orphan_s: After this long without a leader, a worker asks other peers for the job's outcome.
+        forget_s: A worker forgets a job if no peer has known of it for this long.
+        jobs_most: A worker serves at most this many jobs at once. The others wait.
+        lock_renew_s: A worker resends its lock claims at this interval.
+        lock_hold_s: A worker ends an attempt whose lock claim has not been confirmed for this long.
+        lock_lease_s: The leader drops a lock claim that has not been renewed for this long.
+        lock_wait_s: A task fails after it has waited this long for a lock.
     """
 
     beat_s: float = 1.0

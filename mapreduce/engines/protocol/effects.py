@@ -1,4 +1,4 @@
-"""What leaders and workers want done.
+"""The actions that leaders and workers return to their peer, since they do no I/O themselves.
 
 The shell (`p2p.peer.effects`) performs effects in the order in which they are returned, and answers by
 calling the machine's `on_…` methods.  Nothing is answered before the call that returned the effect has ended.
@@ -98,13 +98,12 @@ class StageSetup(Struct, frozen=True, kw_only=True):
     """What all attempts of a stage share; one object for all of them.
 
     Attributes:
-        step: index of the step in the plan; `step_name` its name.
-        kind: what the tasks do.
-        partitions: reduce tasks of the step.
-        borders: separate the partitions of a `TotalOrder`.
-        out_format: names the format of the parts; "" stands for a run.
-        map_only: the map tasks' outputs are parts.
-        needs: says what each task needs, see `mapreduce.needs`.
+        step: It is an index into the plan's steps.
+        partitions: The step has this many reduce tasks.
+        borders: These keys separate the partitions of a `TotalOrder`.
+        out_format: Parts are written in this format. With "", the output is a run.
+        map_only: The step has no reduce stage, so its map tasks write the parts.
+        needs: Each task needs these resources; see `mapreduce.needs`.
     """
 
     job: str
@@ -142,17 +141,18 @@ class RunTask(Struct, frozen=True, kw_only=True):
     """Run one attempt in a child process.
 
     Attributes:
-        number: how often the task has been tried, from 1: what user code sees as its attempt.
-        split: is set for a map or sampling task that reads the job's inputs.
-        piece: is set for a task that reads a part. Its bytes are here, if necessary after a `Fetch`.
-        sample_keys: tells a sampling task how many keys to report.
-        read_stage: names the stage whose outputs a reduce task reads.
-        reads: gives a reduce task the winning attempt of each map task, in task order; 0 means that there is
-            nothing to read.
-        most_spills: limits how many runs of a partition a map task may write before its last one.
-        is_extra: all slots are taken, and this one runs beside them; see
+        number: It counts the tries of the task, from 1. User code sees it as its attempt.
+        split: It is set for a map or sampling task that reads the job's inputs.
+        piece: It is set for a task that reads a part. The bytes are on this peer, if necessary after a
+            `Fetch`.
+        sample_keys: A sampling task reports this many keys.
+        read_stage: A reduce task reads the outputs of this stage.
+        reads: A reduce task reads these attempts: the winner of each map task, in task order. A 0 means that
+            there is nothing to read.
+        most_spills: A map task may write this many runs of a partition before its last one.
+        is_extra: The attempt runs in addition to those that hold the slots; see
             `mapreduce.engines.ring.worker.slots`.
-        batch: replaces the split in an attempt of a carrier job.
+        batch: An attempt of a carrier job runs these calls instead of reading a split.
     """
 
     setup: StageSetup
@@ -173,7 +173,7 @@ class TaskOutput(Struct, frozen=True, kw_only=True):
     """The output of a successful attempt; its files are complete and on this peer.
 
     Attributes:
-        partitions: lists the partitions for which a map task has pairs, in ascending order.
+        partitions: A map task has written pairs to these partitions. They are in ascending order.
     """
 
     result: AttemptResult
@@ -198,9 +198,9 @@ class Push(Struct, frozen=True, kw_only=True):
     """Bring outputs to `to`, and have them acknowledged there with their digests.
 
     Attributes:
-        number: names this push in the answer.
-        group: selects the attempts and their partitions. No partitions means all of them.
-        is_repair: a copy in the background, to be throttled.
+        number: The answer repeats this number.
+        group: It selects the attempts and their partitions. If it names no partition, all are sent.
+        is_repair: The copy is made in the background, so the shell throttles it.
     """
 
     job: str

@@ -43,8 +43,8 @@ def next_generation(highest: int, rng: Random) -> int:
     """Return the generation that follows.
 
     Args:
-        highest: the highest ballot or generation of the job that any peer knows.
-        rng: what makes it differ from one that is founded elsewhere at the same time.
+        highest: No peer knows a higher ballot or generation of the job.
+        rng: It makes the result differ from a generation that is founded elsewhere at the same time.
     """
     return highest + rng.randrange(LEAST_LEAP, MOST_LEAP)
 
@@ -58,9 +58,8 @@ def restarted(record: JobRecord, generation: int, event: EventRecord) -> JobReco
     """Return the record that a generation begins with.
 
     Args:
-        record: the newest that is left of the generations before.
-        generation: the new one.
-        event: the entry for the job's event log.
+        record: It is the newest record that has survived from earlier generations.
+        event: It is appended to the job's event log.
     """
     fresh = replace(record, ballot=generation, lock_epoch=-1, lock_members=(), absent=())
     return changed(fresh, [AddEvents(events=(event,))])

@@ -32,9 +32,7 @@ def merged(
     """Return the list with the lines of new winners in it.
 
     Args:
-        before: is the list so far.
-        stage: is the stage that the winners belong to.
-        commits: (task, lines) of each.
+        commits: Each item holds the task and the lines of one new winner of `stage`.
     """
     new = [LeftOut(stage=stage, task=task, line=line) for task, lines in commits for line in lines]
     if not new:

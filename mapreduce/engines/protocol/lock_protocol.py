@@ -107,8 +107,8 @@ class LockClaim(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         lock: It is the key that `lock_key_of` makes of the lock's name.
-        serial: the number of the first list with this claim.
-        token: the token given to the task; 0 while it waits.
+        serial: It is the number of the first `WantLocks` that listed this claim.
+        token: The task got this token with the lock. It is 0 while the task waits.
     """
 
     lock: Annotated[str, Meta(max_length=2 * NAME_BYTES, pattern=r"\A[0-9a-f]*\Z")]

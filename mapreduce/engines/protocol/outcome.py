@@ -62,14 +62,14 @@ class Failure(Struct, frozen=True, kw_only=True, array_like=True):
     """Why a job, or an attempt, failed: what crosses between peers instead of an exception.
 
     Attributes:
-        kind: a `FailureKind`, or the name of another class in `mapreduce.errors`.
-        message: one line that says what and where.
-        details: the user's own traceback, or the last that the task printed.
-        position: where in the input, or at which key.
-        node: the peer on which it happened, "" where it was none.
-        left_out: records that the attempt had left out before, as lines
-            (`mapreduce.engines.protocol.left_out`).
-        measures: describe the attempt in the job's trace.
+        kind: It is a `FailureKind`, or the name of another class in `mapreduce.errors`.
+        message: It says in one line what went wrong, and where.
+        details: It holds the traceback of the user's code, or the last text that the task printed.
+        position: The task failed at this position in its input, or at this key.
+        node: The failure happened on this peer. It is "" if no single peer is concerned.
+        left_out: The attempt had skipped these records before it failed; see
+            `mapreduce.engines.protocol.left_out`.
+        measures: They go into the job's trace.
         stated_cause: Readers use `cause` instead.
     """
 
@@ -121,12 +121,11 @@ class EventRecord(Struct, frozen=True, kw_only=True, array_like=True):
     """One line of a job's log.
 
     Attributes:
-        at_s: wall clock of the peer that saw it.
-        kind: one word: "leader", "stage", "lost", "replanned", "again", "failed", "healed", …; or, of what is
-            counted by the second (`mapreduce.engines.ring.leader.activity`), one of
+        at_s: It is read from the wall clock of the peer that saw the event.
+        kind: It is one word, such as "leader", "stage", "lost", "replanned", "again", "failed" or "healed".
+            Events that are counted per second (`mapreduce.engines.ring.leader.activity`) have one of
             `mapreduce.reports.traces.event_kinds.ROUTINE_KINDS`.
-        node: the peer it is about, "" for none.
-        text: describes the event in one line.
+        node: The event concerns this peer, unless it is "".
     """
 
     at_s: Finite

@@ -1,7 +1,8 @@
-"""The record of a job: the one value that its group agrees on.
+"""The record of a job: its leader, its stages, the attempt that counts for each task, and its outcome.
 
-It lives, encoded, as the payload of the job's register (`membership.consensus.register`), and changes only in
-the ways that `mapreduce.engines.protocol.changes` knows."""
+A small group of peers agrees on it. It is stored, encoded, as the payload of the job's register
+(`membership.consensus.register`), and changes only in the ways that `mapreduce.engines.protocol.changes`
+knows."""
 
 from __future__ import annotations
 
@@ -69,15 +70,15 @@ class Winner(Struct, frozen=True, kw_only=True, array_like=True):
     """The one attempt of a task that counts.
 
     Attributes:
-        attempt: is a number that is unique within the job, or 0 if a kept part stands for the task.
-        worker: the peer that ran it, as an index into `JobRecord.nodes`.
-        digest: covers a part's bytes. It is empty for map outputs, whose runs carry their own.
-        size_bytes: is the size of the output.
-        records: pairs in the output.
-        bad_records: records that were left out.
-        is_empty: the ring has nothing to hold: there is no output, or it is in the plan's task folder.
-        cuts: are the byte offsets at which a part's splits begin and end, if a later step reads it.
-        places: lists a part's holders at commit, as indexes into `JobRecord.nodes`.
+        attempt: The number is unique within the job. It is 0 if the task did not run, because a kept part is
+            reused.
+        worker: This peer ran the attempt. It is an index into `JobRecord.nodes`.
+        digest: It covers a part's bytes. It is empty for a map output, whose runs carry their own digests.
+        records: The output has this many pairs.
+        bad_records: The attempt skipped this many records.
+        is_empty: The ring has nothing to store: there is no output, or it is in the plan's task folder.
+        cuts: If a later step reads the part, its splits begin and end at these byte offsets.
+        places: These peers held the part when it was committed. They are indexes into `JobRecord.nodes`.
     """
 
     attempt: UInt
@@ -95,9 +96,10 @@ class StageTallies(Struct, frozen=True, kw_only=True, array_like=True):
     """What the winners of a stage have counted, in a job that keeps steps; see `protocol.tallies`.
 
     Attributes:
-        names: each once, so that thousands of tasks fit into the record.
-        counts: holds the totals of all tasks, in the order of the names.
-        by_task: holds the counts of each task, in a kept stage; None for a name that a task does not have.
+        names: Each counter's name is stored only once, so that thousands of tasks fit into the record.
+        counts: They are the totals of all tasks, in the order of `names`.
+        by_task: A kept stage also stores each task's counts, with None for a counter that the task does not
+            have.
     """
 
     names: Most[Text] = ()
@@ -128,8 +130,8 @@ class StageUses(Struct, frozen=True, kw_only=True, array_like=True):
     """What the winners of a stage have used, in a job with a named keep; see `mapreduce.engines.kept.uses`.
 
     Attributes:
-        lists: each once, with its peer as an index into `JobRecord.nodes`.
-        by_task: indexes into them; None for a task whose record is unknown, or has not fitted.
+        lists: Each distinct list of uses is stored once, with its peer as an index into `JobRecord.nodes`.
+        by_task: It holds each task's indexes into `lists`, or None if its uses are unknown or did not fit.
     """
 
     lists: Most[tuple[Index, PackedUses]] = ()
@@ -160,17 +162,17 @@ class StageRecord(Struct, frozen=True, kw_only=True, array_like=True):
     """A stage that was opened.
 
     Attributes:
-        kind: what its tasks do.
         tasks: The stage has this many tasks.
-        partitions: reduce tasks of the step.
-        places: rows of the outputs' intended holders, as indexes into `JobRecord.nodes`; see
-            `mapreduce.engines.ring.replicas.placement` for which row an output belongs to.
-        winners: is indexed by task. It is empty once `is_dropped`.
-        again: tasks, ascending, whose counters were merged by an earlier winner that is lost.
-        borders: between the partitions of a `TotalOrder`; None for every other partitioner.
-        is_dropped: complete, and its outputs no longer needed.
-        tallies: None unless the job keeps steps.
-        uses: None until a winner has brought a record.
+        partitions: The step has this many reduce tasks.
+        places: Each row names the peers that should hold some of the outputs, as indexes into
+            `JobRecord.nodes`. `mapreduce.engines.ring.replicas.placement` says which row an output belongs
+            to.
+        winners: They are indexed by task. A dropped stage has none.
+        again: These tasks, in ascending order, have lost a winner whose counters are merged already.
+        borders: These keys separate the partitions of a `TotalOrder`. Every other partitioner has None.
+        is_dropped: The stage is complete, and its outputs are no longer needed.
+        tallies: It is None unless the job keeps steps.
+        uses: It is None until a winner has reported what it used.
     """
 
     kind: StageKind
@@ -199,8 +201,8 @@ class PeerDeath(Struct, frozen=True, kw_only=True, array_like=True):
     """A peer's process and the tasks that it held when it crashed; see `leader.peer_deaths`.
 
     Attributes:
-        tasks: lists the stage's tasks that were queued or running on the peer.
-        running: lists those of them that were known to be running while the job was isolated.
+        tasks: These tasks of the stage were queued or running on the peer.
+        running: Of those tasks, these were known to be running while the job was isolated.
     """
 
     node: MaybeNode
@@ -214,22 +216,23 @@ class JobRecord(Struct, frozen=True, kw_only=True, array_like=True):
     """Everything that is agreed about a job.
 
     Attributes:
-        spec_digest: covers the encoded `mapreduce.packing.specs.spec.JobSpec`.
-        leader, token, ballot: the last leader; the name of its leadership; its number, from 1.
-        applied: number of the last proposal of that leadership.
-        stage: index of the current stage in `mapreduce.engines.protocol.stages.stages_of(plan)`.
-        stages: holds the stages opened so far, by index.
-        nodes: every node the record names; others refer to it by index.
-        born_at_s, ended_at_s: wall clock; 0.0 while it has not ended.
-        began_at_s: when its first stage was opened; 0.0 before.
-        lock_epoch, lock_members: the epoch and group of the job's lock register; -1 until a lock is
-            requested.
-        left_out: the first of the records that winners have left out, by stage and task.
-        absent: peers that may run the job separately, since a ring of two was cut; see
+        spec_digest: It covers the encoded `mapreduce.packing.specs.spec.JobSpec`.
+        leader, token, ballot: They identify the latest leadership by its peer, its unique name and its
+            number, which counts from 1.
+        applied: It is the number of that leadership's last applied proposal.
+        stage: The current stage has this index in `mapreduce.engines.protocol.stages.stages_of(plan)`.
+        stages: These stages have been opened so far, in order.
+        nodes: Targets and winners name their peers by indexes into this table.
+        born_at_s, ended_at_s: They are wall-clock times. The second is 0.0 until the job ends.
+        began_at_s: The first stage was opened at this time. Until then it is 0.0.
+        lock_epoch, lock_members: They name the group that stores the job's locks. The epoch is -1 until a
+            task asks for a lock.
+        left_out: It lists the first bad records that winners have skipped, ordered by stage and task.
+        absent: These peers may be running the job separately, because a ring of two was cut; see
             `p2p.jobs.recovery.pair_rules`.
-        deaths: the crashes of peers that held tasks which have not succeeded since.
-        on_leader: what to add to `deaths` if the leader's own peer crashes.
-        notices: are collected from all winners, see `mapreduce.tasks.noticing.notices`.
+        deaths: These peers crashed while they held tasks that have not succeeded since.
+        on_leader: The next leader adds this to `deaths` if the present leader's peer crashes.
+        notices: They are collected from all winners; see `mapreduce.tasks.noticing.notices`.
     """
 
     job: JobId

@@ -1,4 +1,4 @@
-"""The tasks of the running stage, as its leader or the embedded engine sees them.
+"""Tracks the tasks of the running stage, so that a leader or the embedded engine can choose the next ones.
 
 state      event                                next state
 WAITING    granted to a worker                  GRANTED
@@ -61,14 +61,15 @@ class GrantedAttempt:
     """An attempt that a worker holds.
 
     Attributes:
-        grant: number of the grant that carried it; 0 for one that was taken over from another leader.
-        begun_at: says when the attempt was first seen running. Until then it is infinity.
-        mentioned_at: when its worker last reported it, or else when it was granted.
-        is_isolated: is copied from the attempt's `mapreduce.engines.protocol.messages.Grant`.
-        awaits_link, read_waits: as its worker last reported.
-        input_due_at: if its worker fetches the input, it should have it by then.
-        waited_until: says when the attempt was last known to wait for a link.
-        advances, advanced_at: its last count of progress, and when that grew.
+        grant: The grant with this number carried the attempt. It is 0 if the attempt was taken over from
+            another leader.
+        begun_at: The attempt was first seen running at this time. Until then it is infinity.
+        mentioned_at: Its worker last reported it at this time. Before any report it equals `granted_at`.
+        is_isolated: It is copied from the attempt's `mapreduce.engines.protocol.messages.Grant`.
+        awaits_link, read_waits: They are copied from the `HeldAttempt` that its worker last reported.
+        input_due_at: A worker that has to fetch the input should have it by this time.
+        waited_until: The attempt was last known to wait for the network at this time.
+        advances, advanced_at: They hold its latest count of progress, and the time at which that count grew.
         running_s, left_s: At its last report, it had run and expected to go on for this long. 0 means
             unknown.
     """
@@ -96,8 +97,8 @@ class TaskPool:
     """The tasks of one stage.
 
     Args:
-        homes: the node that should run each task; "" where none should.
-        done: tasks that have their winner.
+        homes: It names the node that should run each task, or "" if the task prefers none.
+        done: These tasks are committed already.
     """
 
     def __init__(self, homes: Sequence[NodeId], done: Iterable[int] = ()) -> None:
@@ -141,9 +142,9 @@ class TaskPool:
         """Choose up to `count` waiting tasks for a worker: the urgent, its own, then others'.
 
         Args:
-            may_run: whether this worker can run, and should be given, a task.
-            may_steal: whether it may have others' at all.
-            shortlist: gives those of another home's tasks that are considered, instead of all.
+            may_run: It returns whether this worker can run a task, and should be given it.
+            may_steal: The worker may also take tasks that wait at other homes.
+            shortlist: It returns the tasks of another home that are considered. With None, all of them are.
 
         Returns:
             The tasks, which still wait: the caller grants them.
@@ -243,9 +244,9 @@ class TaskPool:
         """An attempt failed; return how often its task has failed.
 
         Args:
-            counts: the failure is the task's own, not that of a peer or a lost input.
-            moves: prefer other workers even if it does not count.
-            resume_at: the task is not granted again before.
+            counts: The task itself is at fault, not a peer or a lost input.
+            moves: The next attempt prefers other workers, even if this failure does not count.
+            resume_at: The task is not granted again before this time.
         """
         attempt = self._end(number)
         if attempt is None:

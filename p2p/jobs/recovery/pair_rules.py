@@ -20,7 +20,7 @@ pair       a third peer joins; the partner drains or is full           three or 
 pair       the partner is gone, and `obstacle` finds none              branch, by a new generation
 pair       the partner is gone, and there is an obstacle               pair: the job waits
 pair       the same, the obstacle is a lock, and the job is cancelled  branch that has ended
-none       a chosen id is submitted (`p2p.jobs.submitting.chosen_ids`)            branch
+none       a chosen id is submitted (`submitting.chosen_ids`)          branch
 branch     a task asks for a lock                                      branch: the job is paused
 branch     `ringreduce restart`                                        a generation without absent
 any        it meets another generation and wins (`on_meeting`)         pair, by a new generation
@@ -116,15 +116,15 @@ class Standing(Struct, frozen=True, kw_only=True, array_like=True):
     """A summary of the sender's vote on a job.
 
     Attributes:
-        acceptor: the sender's acceptor id.
+        acceptor: The sender votes under this id.
         group: The sender votes in this group. It is None if the sender has no record of the job.
-        ballot: the highest leadership or generation that it has seen.
+        ballot: The sender has seen no higher leadership or generation.
         done: So many tasks are committed.
-        absent: as in the job's record.
-        uses_locks: the record names the group that stores its locks.
-        is_reply: it answers a `Standing`, and is not answered in turn.
-        result: see `result_digest`.
-        spec_digest: as in the job's record.
+        absent: By the sender's record, these peers may be running the job separately.
+        uses_locks: The job is running, and its record names a group that stores its locks.
+        is_reply: This message answers a `Standing`, and is not answered in turn.
+        result: It is the `result_digest` of the sender's record.
+        spec_digest: It is copied from that record.
     """
 
     job: JobId

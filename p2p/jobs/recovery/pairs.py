@@ -1,5 +1,8 @@
 """Continues jobs when one of two peers is lost, and merges their records when the peers meet again.
 
+A *pair* is a group of two peers that store a job's record. A *branch* is the record with which one of them
+continues alone. A *vote* is the version of the record that a peer has last accepted.
+
 `p2p.jobs.recovery.pair_rules` has the rules and the safety argument. This part watches the votes that belong
 to a pair or a branch. Once a second, and when a peer dies, it
 
@@ -66,10 +69,11 @@ class _Watched:
     """A vote of a pair or a branch; `generation` and `absent` change together.
 
     Attributes:
-        tell_at, pause_s: when to send our standing or ask for the spec, and the interval after that.
-        told_at: when our standing last answered a message that was not admitted.
-        has_news: the generation is new, and the worker does not know its end yet.
-        cancels_until: a client waits until then for the job to be cancelled.
+        tell_at, pause_s: This peer next sends its standing, or asks for the spec, at `tell_at`. It then waits
+            for `pause_s`.
+        told_at: At this time, this peer last sent its standing in reply to a message that it did not admit.
+        has_news: The job has ended in a new generation, and this peer's worker does not know that yet.
+        cancels_until: A client waits until this time for the job to be cancelled.
     """
 
     generation: int

@@ -1,6 +1,7 @@
 """Decides from the surviving votes of a job's register whether the job can be restarted.
 
-`p2p.jobs.recovery.restarts` asks every peer for its vote; `find` looks at the answers.
+`p2p.jobs.recovery.restarts` asks every peer for its *vote*, the version of the job's record that it has last
+accepted. `find` looks at the answers.
 
 Pure: no clock, no socket.
 """
@@ -35,15 +36,15 @@ class VoteIs(Struct, frozen=True, kw_only=True, array_like=True):
     """What the sender knows of the job.
 
     Attributes:
-        acceptor: the sender's acceptor id.
-        busy_with: another peer that is restarting the job; then nothing else is told.
-        group: the latest group that it knows.
-        accepted, record: its vote, if it is a member.
-        ballot: the highest leadership that it has seen.
+        acceptor: The sender votes under this id.
+        busy_with: This other peer is restarting the job already. If it is set, the reply says nothing else.
+        group: The sender knows no later group of the job's register.
+        accepted, record: They are the sender's vote, if it is a member of the group.
+        ballot: The sender has seen no higher leadership.
         keepers: These peers hold the job's record, as its leader said.
-        has_ended: it was notified of the job's end.
+        has_ended: The sender was notified of the job's end.
         spec_digest: It is set if the sender has a copy of the job's spec.
-        has_final_record: it stores the job's chosen final record (`p2p.jobs.results.result_records`).
+        has_final_record: The sender stores the job's chosen final record (`p2p.jobs.results.result_records`).
     """
 
     number: UInt
@@ -79,9 +80,9 @@ class Left:
     """What a job can be restarted from.
 
     Attributes:
-        record: the newest that is left of its register; None: nothing is.
-        lost: the keepers that do not answer, or have lost their disks.
-        highest: the highest generation or leadership that any peer knows.
+        record: It is the newest surviving record of the job's register, or None if none has survived.
+        lost: These keepers of the record do not answer, or have lost their disks.
+        highest: No peer knows a higher generation or leadership.
         keepers: So many peers held the job's record.
     """
 

@@ -119,8 +119,9 @@ class JobLifetimes:
         parts: They are notified when jobs end; more may be added later.
 
     Attributes:
-        remains: has to be set before `start`.
-        is_needed: tells for (job, now) whether an ended job's parts must outlast its time to live.
+        remains: It must be set before `start` is called.
+        is_needed: It takes an ended job and the time, and returns whether the job's parts must outlast its
+            time to live.
     """
 
     remains: Remains = field(init=False)

@@ -1,7 +1,7 @@
 """Answers the peers that maintain a result: reports what is stored here, sends parts and fetches records.
 
-See `p2p.jobs.results.result_replicator` for the protocol. All requests may be repeated. A calm copy waits
-here for its turn, as long as its order is repeated.
+See `p2p.jobs.results.result_replicator` for the protocol. All requests may be repeated. A *calm* copy, one
+that is not urgent, waits here for its turn, as long as its order is repeated.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class ResultHolder:
         keep_only: It removes a job's stored spec unless it has this digest.
 
     Attributes:
-        copies_made: the parts that this peer has sent.
+        copies_made: This peer has sent this many parts.
     """
 
     _context: Context

@@ -1,4 +1,7 @@
-"""What a peer remembers of a result and of its current check; see `p2p.jobs.results.result_replicator`."""
+"""What `p2p.jobs.results.result_replicator` remembers of an ended job's result, and of its current check.
+
+A *check* asks all peers which parts they store, and orders the missing copies.
+"""
 
 from __future__ import annotations
 
@@ -56,15 +59,17 @@ class ResultState:
     """A result that this peer maintains.
 
     Attributes:
-        record, spec_digest: the number of its final record, and its spec's digest; 0 and "" if unknown.
-        attempts: {attempt: part} for the parts that are not empty.
-        held: each peer's attempts, as of the last check that it answered.
-        may_hold_more: the peers to which a repair may have sent parts since then.
-        missed: the holders that did not answer the last check. They may return with surplus copies.
-        read_at: when a job was last known to read it.
-        relies_on: the processes that held parts or the record at the last check.
-        is_short: copies may be missing, so every membership change starts a check.
-        needs_peers: a ring of this size has room for more copies, or may have an outdated record.
+        record, spec_digest: They hold the number of the job's final record and the digest of its spec, or 0
+            and "" if these are unknown.
+        attempts: It maps the winning attempts to their parts. Empty parts are omitted.
+        held: Each peer stored these attempts at the last check that it answered.
+        may_hold_more: A repair may have sent further parts to these peers since then.
+        missed: These holders did not answer the last check. They may return with surplus copies.
+        read_at: Another job was last known to read the result at this time.
+        relies_on: These processes held parts or the record at the last check.
+        is_short: Copies may be missing, so every membership change starts a check.
+        needs_peers: Once the ring has this many peers, it has room for more copies, or may have an outdated
+            record.
     """
 
     record: int = 0

@@ -1,8 +1,9 @@
-"""What a job does about absent peers. The rule (G19): what is stored on an awaited peer is not lost.
+"""Lets a job's leader wait for peers that may be rebooting, instead of treating their data as lost (G19).
 
 Theory
 ------
-The shell says which peers are *awaited*, and which *may return* even after that (`p2p.files.returning`).
+An absent peer is *awaited* for a limited time, during which nothing that it stores counts as lost. The shell
+says which peers are awaited, and which *may return* even after that (`p2p.files.returning`).
 
 ===================  =========================  ==============================================================
 no present peer has  while                      the job
@@ -75,8 +76,8 @@ class AbsentPeers:
     """The absences as a job's leader last saw them.
 
     Attributes:
-        outputs: the (stage, task) of the committed outputs that are awaited.
-        blocks_away_at: when blocks were last seen to be away.
+        outputs: The job waits for these committed outputs, each given as (stage, task).
+        blocks_away_at: At this time, some input block was last seen to be stored only on absent peers.
     """
 
     def __init__(self, find: FindAbsent, replicas: int) -> None:

@@ -37,11 +37,9 @@ class Activity:
         """Count something, unless there is nothing to count.
 
         Args:
-            kind: one of `mapreduce.reports.traces.event_kinds.ROUTINE_KINDS`.
-            node: the peer that it concerns.
-            count: how many tasks.
-            now: gives the time in seconds.
-            size_bytes: what it moved.
+            kind: It is one of `mapreduce.reports.traces.event_kinds.ROUTINE_KINDS`.
+            count: The activity concerned this many tasks.
+            size_bytes: It moved this much data.
         """
         if count and ((kind, node) in self._open or len(self._open) < MAX_OPEN):
             tally = self._open.get((kind, node)) or self._open.setdefault((kind, node), _Tally(now))
@@ -52,9 +50,8 @@ class Activity:
         """Return the events that are due, in order of their start, and reset their counts.
 
         Args:
-            now: gives the time in seconds.
-            wall_offset_s: wall-clock time minus `now`.
-            everything: also what began less than a second ago.
+            wall_offset_s: Adding it to `now` gives the wall-clock time.
+            everything: Counts that began less than a second ago are returned too.
         """
         due = [key for key, tally in self._open.items() if everything or now - tally.since >= WINDOW_S]
         events = []

@@ -1,4 +1,4 @@
-"""A job's current stage: its task inputs, its run and its offer to the workers.
+"""Sets up a job's current stage for its leader, and builds the `Offer` that describes it to the workers.
 
 A stage is *entered* when the record names a new one, or when a complete stage loses winners. Task inputs
 follow from the record's winners, so every leader derives the same tasks with the same numbers. Afterwards
@@ -40,14 +40,12 @@ class CurrentStage:
     """The current stage of a job that is led.
 
     Args:
-        tracker: tracks the holders of outputs.
-        run_type: what runs a stage.
-        locate: tells where the blocks of splits are stored.
-        absent: tells which peers the job waits for.
+        run_type: An instance of this class runs each stage.
+        locate: It returns the peers that store the blocks of each split.
 
     Attributes:
-        run: the stage while it runs; None before the first is entered and after the job's end.
-        offer: the latest one sent to the workers.
+        run: It is None before the first stage is entered, and after the job's end.
+        offer: The workers were last sent this offer.
     """
 
     _plan: JobPlan
@@ -139,7 +137,7 @@ class CurrentStage:
         """Return a new version of the stage's offer, including the targets of its outputs.
 
         Args:
-            members: the job's group.
+            members: These peers store the job's record.
         """
         assert self.run is not None
         stage = self.run.stage

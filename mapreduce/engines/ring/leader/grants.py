@@ -1,5 +1,8 @@
 """Hands out the tasks of one stage: answers claims, moves queued tasks, and starts backups.
 
+A worker asks the leader for tasks with a *claim*, and gets them in a *grant*. A task's *home* is its
+preferred worker. A *backup* is a second attempt of a slow task.
+
 `mapreduce.engines.ring.leader.suitability` says which workers may have a task at all.
 
 Tasks are granted in this order: those that a claim names, those that were returned, the worker's own, then
@@ -58,7 +61,8 @@ class Grants:
     """Grants the tasks of one stage. The arguments are those of its `StageRun`.
 
     Attributes:
-        suspects: are explained in `mapreduce.engines.ring.leader.peer_deaths`.
+        suspects: Several peers have crashed while holding these tasks, so they are granted first; see
+            `mapreduce.engines.ring.leader.peer_deaths`.
     """
 
     def __init__(
@@ -105,7 +109,8 @@ class Grants:
         """Start granting. Tasks whose input is stored at their home are briefly reserved for it.
 
         Args:
-            local_homes: the holder of each task's input; empty to keep the current homes.
+            local_homes: It names the worker that stores each task's input. If it is empty, the homes stay as
+                they are.
         """
         if local_homes:
             self._pool.rehome(local_homes)

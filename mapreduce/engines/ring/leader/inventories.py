@@ -1,4 +1,4 @@
-"""Collects the workers' inventories of a job's outputs, and finds the outputs without holders.
+"""Asks the workers for *inventories*, the lists of a job's outputs that they store, and finds lost outputs.
 
 Only the holders know which outputs they have. A new leader asks all workers (`AskInventory`) and retries
 every `retry_s`. It grants nothing until all live workers have answered or `gather_s` has passed, because a
@@ -29,12 +29,12 @@ class Inventories:
     """The inventories that a job's workers have reported.
 
     Args:
-        tracker: records the reported holdings.
-        absent: is told which outputs are awaited.
+        tracker: It knows the outputs that the workers have reported.
+        absent: It is told which outputs the job waits for.
 
     Attributes:
-        gather_until: when to stop waiting for silent workers.
-        losses: the outputs that have no known holder.
+        gather_until: At this time the leader stops waiting for workers that have not answered.
+        losses: It tracks the outputs that have no known holder.
     """
 
     _job: str

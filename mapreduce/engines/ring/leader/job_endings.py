@@ -38,12 +38,7 @@ def dissolve_of(plan: JobPlan, record: JobRecord) -> Dissolve:
 
 
 class Ending:
-    """The last leader of a job that has ended.
-
-    Args:
-        record: is the job's last record.
-        now: says when the job ended, in seconds.
-    """
+    """The last leader of a job that has ended."""
 
     def __init__(
         self, plan: JobPlan, record: JobRecord, peers: PeerStates, config: JobsConfig, now: float

@@ -56,8 +56,9 @@ class StoredInput:
     """Where the input of a task is stored.
 
     Attributes:
-        key: equal for tasks that one fetch serves.
-        held_bytes: says how much of it each peer stores or is about to store. The preferred peer comes first.
+        key: Tasks have the same key if one fetch brings the input of all of them.
+        held_bytes: It says how much of the input each peer stores or is about to store. The preferred peer
+            comes first.
     """
 
     key: str
@@ -87,7 +88,7 @@ def homes_at(
     Slots do not count. Where they limit a stage, links have idle time, and tasks move cheaply.
 
     Args:
-        shares: has entries for the workers with slower links.
+        shares: It gives each worker with a slower link its share, which is below 1. All others have 1.
     """
     loads = dict.fromkeys(workers, 0)
     homes = []
@@ -110,9 +111,9 @@ class Locality:
     """Decides, for one stage, which worker is close enough to a task's input.
 
     Attributes:
-        inputs: is indexed by task. It is empty if no task reads stored data.
-        began_at: when granting began.
-        due_at: when a refused move may have become worthwhile; the owner resets it.
+        inputs: They are indexed by task. There are none if no task reads stored data.
+        began_at: The leader began to grant the stage's tasks at this time.
+        due_at: A refused move may become worthwhile at this time. `Grants` then resets it.
     """
 
     def __init__(self, pool: TaskPool, peers: PeerStates, now: float) -> None:

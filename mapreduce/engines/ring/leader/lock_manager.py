@@ -1,5 +1,7 @@
 """The leader's side of `protocol.lock_protocol`: writes a job's lock claims to the register.
 
+A *claim* is a task's request for a lock, and a *claimant* is that claim's name in the register's table.
+
 Theory of operation
 -------------------
 The lock manager knows the last chosen table, each peer's latest list of claims, and each claimant's lease.
@@ -83,8 +85,7 @@ class LockManager:
         """Take a peer's list.
 
         Args:
-            sender: the peer that sent it, as authenticated by the connection.
-            now: gives the time in seconds.
+            sender: The connection has authenticated this peer.
         """
         known = self._peers.get(sender)
         if known is not None and (message.session, message.number) <= (known.session, known.number):

@@ -1,6 +1,6 @@
 """Derives follow-up changes from a record: open the next stage, end the job, drop old stages.
 
-Pure consequences, computed on the record as it will be once the winners that are ready are chosen, so that
+The leader computes them from the record as it will be once the winners that are ready are chosen, so that
 they travel in the same proposal.  `mapreduce.engines.protocol.changes.changed` refuses any of them that does
 not hold there.
 """
@@ -41,11 +41,11 @@ def changes_after(
     """Return the changes that follow from a record.
 
     Args:
-        record: includes everything that is to be proposed now.
-        view: supplies the members from which new stages draw their targets.
-        rows: the rows of an opened stage, as repaired.
-        samples: holds each task's sample, if a sampling stage has just completed.
-        at_s: is read from the wall clock.
+        record: It already includes all other changes of the coming proposal.
+        view: A new stage draws its targets from these members.
+        rows: It returns an opened stage's current targets, in which lost peers have been replaced.
+        samples: If a sampling stage has just completed, it holds the keys that each task has sampled.
+        at_s: It is read from the wall clock.
     """
     changes: list[Change] = []
     failure = _exceeded_limit(graph, record)

@@ -22,8 +22,8 @@ class Outbox:
     """The effects of one leadership.
 
     Args:
-        wall_offset_s: what to add to `now` for the wall clock that events show.
-        note: queues an event for the event log.
+        wall_offset_s: Adding it to `now` gives the wall-clock time that events show.
+        note: It queues an event for the log in the job's record.
     """
 
     def __init__(self, job: str, wall_offset_s: float, note: Callable[[EventRecord], None]) -> None:
@@ -48,10 +48,8 @@ class Outbox:
         """Announce an event. With `is_recorded`, also write it to the record.
 
         Args:
-            kind: names the event in one word.
-            node: the node that it concerns.
-            text: what happened; truncated if too long.
-            now: gives the time in seconds.
+            kind: It is one word; see `EventRecord`.
+            text: It is cut to `MAX_EVENT_CHARS`.
         """
         shown = plain(text, MAX_EVENT_CHARS)
         event = EventRecord(at_s=now + self.wall_offset_s, kind=kind, node=node, text=shown)

@@ -32,8 +32,8 @@ class Paces:
     """The paces of the workers in one stage; they are stored in `PeerState.pace`.
 
     Attributes:
-        granted_at: when the stage began, or last granted a task.
-        due_at: when a worker ceases to be outpaced; the owner resets it.
+        granted_at: At this time a task was last granted for the first time, or else the stage began.
+        due_at: A worker ceases to be outpaced at this time. `Grants` then resets it.
     """
 
     def __init__(self, peers: PeerStates, config: JobsConfig, now: float) -> None:

@@ -137,7 +137,7 @@ class PeerDeaths:
         """Return what the record lacks, and whether that justifies a proposal by itself.
 
         Args:
-            own: the worker on the leader's peer.
+            own: It is the worker on the leader's own peer.
         """
         held = None
         if own is not None and (self._is_successor or self._deaths):

@@ -58,8 +58,8 @@ class Proposals:
 
     Args:
         leader, token: They name this peer and its leadership in each proposal.
-        tracker: tracks the holders of outputs and the moved targets.
-        wall_offset_s: what to add to `now` for the wall clock.
+        tracker: It knows who holds each output, and which targets have moved.
+        wall_offset_s: Adding it to `now` gives the wall-clock time.
     """
 
     _leader: NodeId
@@ -124,13 +124,11 @@ class Proposals:
         """Return the next proposal if it is due or urgent.
 
         Args:
-            record: must be the newest record.
-            run: the stage that runs.
-            view: supplies the members from which new stages draw their targets.
-            losses: what must be taken back.
-            now: gives the time in seconds.
-            is_urgent: propose now, even without changes, as a takeover must.
-            deaths: are explained in `mapreduce.engines.ring.leader.peer_deaths`.
+            record: It must be the newest record.
+            view: A new stage draws its targets from these members.
+            losses: These changes take back the winners whose outputs are lost.
+            is_urgent: The proposal is made now, even without changes, as a takeover requires.
+            deaths: It updates the record's list of crashes; see `mapreduce.engines.ring.leader.peer_deaths`.
         """
         if self.final_change is not None:
             return self._begin_final(self.final_change, run, now)

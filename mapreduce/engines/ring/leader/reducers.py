@@ -3,8 +3,8 @@
 Theory
 ------
 A reduce task is granted only to a peer that holds its whole partition. To move a task, the leader *invites*
-an idle worker: it has the partition copied there (`mapreduce.engines.ring.replicas.restoring`), and the usual
-grant follows. The task stays in its queue meanwhile, so a slow or failed copy delays nothing.
+an idle worker, the *guest*. The partition is copied there (`mapreduce.engines.ring.replicas.restoring`),
+and the usual grant follows. The task stays in its queue meanwhile, so a slow or failed copy delays nothing.
 
 The rule is that of map tasks (`mapreduce.engines.ring.leader.locality`). The worker that would finish last
 gives up a task if the guest would finish it sooner, even after `MARGIN` times the fetch. A worker has
@@ -57,9 +57,9 @@ class _Load:
     """What a worker has yet to do, if all invitations are followed.
 
     Attributes:
-        task_s, send_s: what one task takes of a slot, and of the link.
-        stalled_s: says how long the worker has neither finished a task nor waited for its link.
-        movable: lists the worker's tasks that have not begun, the last first.
+        task_s, send_s: One task occupies a slot, and then the link, for this long.
+        stalled_s: For this long, the worker has neither finished a task nor waited for its link.
+        movable: It yields the worker's tasks that have not begun, the last one first.
     """
 
     peer: PeerState
@@ -86,11 +86,11 @@ class Reducers:
     """Moves the tasks of one reduce stage.
 
     Args:
-        shuffle: the map stage whose outputs they read.
-        is_welcome: whether a worker may have a task, once it holds the partition.
+        shuffle: The tasks read the outputs of the map stage with this index.
+        is_welcome: It returns whether a worker may have a task, once it holds the partition.
 
     Attributes:
-        due_at: when to call `plan`.
+        due_at: The caller should call `plan` at this time.
     """
 
     def __init__(

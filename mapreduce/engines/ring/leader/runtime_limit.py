@@ -1,4 +1,4 @@
-"""How long a job may run, as its leaders see it.
+"""Tells a job's leader when the job has run for longer than `--max-runtime` allows.
 
 The time counts from the job's first stage, so time in the queue is excluded. The record holds that moment in
 ring time, so a later leader continues the count.
@@ -18,10 +18,10 @@ class RuntimeLimit:
     """The limit of one job.
 
     Args:
-        limit_s: how long it may run; None: as long as it takes.
+        limit_s: With None, the job may run for as long as it takes.
 
     Attributes:
-        due_at: when its time is over, in monotonic seconds; infinity while that is not known.
+        due_at: The limit is reached at this monotonic time. It is infinity while that time is unknown.
     """
 
     def __init__(self, limit_s: float | None) -> None:
@@ -37,8 +37,8 @@ class RuntimeLimit:
         """Another leader has opened the first stage.
 
         Args:
-            began_at_s: when, in the ring's time; 0.0 if no stage is open.
-            wall_offset_s: what to add to monotonic seconds for the ring's time.
+            began_at_s: That happened at this ring time. It is 0.0 if no stage is open.
+            wall_offset_s: Adding it to a monotonic time gives the ring time.
         """
         if self._limit_s is not None and began_at_s and self.due_at == inf:
             self.due_at = began_at_s - wall_offset_s + self._limit_s

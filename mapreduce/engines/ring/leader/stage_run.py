@@ -55,13 +55,9 @@ class StageRun:
     """Runs one stage of a job.
 
     Args:
-        opened: is the stage's record.
-        inputs: what its tasks read; empty for a reduce stage.
-        homes: the node that should run each task.
-        eligible: decides which members may run them.
-        tracker: tracks the holders of outputs.
-        absent: tells which peers the job waits for.
-        counts: cover only this leadership.
+        inputs: Each task reads one of them. A reduce stage has none.
+        homes: It names the node that should run each task.
+        counts: They cover only this leadership.
     """
 
     def __init__(
@@ -143,7 +139,7 @@ class StageRun:
         """Describe what the stage waits for.
 
         Args:
-            storage_problem: appended if no peer accepts copies.
+            storage_problem: If no peer accepts copies, this text says so. It is appended to the description.
         """
         if unserved := self.suitability.unserved:
             return unserved

@@ -1,4 +1,4 @@
-"""Detects a stalled job.
+"""Detects, for a job's leader, that the job makes no progress.
 
 A stall is reported once, with its reason, and cleared only by progress.
 Progress is a number that grows when a task is first granted, a running attempt advances, or a winner is
@@ -21,8 +21,7 @@ class StallWatch:
     """Watches one job.
 
     Args:
-        stall_s: this much time without progress is a stall.
-        now: when watching begins, in seconds.
+        stall_s: A job has stalled after this long without progress.
     """
 
     def __init__(self, stall_s: float, now: float) -> None:
@@ -37,10 +36,9 @@ class StallWatch:
         """Return what to announce: a stall, "" for its end, or None.
 
         Args:
-            progress: grows whenever a task moves.
-            unserved: says that no peer may run some task, which is announced at once.
-            now: gives the time in seconds.
-            reason: what the job waits for, in words.
+            progress: This number grows whenever a task advances.
+            unserved: If no peer may run some task, this text says so. It is announced at once.
+            reason: It returns a text that says what the job waits for.
         """
         stall_news = self._check_progress(progress, now, reason)
         if unserved != self._unserved:

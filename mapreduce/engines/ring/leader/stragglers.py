@@ -72,12 +72,11 @@ class Stragglers:
     """Finds the stragglers of one stage.
 
     Args:
-        pool: the stage's tasks.
-        may_run: whether a worker may have a task.
-        locality: knows what a worker would have to fetch.
+        may_run: It returns whether a worker may have a task.
+        locality: It knows what a worker would have to fetch.
 
     Attributes:
-        due_at: when to check again for attempts to revoke.
+        due_at: The caller should call `to_revoke` again at this time.
     """
 
     _pool: TaskPool
@@ -101,8 +100,7 @@ class Stragglers:
         """Return the queued attempts to revoke in favour of idle workers, by current worker.
 
         Args:
-            workers: the peers that accept tasks.
-            now: gives the time in seconds.
+            workers: These peers accept tasks.
         """
         self.due_at = inf
         if not self._pool.attempts or not (idle := self._idle(workers)):
@@ -133,10 +131,10 @@ class Stragglers:
         """Choose backup workers for the slowest tasks.
 
         Args:
-            workers: the peers that accept tasks.
-            slow_links: the peers that say so of their link.
-            fetch_s_of: how long a worker would fetch for a task; infinity if it may not have it.
-            now: gives the time in seconds.
+            workers: These peers accept tasks.
+            slow_links: These peers have announced that their link is slow.
+            fetch_s_of: It returns how long a worker would need to fetch a task's input, or infinity if the
+                worker may not have the task.
 
         Yields:
             (a worker with a free slot, a task): grant it before asking for the next, so that the slot counts.

@@ -50,8 +50,8 @@ class Setback(NamedTuple):
     Attributes:
         tried: So many of the task's attempts have counted against its limit.
         counts: This attempt counts against that limit.
-        is_refused: its worker cannot load the job, but another one may.
-        lost_input: why the job must fail, if no worker can get the task's input.
+        is_refused: The attempt's worker cannot load the job, but another worker may be able to.
+        lost_input: It is set if no worker can get the task's input. The job then fails with it.
     """
 
     tried: int
@@ -64,8 +64,8 @@ class Suitability:
     """Judges the workers of one stage. The arguments are those of its `StageRun`.
 
     Attributes:
-        eligible: replaced when the view changes.
-        reducers: None unless the stage reduces.
+        eligible: It is replaced whenever the membership view changes.
+        reducers: It is None unless the stage reduces.
     """
 
     def __init__(

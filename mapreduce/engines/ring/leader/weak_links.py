@@ -26,11 +26,11 @@ class WeakLinks:
     """Judges for one stage.
 
     Args:
-        copies: how often an output may have to be sent.
-        patience_s: how long a worker is avoided if its speed or the size of outputs is unknown.
+        copies: An output may have to be sent this many times.
+        patience_s: A worker is avoided for this long if its speed or the size of outputs is unknown.
 
     Attributes:
-        now: gives the time in seconds; the owner advances it.
+        now: It is the current time, which `Grants` advances with each tick.
     """
 
     def __init__(self, pool: TaskPool, copies: int, patience_s: float, now: float) -> None:

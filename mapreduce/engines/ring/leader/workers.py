@@ -23,23 +23,25 @@ class PeerState:
     """One worker.
 
     Attributes:
-        slots: counts the slots of the worker's peer.
-        pace: is explained in `mapreduce.engines.ring.leader.paces`.
-        link_bytes_per_s: comes from the worker's last claim.
-        awaits_input: the worker last reported that some attempt has a slot and waits for blocks.
-        session: identifies the worker's process; 0 until it sends a message or membership reports a restart.
-        room: comes from the worker's last claim.
-        idle: slots that it could have used at once when it last claimed, less what was granted since.
-        wants_any: it has claimed all tasks of its own and takes those of others.
-        waiting_claim: holds the worker's last claim, which could not be answered yet.
-        grants: number of the last grant to it.
-        attempts: maps numbers to the attempts that the worker holds.
-        knows_inventory: it has reported its whole inventory.
-        asked_at: when its inventory was last asked for.
-        revoked_at: when tasks were last revoked from it.
-        is_stuck: it held tasks of the stage but ran none, because another job has its slots; or is silent.
-        waits_behind: the jobs that have its slots, as it last reported.
-        is_left_out: a rule of `mapreduce.engines.ring.replicas.eligibility` keeps it out of the job.
+        pace: It is 0 for a worker of usual speed, and higher for a slower one; see
+            `mapreduce.engines.ring.leader.paces`.
+        link_bytes_per_s: The worker stated this speed in its last claim.
+        awaits_input: By the worker's last report, some attempt has a slot and waits for blocks.
+        session: It identifies the worker's process. It is 0 until the worker sends a message or membership
+            reports a restart.
+        room: The worker's last claim asked for this many tasks.
+        idle: It counts the slots that were free at the last claim, less the tasks granted since.
+        wants_any: The worker has claimed all of its own tasks, and now takes those of others.
+        waiting_claim: The leader could not answer this claim yet. Only the latest one is stored.
+        grants: The last grant to this worker had this number.
+        attempts: The keys are the numbers of the attempts that the worker holds, the oldest first.
+        knows_inventory: The worker has listed all of the job's outputs that it stores.
+        asked_at: The leader last asked for that list at this time.
+        revoked_at: The leader last revoked queued tasks from this worker at this time.
+        is_stuck: The worker is silent, or it holds tasks of the stage but runs none, because another job has
+            its slots.
+        waits_behind: By the worker's last report, these jobs have its slots.
+        is_left_out: A rule of `mapreduce.engines.ring.replicas.eligibility` excludes the worker from the job.
     """
 
     node: NodeId

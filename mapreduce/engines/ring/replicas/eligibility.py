@@ -127,11 +127,13 @@ class Eligibility:
     """Which members may run the tasks of one stage, in one view.
 
     Attributes:
-        workers: the members that may run tasks of the stage.
-        refused: {member: reason} for the other living members.
-        slow: the members with a slow link.
-        shares: are explained in `mapreduce.engines.ring.replicas.link_shares`.
-        full: the members whose disk is nearly full, or fails; see `mapreduce.engines.ring.leader.full_peers`.
+        workers: These members may run tasks of the stage.
+        refused: It maps every other living member to the reason why it may not.
+        slow: These members have announced that their link is slow.
+        shares: Members with slower links get these shares of new data; see
+            `mapreduce.engines.ring.replicas.link_shares`.
+        full: The disks of these members are nearly full, or fail; see
+            `mapreduce.engines.ring.leader.full_peers`.
     """
 
     def __init__(self, plan: JobPlan, stage: Stage, view: View) -> None:

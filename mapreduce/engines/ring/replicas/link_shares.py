@@ -53,7 +53,8 @@ class Link(NamedTuple):
     """What a member says of its link; zeros if it says nothing.
 
     Attributes:
-        is_vague: the speed is only a lower bound. It can show that other links are weak, but not this one.
+        is_vague: The speed is only a lower bound. It can show that other links are weak, but not that this
+            one is.
     """
 
     bytes_per_s: int = 0

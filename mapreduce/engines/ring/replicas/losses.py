@@ -22,7 +22,7 @@ class Losses:
     """The missing outputs, and since when each has been missing.
 
     Args:
-        grace_s: how long an output must be missing before it is declared lost.
+        grace_s: An output must be missing for this long before it is declared lost.
     """
 
     def __init__(self, grace_s: float) -> None:

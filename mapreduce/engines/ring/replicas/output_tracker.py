@@ -1,5 +1,8 @@
 """Tracks a job's outputs: their intended and actual holders, the copies to make, and losses.
 
+The job's leader uses it. A *target* is a peer that should hold an output, a *row* lists the targets of some
+outputs, and the *holdings* say which peers really have them.
+
 Theory of operation
 -------------------
 For each stage whose outputs are still needed, the tracker has the rows of targets
@@ -74,7 +77,7 @@ class OutputTracker:
     """Keeps the outputs of one job, for its leader.
 
     Attributes:
-        free_bytes: the room in the store of each peer that has reported it.
+        free_bytes: It holds the free space in the store of each peer that has reported it.
     """
 
     def __init__(self, graph: StageGraph, job: str, view: View, config: JobsConfig) -> None:

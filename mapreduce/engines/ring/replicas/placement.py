@@ -188,9 +188,9 @@ def draw_rows(
     """Return fresh rows; all are empty if no peer accepts copies.
 
     Args:
-        items: how many partitions or parts there are.
-        replicas: R; fewer peers make shorter rows.
-        shares: has entries for the peers with slower links.
+        items: The stage has this many partitions or parts.
+        replicas: A row has this many targets, or fewer if there are too few peers.
+        shares: It gives each peer with a slower link its share, which is below 1. All others have 1.
     """
     count = min(items, ROWS)
     keys = [_key(job, step, row) for row in range(count)]
@@ -204,8 +204,9 @@ def repair_rows(
     """Replace targets that are gone, and fill rows that are too short.
 
     Args:
-        ring: holds the peers that accept copies.
-        present: all current members. One that accepts no more copies stays until it can be replaced.
+        ring: Its peers accept copies.
+        present: These are all current members. One that accepts no more copies stays in its row until it can
+            be replaced.
     """
     repaired: list[Row] = []
     for number, row in enumerate(rows.rows):
@@ -232,7 +233,7 @@ def output_targets(row: Row, runner: NodeId, replicas: int, zones: Iterable[Row]
     The peer that computed it comes first if it is in the row or in `zones`, or if the row is empty.
 
     Args:
-        zones: the peers that keep the parts which they compute, grouped by zone.
+        zones: These peers, grouped by zone, keep the parts that they compute.
     """
     own_zone = next((zone for zone in zones if runner in zone), ())
     if row and runner not in row and not own_zone:

@@ -50,18 +50,20 @@ class StageOutputs:
     """One stage whose outputs are needed.
 
     Attributes:
-        items: how many partitions, or parts.
-        rows: the targets now, with stand-ins for the silent ones.
-        need: the tasks whose winners have an output.
-        attempts: holds the winning attempt of each task, or 0 where there is none.
-        reduced: partitions whose parts are committed, so their runs are no longer needed.
-        may_be_freed: whether peers free such runs (`mapreduce.engines.ring.replicas.spent_runs`).
-        lasting: the rows without stand-ins; None before the first repair.
-        keeping: the peers that may keep the runs which they compute, by zone.
-        input_bytes: what its tasks read; 0 unless this leader has run it.
-        run_bytes: the mean size of one partition of one map output, among the tasks `sized_for`.
-        guests: maps a partition to a further peer that is to get all of it.
-        failed_targets: the peers to which the last copy has failed, and until when that counts.
+        items: The stage has this many partitions or parts.
+        rows: They name the current targets, with stand-ins for the silent ones.
+        need: It has a bit for each task whose winner has an output.
+        attempts: It holds each task's winning attempt, or 0 if the task has none.
+        reduced: The parts of these partitions are committed, so their runs are no longer needed.
+        may_be_freed: Peers delete such runs before the step ends; see
+            `mapreduce.engines.ring.replicas.spent_runs`.
+        lasting: It holds the rows without stand-ins, or None before the first repair.
+        keeping: These peers, grouped by zone, may keep the runs that they compute.
+        input_bytes: The stage's tasks read this much. It is 0 unless this leader has run the stage.
+        run_bytes: One partition of one map output has this mean size, among the tasks in `sized_for`.
+        guests: It maps a partition to a further peer that is to get all of it, in order to reduce it.
+        failed_targets: The last copy to each of these peers has failed. The value says when that is
+            forgotten.
     """
 
     stage: Stage
@@ -143,7 +145,7 @@ class Copies:
     """The copy orders of one job.
 
     Args:
-        replicas: is R, the number of copies to maintain.
+        replicas: Each output should have this many copies.
     """
 
     def __init__(self, job: str, replicas: int, config: JobsConfig) -> None:
@@ -167,8 +169,8 @@ class Copies:
 
         Args:
             stages: The outputs of these stages are still needed.
-            ring: holds the staying peers that accept copies.
-            present: the members that can be sources.
+            ring: Its peers accept copies, and are not leaving.
+            present: These members can send a copy.
         """
         compares = self.is_dirty or now >= self.check_at or (self.has_guest_news and self._is_repairing)
         if not compares and not self.has_guest_news:
@@ -212,7 +214,7 @@ class Copies:
         """Handle the reply to an order; return a description of what was done, or "".
 
         Args:
-            reason: why it could not be done; "" if it was.
+            reason: It says why the copy failed, or is "" after a success.
             stages: The outputs of these stages are still needed.
         """
         copy = self._under_way.pop(number, None) or self._abandoned.pop(number, None)

@@ -1,4 +1,7 @@
-"""Where the runs of a map output go: the mapper's own copy counts as one of the R.
+"""Chooses the peers that store a map task's output. The mapper's own copy counts as one of the R replicas.
+
+A *run* is the output of one map task for one partition. Workers push runs by these rules, and the leader
+finds missing copies by them.
 
 Theory
 ------
@@ -76,7 +79,7 @@ def run_duties(
     """Return the partitions of a map output by target, ascending.
 
     Args:
-        zones: the peers that keep the runs which they compute, grouped by zone.
+        zones: These peers, grouped by zone, keep the runs that they compute.
     """
     zone_of = {node: number for number, zone in enumerate(zones) for node in zone}
     targets = Rows(tuple([_targets(row, mapper, zone_of) for row in rows.rows]))
@@ -102,9 +105,9 @@ def lacking_runs(row: Row, need: int, held: Mapping[NodeId, int], zones: Sequenc
     """Return the tasks whose run of one partition each peer of its row has yet to get.
 
     Args:
-        need: the tasks with an output, as bits.
-        held: maps each peer to the tasks whose run it holds.
-        zones: has the same meaning as in `run_duties`.
+        need: It has a bit for each task with an output.
+        held: It maps each peer to the tasks whose run it holds, also as bits.
+        zones: These peers, grouped by zone, keep the runs that they compute.
     """
     planned = {node: held.get(node, 0) for zone in zones for node in zone}
     if not row or any(node not in planned for node in row):

@@ -54,17 +54,18 @@ class Claiming:
     """What one job claims of its leader on one worker.
 
     Args:
-        hands: the job's attempts on this worker.
-        slots: counts the worker's slots.
+        hands: It holds the job's attempts on this worker.
+        slots: The worker has this many slots for all jobs together.
 
     Attributes:
-        may_claim: False where the worker takes no more of the job.
-        share: how many slots the job should claim for.
-        most_at_once: attempts that its needs allow here; None: the stage has no needs.
-        seen: the number of the last grant that is counted.
-        due_at: when to claim.
-        depth: how many attempts a slot should be given at a time, so that it never waits for the next.
-        link_bytes_per_s: is explained in `Claim`.
+        may_claim: It is False while the worker takes no more tasks of the job.
+        share: The job should claim tasks for this many slots.
+        most_at_once: This peer has the resources for this many attempts at once. It is None if the stage
+            declares no needs.
+        seen: It is the number of the latest grant that has arrived.
+        due_at: The next claim is due at this time.
+        depth: A slot is given this many attempts at a time, so that it never waits for the next.
+        link_bytes_per_s: This peer sends at this speed, which is 0 while unknown; see `Claim`.
     """
 
     def __init__(self, hands: HeldAttempts, slots: int, config: JobsConfig) -> None:

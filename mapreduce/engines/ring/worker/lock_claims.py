@@ -59,7 +59,7 @@ class LockClaims:
     """All lock claims of one peer process.
 
     Args:
-        session: identifies the peer's process.
+        session: It identifies the peer's process.
     """
 
     def __init__(self, *, session: int, config: JobsConfig) -> None:
@@ -73,8 +73,7 @@ class LockClaims:
 
         Args:
             job, attempt: They identify the attempt that wants the lock.
-            ticket: echoed in the answer.
-            now: gives the time in seconds.
+            ticket: The answer repeats this number.
         """
         mine = self._jobs.setdefault(job, _Job())
         if len(mine.claims) >= MAX_CLAIMS:

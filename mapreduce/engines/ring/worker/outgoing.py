@@ -1,8 +1,9 @@
 """Queues, batches and retries the pushes of one job's outputs from one worker.
 
-A push carries the same partitions of many attempts to one target.  While a worker is busy, small outputs wait
-for each other, because a transfer, with its file and syncs, costs as much as several small tasks.
-What waits is bounded by the worker, which begins no task while too many outputs are unacknowledged.
+A *push* sends the same partitions of many attempts to one *target*, a peer that should store them. While a
+worker is busy, small outputs wait for each other, because a transfer, with its file and syncs, costs as much
+as several small tasks. What waits is bounded by the worker, which begins no task while too many outputs are
+unacknowledged.
 
 Targets may move while an output waits or travels. So the partitions of a push are chosen when it begins:
 those that the target is owed (`Held.owed`), less those on their way. A failed push queues its attempts again,
@@ -32,9 +33,10 @@ class OutPush:
     """A push under way.
 
     Attributes:
-        copy_order: the order that it answers, 0 for outputs of this worker.
-        ballot: identifies the leader that gave the order; each leader numbers its own orders.
-        is_doubtful: the target has restarted, so an acknowledgement may be from its old process.
+        copy_order: The push carries out the `CopyOrder` with this number. It is 0 for this worker's own
+            outputs.
+        ballot: It identifies the leader that gave the order, since each leader numbers its own orders.
+        is_doubtful: The target has restarted, so an acknowledgement may come from its old process.
     """
 
     number: int
@@ -49,7 +51,7 @@ class Outgoing:
     """The pushes of one job.
 
     Args:
-        numbers: supplies the numbers of pushes. This worker never uses one twice.
+        numbers: It yields the numbers of pushes. This worker never uses one twice.
     """
 
     def __init__(self, config: JobsConfig, numbers: Iterator[int]) -> None:
@@ -70,8 +72,8 @@ class Outgoing:
         """Begin what is due.
 
         Args:
-            in_hand: the attempts that are still to be pushed.  One that waited for a target that had died may
-                have been settled meanwhile: its output is not here any more, and nobody waits for it.
+            in_hand: Only these attempts are still pushed. Others may have been settled while they waited for
+                a dead target. Their outputs are no longer here, and no peer waits for them.
         """
         while self._again and self._again[0][0] <= now:
             _, _, to, waiting = heapq.heappop(self._again)

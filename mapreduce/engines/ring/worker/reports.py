@@ -35,10 +35,10 @@ class Reports:
     """The reports of one job on one worker.
 
     Args:
-        hands: what the job has in hand here.
+        hands: It holds the job's attempts on this worker.
 
     Attributes:
-        stacks: what attempts have sampled since the last message.
+        stacks: The attempts have sampled these call stacks since the last message.
     """
 
     def __init__(self, hands: HeldAttempts, config: JobsConfig) -> None:
@@ -170,11 +170,7 @@ class Reports:
 
 
 def inventory_parts(groups: Sequence[HeldGroup]) -> Iterator[list[HeldGroup]]:
-    """Cut what is stored here into as many messages as it takes; one at least.
-
-    Args:
-        groups: all that is stored here of a job.
-    """
+    """Split the list of a job's outputs on this peer into messages. There is always at least one."""
     batch: list[HeldGroup] = []
     size = 0
     for group in groups:

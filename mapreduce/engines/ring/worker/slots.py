@@ -46,7 +46,8 @@ class WorkerSlots:
     """The slots of one worker, which adds and removes the `jobs`.
 
     Attributes:
-        fill_at: when `fill` is due, because a reserved slot becomes free or a job gets an extra one.
+        fill_at: The worker must call `fill` at this time, because a reserved slot becomes free or a job gets
+            an extra one.
     """
 
     def __init__(self, jobs: Mapping[str, WorkerJob], count: int, jobs_most: int) -> None:

@@ -1,7 +1,8 @@
 """A worker's expanded form of an offer: the stage's tasks, their homes and the targets of their outputs.
 
 An `Offer` goes to every worker, so it is compact: it names nodes by index and omits what is in the plan. This
-module combines it with the plan once, so that each attempt's order and output targets are cheap to compute.
+module combines it with the plan once, so that each attempt's order and output targets are cheap to compute. A
+task's *home* is its preferred worker, and a *target* is a peer that should store an output.
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ class StageOffer:
     """What a worker knows of the stage that a job is in.
 
     Args:
-        offer: comes from the leader, and must be for a stage of the graph.
-        before: an earlier offer of the same stage with the same inputs, whose settings go on to hold.
+        offer: It must be for a stage of `graph`.
+        before: It is an earlier offer of the same stage with the same inputs. Its `setup` is reused.
     """
 
     def __init__(

@@ -81,8 +81,8 @@ class Worker:
     """Works for all jobs on this peer.
 
     Args:
-        session: identifies this process; it grows with each restart.
-        slots: how many tasks run at a time.
+        session: It identifies this process, and grows with each restart.
+        slots: This many tasks run at a time.
     """
 
     # The simulator substitutes faulty classes here to check that it detects their bugs.
@@ -343,9 +343,9 @@ class Worker:
         """`RunTask` failed; nothing of it is left.
 
         Args:
-            failure: what went wrong; of kind `failures.NOT_BEGUN` for an attempt that no child had begun,
-                which then waits again, and of `failures.INPUT_GONE` where what it reads is not here.
-            missing: lists, for a reduce task, the map tasks whose outputs were not here, or damaged.
+            failure: If its kind is `failures.NOT_BEGUN`, no child had begun the attempt, which is queued
+                again. `failures.INPUT_GONE` means that its input is not on this peer.
+            missing: A reduce task found the outputs of these map tasks missing or damaged.
         """
         if failure.kind == NOT_BEGUN:
             return self._answer(job, now, lambda known: known.hands.not_begun(attempt))
@@ -377,7 +377,7 @@ class Worker:
         """`Push` is acknowledged: the outputs are stored and verified at the target.
 
         Args:
-            sent_bytes: what crossed the network for it; 0 for a local link.
+            sent_bytes: This much crossed the network. It is 0 if the files were only linked on this machine.
         """
         return self._answer(job, now, lambda known: known.pushed(number, sent_bytes, now))
 
@@ -393,7 +393,7 @@ class Worker:
         """Outputs of a job are stored here. If the job is unknown, other peers will be asked about it.
 
         Args:
-            source: the peer that pushed them; None for what was found on the disk when the peer started.
+            source: This peer pushed them. It is None for outputs that were found on the disk at the start.
         """
         if job not in self._jobs and job not in self._ended:
             begun = self._begin(job, now)
