@@ -46,7 +46,7 @@ class Ring:
     """An immutable consistent-hash ring; build one with ``Ring.of``.
 
     Attributes:
-        peers: sorted by id.
+        peers: They are sorted by id.
     """
 
     __slots__ = ("_positions", "_slot_of", "_slots", "_zone_sizes", "peers")

@@ -37,11 +37,11 @@ def assign(
     """Give every key its owners, no peer above its bounded load.
 
     Args:
-        ring: the peers; with fewer than `replicas`, keys have fewer owners.
-        keys: what to place; a key given twice counts once.
-        replicas: distinct owners per key. The first is bounded strictly; the others are in distinct
-            zones first and bounded as far as zones and distinctness allow.
-        speeds: positive factors for the shares of some peers.
+        ring: If it has fewer peers than `replicas`, keys get fewer owners.
+        keys: A key that is given twice counts once.
+        replicas: Each key gets this many distinct owners. The bound is strict for first owners. For the
+            others, distinct zones and distinct peers take precedence over it.
+        speeds: The shares of these peers are multiplied by these positive factors.
     """
     chosen: dict[str, list[RingPeer]] = {key: [] for key in sorted(set(keys), key=key_priority)}
     loads = {peer.id: 0 for peer in ring.peers}

@@ -61,19 +61,18 @@ class Member(Struct, frozen=True, array_like=True):
     """The record of one peer.
 
     Attributes:
-        id: the peer's lasting name.
-        address: where its inbox is, "host:port".
-        incarnation: raised only by the peer itself, to outbid rumours about it. A peer persists it and starts
+        id: It names the peer, and outlasts a restart.
+        address: The peer receives messages at this "host:port".
+        incarnation: Only the peer itself raises it, to outbid rumours about it. A peer persists it and starts
             with the persisted value + 1.
-        status: what is believed.
-        zone: failure domain (rack, host, data centre); empty where zones are not used.
-        weight: sets the member's share of the ring relative to others (>= 0; 0 owns nothing).
-        slots: how many tasks it runs at a time.
-        pid: identifies the member's process on its host, for humans and for tools that kill.
-        session: stamp of the process's start; of two processes with one id, the greater session is the
-            younger. The shell supplies max(persisted session + 1, wall clock in ms), see
-            `membership.swim.duplicate_ids`.
-        meta: small flags for later uses, such as (("draining", "1"),), sorted by key.
+        zone: Peers of one zone, such as a rack, host or data centre, may fail together. It is empty where
+            zones are not used.
+        weight: It sets the member's share of the ring relative to others. With 0, the least, it owns nothing.
+        slots: The peer runs this many tasks at a time.
+        pid: People, and tools that kill, find the peer's process on its host by it.
+        session: It marks the process's start: of two processes with one id, the younger has the greater
+            session. It is max(persisted session + 1, wall clock in ms); see `membership.swim.duplicate_ids`.
+        meta: Higher layers publish short notes here, such as (("draining", "1"),). They are sorted by key.
     """
 
     id: MemberId
@@ -131,10 +130,10 @@ class View:
     """An immutable snapshot of all members, sorted by id.
 
     Attributes:
-        version: grows with every change at this peer. Unlike `digest`, it is not comparable between peers.
-        members: all known members, including dead and departed ones, in order of id.
-        silent: the suspects that have had time to refute, and have not (`SwimConfig.silent_s`). Whatever can
-            be undone need not wait for their verdict: others stand in as holders, keepers and workers.
+        version: It grows with every change at this peer. Unlike `digest`, it is not comparable between peers.
+        members: Dead and departed members are included.
+        silent: These suspects have had time to refute, and have not (`SwimConfig.silent_s`). Whatever can be
+            undone need not wait for their verdict: others stand in as holders, keepers and workers.
     """
 
     version: int

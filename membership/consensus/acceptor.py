@@ -68,8 +68,8 @@ class Acceptor:
     """All votes of one acceptor.
 
     Args:
-        me: this acceptor's id: the node, and the disk that `saved` was read from.
-        saved: the votes that earlier processes saved on this disk, by key.
+        me: It names this node and the disk that `saved` was read from.
+        saved: Earlier processes saved these votes on this disk. They are listed by key.
 
     Raises:
         DamagedVote: a vote cannot be read back; come back with a new disk id.
@@ -114,7 +114,7 @@ class Acceptor:
         """Handle a request and reply to it.
 
         Args:
-            _now: gives the time in seconds; no promise expires.
+            _now: It is unused, because no promise expires.
         """
         if not isinstance(message, Group) and message.to != self.me:
             return []  # meant for a disk that this node has lost, or never had

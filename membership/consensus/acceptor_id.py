@@ -16,8 +16,8 @@ class AcceptorId(Struct, frozen=True, order=True, array_like=True):
     """A node together with the disk that stores its promises.
 
     Attributes:
-        node: where to send.
-        disk: the id of the data directory; a new one for an empty disk.
+        node: Messages for the acceptor go to this node.
+        disk: It identifies the data directory. An empty disk gets a new id.
     """
 
     node: MaybeNode

@@ -65,8 +65,8 @@ class Changes:
         """Apply up to one batch of waiting changes, in order.
 
         Args:
-            base: what the register holds; a sealed record takes no changes, so all go on waiting.
-            derive: how a change is applied.
+            base: The register holds this record. If it is sealed, all changes go on waiting.
+            derive: It applies one change to a record.
 
         Returns:
             The record after all of them, and those that were dropped.

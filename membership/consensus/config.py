@@ -27,25 +27,26 @@ class RegisterConfig:
     """Settings of a node's registers.
 
     Attributes:
-        retransmit_s: the first retransmission interval; it doubles each time.
-        retransmit_max_s: the longest retransmission interval.
-        quorum_patience_s: a round without a majority is reported after this time.
-        rest_s: an outbid proposer backs off for a random time up to this bound, which doubles each time.
-        rest_max_s: the longest backoff.
-        outbids_max: a proposer that is not leading abandons its changes if outbid more often in a row.
-        batch_s: how long the leader waits for more changes before it starts a round.
-        batch_max: changes in one round.
-        proposals_max: changes waiting at one proposer.
-        payload_bytes_max: a change that makes the payload longer is refused. A payload with pages may have
-            `membership.bounds.MAX_PAGED_BYTES`.
-        keys_max: registers that one acceptor keeps.
-        heartbeat_s: the interval between a leader's heartbeats.
-        silence_s: a leader counts as silent after this time without a heartbeat.
-        desertion_s: after this much silence an election starts even if membership does not suspect the
+        retransmit_s: An unanswered request is first repeated after this time. The interval then doubles each
+            time.
+        retransmit_max_s: That interval grows no longer than this.
+        quorum_patience_s: A round without a majority is reported after this time.
+        rest_s: An outbid proposer backs off for a random time up to this bound, which doubles each time.
+        rest_max_s: That bound grows no longer than this.
+        outbids_max: A proposer that is not leading abandons its changes if it is outbid more often in a row.
+        batch_s: The leader waits this long for more changes before it starts a round.
+        batch_max: One round carries at most this many changes.
+        proposals_max: A proposer refuses a change while this many are unfinished.
+        payload_bytes_max: A change that makes the payload longer than this is refused. A payload with pages
+            may have `membership.bounds.MAX_PAGED_BYTES`.
+        keys_max: An acceptor that keeps this many registers ignores new ones.
+        heartbeat_s: A leader sends heartbeats at this interval.
+        silence_s: A leader counts as silent after this time without a heartbeat.
+        desertion_s: After this much silence an election starts even if membership does not suspect the
             leader, which may be alive but no longer leading.
-        stagger_s: each candidate waits this much longer than the one ranked before it.
-        poll_timeout_s: how long to wait for replies to a poll.
-        ill_health: a node with at least this awareness score lets all others stand for election first.
+        stagger_s: Each candidate waits this much longer than the one ranked before it.
+        poll_timeout_s: A candidate waits this long for replies to its poll.
+        ill_health: A node with at least this awareness score lets all others stand for election first.
     """
 
     retransmit_s: float

@@ -1,5 +1,7 @@
 """The effects and events that the register state machines return.
 
+The *shell* is the code that performs them on disk and network. In a peer, that is `p2p.core.registers`.
+
 **The contract of the shell.** Effects are performed in the order in which they are returned.
 
 * `Save` is complete when the state would survive a power loss: written *and* synced. Any later effect, in the
@@ -133,9 +135,8 @@ class QuorumLost(Struct, frozen=True, kw_only=True):
     """A round cannot reach a majority. It keeps retrying; nothing is decided meanwhile.
 
     Attributes:
-        key, group: the register and its group.
-        missing: the members that do not answer.
-        needed: the size of a majority.
+        missing: These members have not voted in the round.
+        needed: This many members are a majority.
     """
 
     key: str

@@ -1,5 +1,7 @@
 """Leader election for one key, as run by one member of its group.
 
+A *fence* is a leader's generation, epoch and ballot. Of two leaders, the later has the greater fence.
+
 Theory of operation
 -------------------
 The leader is the one proposer that is not being outbid (`membership.consensus.proposer`). Concurrent
@@ -92,11 +94,9 @@ class Election:
     """One member's election state for a key.
 
     Args:
-        key: names the register.
-        place: gives the group's generation and epoch.
-        members: lists the group in ring order.
-        now: gives the time in seconds; silence is counted from here.
-        nobody_led: the key has only just been born, so there is no leader to wait for.
+        members: They are in ring order, which decides their rank.
+        now: The leader's silence is counted from this time, in seconds.
+        nobody_led: The register is new, so there is no leader to wait for.
     """
 
     def __init__(
@@ -139,10 +139,9 @@ class Election:
         """Update the election with the failure detector's state.
 
         Args:
-            suspected: nodes that are suspected, are dead, have left or have restarted.
-            health: our own awareness score; 0 is healthy.
-            now: gives the time in seconds.
-            gone: the suspected nodes that are dead, or whose hosts refuse connections.
+            suspected: These nodes are suspected, are dead, have left or have restarted.
+            health: It is our own awareness score, where 0 is healthy.
+            gone: These suspected nodes are dead, or their hosts refuse connections.
         """
         self._suspected = frozenset(suspected)
         self._gone = frozenset(gone)
@@ -182,13 +181,7 @@ class Election:
     # ------------------------------------------------------------------ what the shell calls
 
     def receive(self, message: ElectionMessage, sender: NodeId, now: float) -> list[ElectionEffect]:
-        """Handle a message from another member.
-
-        Args:
-            message: a heartbeat, a poll or a reply to a poll.
-            sender: the member that sent it.
-            now: gives the time in seconds.
-        """
+        """Handle a message from another member."""
         match message:
             case Heartbeat():
                 self.group_is(message.fence.place, message.members)

@@ -48,9 +48,9 @@ class Lock(Struct, frozen=True):
     """A lock that is held.
 
     Attributes:
-        token: belongs to the holder.
-        claimants: the holder, and behind it those that wait, in order; never empty.
-        renewals: counts the renewals of the holder's lease.
+        token: The holder got this number with the lock.
+        claimants: The holder is first, and those that wait follow in order. There is always a holder.
+        renewals: The holder has renewed its lease this often.
     """
 
     token: int
@@ -67,8 +67,8 @@ class LockTable(Struct, frozen=True):
     """All locks of a register.
 
     Attributes:
-        last_token: the last that was given out; 0 before there was any.
-        locks: lists the locks that are held, with their names, sorted by name.
+        last_token: This token was given out last. It is 0 before the first.
+        locks: Only locks that are held are listed, sorted by name.
     """
 
     last_token: int = 0
@@ -119,10 +119,10 @@ def amend(
     full.
 
     Args:
-        claims: (the lock's name, the claimant), in the order in which they are to queue.
-        releases: the holders or waiters to remove.
-        renewals: these claimants get a new stamp if they hold a lock.
-        evictions: (claimant, its stamp; None: it waits), to remove if that is still true.
+        claims: Each is a lock's name and a claimant. They queue in this order.
+        releases: These claimants are removed, whether they hold a lock or wait.
+        renewals: These claimants get a new stamp if they hold a lock.
+        evictions: Each claimant is removed if it still has this stamp or, with None, if it still waits.
     """
 
     def change(record: Record) -> bytes:

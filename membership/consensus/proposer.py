@@ -85,11 +85,11 @@ class Proposer:
     """One node's access to one register.
 
     Args:
-        group: the key's latest known group; its members redirect to a later one.
-        ballots: this process's ballot source, shared by all its proposers.
-        rng: randomises the backoff.
-        absorbs: whether a payload is terminal.
-        before: a group that stored the key before, if one is known.
+        group: It is the key's latest known group. Its members redirect to a later one.
+        ballots: All proposers of a process must share it.
+        rng: It randomises the backoff.
+        absorbs: It tells whether a payload is terminal, so that no change may follow.
+        before: This group stored the key earlier. None means that none is known.
     """
 
     def __init__(
@@ -166,8 +166,7 @@ class Proposer:
         """Become the distinguished proposer: outbid everybody, read the register, and report `Leads`.
 
         Args:
-            now: gives the time in seconds.
-            above: a ballot known to be in use.
+            above: This ballot is known to be in use, so ours starts above it.
         """
         self._highest = max(self._highest, above)
         self._wants_lead = True
@@ -177,7 +176,7 @@ class Proposer:
         """Stop being, or becoming, the distinguished proposer; changes that wait are abandoned.
 
         Args:
-            by: the ballot of the leader in whose favour we resign, if it is known.
+            by: We resign in favour of the leader with this ballot, if it is known.
         """
         return self._depose(by) if self._wants_lead else []
 
@@ -196,12 +195,7 @@ class Proposer:
     # ------------------------------------------------------------------ what the shell calls
 
     def receive(self, message: Answer | Group, now: float) -> list[RegisterEffect]:
-        """Handle an acceptor's reply.
-
-        Args:
-            message: the reply, which names its acceptor.
-            now: gives the time in seconds.
-        """
+        """Handle an acceptor's reply."""
         if isinstance(message, Group):
             return self._on_group(message, now)
         if message.place != self.group.place or message.acceptor not in self.group.members:

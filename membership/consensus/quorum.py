@@ -17,10 +17,10 @@ class QuorumWatch:
     """The last reported state of a proposer's quorum.
 
     Args:
-        patience_s: a round without a majority is reported after this time.
+        patience_s: A round without a majority is reported after this time.
 
     Attributes:
-        told_missing: the members last reported missing; empty unless the quorum is lost.
+        told_missing: The last report named these members. It is empty unless the quorum is lost.
     """
 
     __slots__ = ("_patience_s", "told_missing")

@@ -162,7 +162,7 @@ class BallotSource:
     """Issues unique ballots for all keys of one process.
 
     Args:
-        node, life: see `Ballot`.
+        node, life: They go into each `Ballot`.
     """
 
     __slots__ = ("_life", "_node", "_round")
@@ -189,10 +189,9 @@ class Group(Struct, frozen=True, kw_only=True, array_like=True, eq=False):
     """The acceptors of a key at one `place`: the handle by which a register is found.
 
     Attributes:
-        key: the register's name.
-        place: the generation and epoch.
-        members: the acceptors of that epoch; fixed.
-        settled: whether a majority of them is known to be born. Until then the previous group is needed,
+        key: It names the register.
+        members: They never change within an epoch.
+        settled: A majority of the members is known to be born. Until then the previous group is needed,
             because it may be the only source of this group's first record.
 
     Raises:
@@ -230,11 +229,10 @@ class Record(Struct, frozen=True, kw_only=True, array_like=True):
     """What a register holds.
 
     Attributes:
-        generation, epoch: the `place` it belongs to.
-        members: the acceptors of this epoch, in the order in which they stand for leader.
-        sealed_to: the members of the next epoch, empty while this one is open.
-        terminal: the payload absorbs every further change.
-        payload: opaque here; its owner knows its form. One that has pages ends with a `PAGE_BREAK`.
+        members: These acceptors vote in this epoch, and stand for leader in this order.
+        sealed_to: These acceptors form the next epoch. It is empty while this one is open.
+        terminal: No further change alters the payload.
+        payload: Only the register's owner knows its format. One that has pages ends with a `PAGE_BREAK`.
 
     Raises:
         InvalidGroup: no members, or one of them twice.
@@ -291,8 +289,7 @@ def derive(record: Record, change: Change, absorbs: Callable[[bytes], bool]) -> 
     """Return the record after a change. All payload changes go through this function.
 
     Args:
-        record: what the register holds.
-        absorbs: whether a payload is terminal.
+        absorbs: It tells whether a payload is terminal, so that no change may follow.
     """
     if record.sealed or record.terminal:
         return record
@@ -326,9 +323,9 @@ def next_group(
     no additional failure.
 
     Args:
-        members: belong to the present epoch.
-        alive: all acceptors believed alive, in the order of the key's owners in the ring.
-        size: how many there should be; odd.
+        members: They form the present group.
+        alive: It lists all acceptors believed alive, in the order of the key's owners in the ring.
+        size: The group should have this many members. The number must be odd.
     """
     staying = [member for member in members if member in alive]
     if len(staying) == len(members) == size:

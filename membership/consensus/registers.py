@@ -72,14 +72,12 @@ class Registers:
     """A node's registers, for the lifetime of one process.
 
     Args:
-        me: our acceptor's id.
-        life: a number that no other start of this node has or had (`Member.session`).
-        rng: the only source of randomness.
-        absorbs: whether a payload of this key is terminal.
-        is_led: whether a key has a leader.
-        waits: whether a key whose record holds this payload is left alone until `begin`.
-        now: gives the time in seconds.
-        saved: what the disk holds, by key.
+        life: No other start of this node may have this number (`Member.session`).
+        rng: It is the only source of randomness.
+        absorbs: It tells whether a key's payload is terminal, so that no change may follow.
+        is_led: It tells whether a key's group elects a leader.
+        waits: It tells whether a key with this payload has no election until `begin`.
+        saved: The disk holds these votes. They are listed by key.
 
     Raises:
         DamagedVote: the disk does not hold what was saved; start with a new disk id.
@@ -218,8 +216,7 @@ class Registers:
         """Handle a message.
 
         Args:
-            sender: the node that sent it, as authenticated by the connection.
-            now: gives the time in seconds.
+            sender: The connection must have authenticated it.
         """
         return self._complete(message.key, self._take(message, sender, now), now)
 
@@ -326,7 +323,7 @@ class Registers:
         """Join or leave the election of a key, according to our vote.
 
         Args:
-            begins: join even if the key is waiting.
+            begins: If true, we join even if the key is waiting.
         """
         if not self._is_led(key):
             return []

@@ -34,10 +34,9 @@ class RollCall:
     """One attempt to hear both groups.
 
     Args:
-        group: the present group.
-        members: form the next group.
-        number: was never used in a question of this node.
-        now: gives the time in seconds.
+        group: This group holds the register now.
+        members: They are to form the next group.
+        number: No earlier question of this node may have used it.
     """
 
     def __init__(

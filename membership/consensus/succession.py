@@ -1,5 +1,8 @@
 """A proposer's view of a key's current group and of group changes.
 
+A *group* is the set of acceptors that store a register, and its `place` is its generation and epoch.
+`membership.consensus.register` explains sealing and birth.
+
 Theory of operation
 -------------------
 A key's groups form a chain. The first is *founded*; each later one is born from the sealed record of its
@@ -26,14 +29,13 @@ class Succession:
     """The current, previous and requested next group of a key.
 
     Args:
-        group: the key's latest known group.
-        before: a group that stored the key before, if one is known.
+        before: This group stored the key earlier. None means that none is known.
 
     Attributes:
         group: It is the register's current group.
-        birth: the current group's first record, while it may still have to be sent.
-        is_founder: whether we are creating this group without a predecessor.
-        must_open: we sealed the previous epoch and must open this one.
+        birth: It is the current group's first record, for as long as that may have to be sent.
+        is_founder: We are creating this group, which has no predecessor.
+        must_open: We sealed the previous epoch and must open this one.
     """
 
     __slots__ = ("_before", "_seal", "_told_place", "birth", "group", "is_founder", "must_open")
@@ -134,7 +136,7 @@ class Succession:
         None once the current group is settled: the previous one may have retired and would redirect us back.
 
         Args:
-            heard_of: an earlier group that an unborn acceptor knows of.
+            heard_of: An unborn acceptor has named this earlier group.
         """
         if self.group.settled:
             return None

@@ -19,17 +19,15 @@ class Tally:
     """The answers to one round.
 
     Args:
-        members: the acceptors that receive the request.
-        now: when the round began, in seconds.
-        interval_s: the first retransmission interval; it doubles each time.
-        interval_max_s: the longest interval.
+        now: The round begins at this time, in seconds.
+        interval_s: The request is first repeated after this time. The interval then doubles each time.
+        interval_max_s: That interval grows no longer than this.
 
     Attributes:
-        began_s: when the round began.
-        resend_at: when to retransmit to the members that have not voted.
-        votes: the answer that counts, by acceptor.
-        refusals: the ballot that each rejecting acceptor has promised.
-        earlier: the latest group that an unborn acceptor knows of.
+        resend_at: At this time the request is repeated to the members that have not voted.
+        votes: These answers count towards the majority.
+        refusals: Each acceptor that rejected the request has promised this ballot instead.
+        earlier: It is the latest group that an unborn acceptor has named.
     """
 
     def __init__(

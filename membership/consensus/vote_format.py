@@ -51,9 +51,9 @@ class Vote:
     """An acceptor's state of one key.
 
     Attributes:
-        promised: nothing below this is accepted any more.
-        accepted: the ballot at which `record` was accepted; `NO_BALLOT` for the record of the birth.
-        record: the last accepted record. If the acceptor is not a member, only the record's group matters.
+        promised: Nothing below this ballot is accepted any more.
+        accepted: The record was accepted at this ballot. It is `NO_BALLOT` for a record from a `Birth`.
+        record: This record was accepted last. If the acceptor is not a member, only its group matters.
     """
 
     promised: Ballot

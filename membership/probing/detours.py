@@ -46,8 +46,8 @@ class Detours:
         """Take note of how a probe ended.
 
         Args:
-            probe: the probe, at the end of its period.
-            roster: all probed members; detours to other nodes are dropped.
+            probe: Its period must be over.
+            roster: Detours to nodes that are not in it are dropped.
         """
         if probe.answered_by is None or probe.answered_by == probe.target:
             self._by_target.pop(probe.target, None)

@@ -1,5 +1,8 @@
 """The state of one probe, and of the pings relayed for other peers.
 
+A *probe* checks whether one member is alive. `membership.swim.failure_detector` runs one at a time. A *relay*
+is a third peer that pings the member for us.
+
 SWIM, section 3.1, with Lifeguard's nacks:
 
     0               probe_timeout_s                          probe_period_s
@@ -40,19 +43,20 @@ class Probe:
     """The probe under way.
 
     Attributes:
-        number: echoed in acks and nacks.
-        target: the probed member.
-        incarnation: the target's when the probe began; a target that has raised it meanwhile is not accused.
-        accused: whether the target was a suspect already.
-        direct_until_s: when others are asked; infinity once they are, or the answer is here.
-        silent_relays: the relays that have sent neither ack nor nack.
-        relays: how many were asked.
-        answered_by: the target, or the first relay that forwarded its ack; None until then.
-        alone: whether the ring has no other member to use as a relay.
-        refused: whether the target's host refused a connection.
-        witnesses_until_s: the deadline for the relays' replies after a refusal; otherwise infinity.
-        partners: the members with which data has moved since the ack was due.
-        is_extended: its period has been prolonged.
+        number: Acks and nacks repeat it.
+        incarnation: The target had it when the probe began. If it has raised it since, it is not accused.
+        accused: The target was already a suspect when the probe began.
+        direct_until_s: Relays are asked at this time. It is infinity once they are, or an ack has come.
+        silent_relays: These relays have sent neither ack nor nack.
+        relays: This many relays were asked.
+        answered_by: It names the target, or else the first relay that forwarded an ack. It is None until
+            then.
+        alone: The ring has no other member to use as a relay.
+        refused: The target's host has refused a connection.
+        witnesses_until_s: After a refusal, the relays have until this time to reply. Otherwise it is
+            infinity.
+        partners: Data has moved between us and these members since the ack was due.
+        is_extended: The probe has been given one more timeout, because our own link may be full.
     """
 
     number: int
@@ -126,11 +130,11 @@ class Relay:
     """A ping relayed for another peer.
 
     Attributes:
-        number: identifies the requester's probe.
-        requester, reply_to: the requesting node and its address.
-        nack_at_s: when we say that the target is silent; infinity once we did. A later ack is still passed
-            on.
-        drop_at_s: when we forget it.
+        number: It identifies the requester's probe.
+        requester, reply_to: The ack or nack goes to this node at this address.
+        nack_at_s: At this time we report that the target is silent. It is infinity once we have. A later ack
+            is still passed on.
+        drop_at_s: At this time we forget the ping.
     """
 
     number: int
@@ -150,10 +154,10 @@ class Relays:
     """The pings on others' behalf under way, by the number of our own ping; oldest first.
 
     Args:
-        relays_max: the most pings in progress; further ones are refused.
+        relays_max: While this many pings are in progress, further ones are refused.
 
     Attributes:
-        deadline_s: when the next nack or dropping is due; infinity if there is none.
+        deadline_s: At this time the next nack is sent or ping is dropped. It is infinity without pings.
     """
 
     __slots__ = ("_by_number", "_relays_max", "deadline_s")

@@ -30,8 +30,8 @@ class Roster:
     """The other members that are in the ring, as a list with a round-robin cursor.
 
     Args:
-        base: ids that everybody starts from; shared, never changed.
-        position: the index of each of them in `base`; shared, never changed.
+        base: The list starts with these ids. Rosters share them, so they are never changed.
+        position: It maps each id to its index in `base`, and is shared in the same way.
     """
 
     __slots__ = ("_base", "_count", "_cursor", "_moved", "_position", "_where")

@@ -29,11 +29,7 @@ __all__ = ["Awareness"]
 
 
 class Awareness:
-    """The local health multiplier.
-
-    Args:
-        score_max: where the score is capped.
-    """
+    """The local health multiplier."""
 
     __slots__ = ("_score_max", "score")
 

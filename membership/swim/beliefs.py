@@ -55,9 +55,8 @@ def events_of(before: Member | None, after: Member, by: tuple[NodeId, ...]) -> l
     """Return the events to announce when one record replaces another.
 
     Args:
-        before: the old record or tombstone, or None.
-        after: the new one.
-        by: the nodes that the update originates from.
+        before: It is the old record or tombstone, or None for an unknown node.
+        by: The update originates from these nodes.
     """
     events: list[Event] = []
     if after.status.in_ring:
@@ -94,14 +93,14 @@ class Beliefs:
     """The member table and the state derived from it.
 
     Args:
-        me: our own record. It is in the table, but never in the roster or in the updates handled here.
-        awareness: our own health, which stretches the suspicions that we begin.
-        base: the members known at start.
+        me: Our own record is in the table, but never in the roster or in the updates handled here.
+        awareness: Our own health score stretches the suspicions that we begin.
+        base: These members are known at the start.
 
     Attributes:
-        me: our own record.
-        tombstones: the last records of reaped members and of dead nodes never seen alive; oldest first.
-        reap_at: a lower bound on the time at which the next member must be reaped.
+        tombstones: They are the last records of reaped members and of dead nodes that we never saw alive. The
+            oldest is first.
+        reap_at: No member has to be reaped before this time.
     """
 
     def __init__(self, *, me: Member, config: SwimConfig, awareness: Awareness, base: MemberTable) -> None:

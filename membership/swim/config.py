@@ -50,38 +50,41 @@ class SwimConfig:
     """Settings of one peer's membership; peers of one cluster should use the same.
 
     Attributes:
-        probe_period_s: one member is probed in each.
-        probe_timeout_s: how long a direct ping may take before others are asked to ping too.
-        indirect_probes: how many others are asked.
-        nack_fraction: a relay says "no answer yet" after this part of probe_timeout_s.
-        suspicion_mult: a suspicion confirmed often enough lasts suspicion_mult * max(1, log10 N) periods.
-        suspicion_max_mult: an unconfirmed one lasts this many times as long.
-        suspicion_confirmations: how many further accusers shrink it to the shortest.
-        refused_mult: one whose accuser was refused by the suspect's host lasts at most refused_mult * max(1,
-            log10 N) gossip periods.
-        silent_s: a suspect that has not refuted after this time counts as silent.
-        hints_max: the most members that wait for an extra probe because their connections closed.
-        awareness_max: cap of the local health score (0 is healthy); periods and timeouts are multiplied by 1
-            + score.
-        lag_tolerance_s: a wake-up later than this means that this process was paused.
-        gossip_period_s: the interval between gossip rounds while rumours are queued.
-        gossip_fanout: the number of recipients per round.
-        gossip_to_dead_s: each round also notifies one member that died within this time, in case it is alive
+        probe_period_s: One member is probed in each such period.
+        probe_timeout_s: If a direct ping takes longer, other members (relays) are asked to ping too.
+        indirect_probes: This many relays are asked.
+        nack_fraction: A relay says "no answer yet" after this fraction of `probe_timeout_s`.
+        suspicion_mult: Among N members, a fully confirmed suspicion lasts suspicion_mult * max(1, log10 N)
+            probe periods.
+        suspicion_max_mult: An unconfirmed suspicion lasts this many times as long.
+        suspicion_confirmations: This many further accusers confirm a suspicion fully.
+        refused_mult: If the suspect's host has refused the accuser's connection, the suspicion lasts at most
+            refused_mult * max(1, log10 N) gossip periods.
+        silent_s: A suspect that has not refuted after this time counts as silent.
+        hints_max: At most this many members wait for an extra probe because their connections closed.
+        awareness_max: The local health score runs from 0 (healthy) to this. Periods and timeouts are
+            multiplied by 1 + score.
+        lag_tolerance_s: If the process wakes up late by more than this, it counts as having been paused.
+        gossip_period_s: While rumours are queued, a round of gossip is sent at this interval.
+        gossip_fanout: Each round goes to this many members.
+        gossip_to_dead_s: Each round also notifies one member that died within this time, in case it is alive
             and can refute.
-        retransmit_mult: each rumour is sent retransmit_mult * ceil(log10(N + 1)) times by each peer.
-        rumour_bytes_max: estimated size of the rumours in one message; at least one always fits.
-        sync_period_s: the interval between state exchanges with a random member (longer above 32 members).
-        sync_members_max: the approximate number of records in one SyncState; a bucket is not split.
-        join_retry_s: the interval between requests to the seeds while no other member is known.
-        reconnect_period_s: one silent seed or dead member is tried this often, for ever.
-        leave_timeout_s: a leave counts as spread after this at the latest.
-        reap_after_s: dead and departed members become tombstones after this time.
-        tombstones_max: limits the number of tombstones; the oldest is evicted first.
-        members_max: limits the number of records; news of further nodes is dropped.
-        relays_max: pings on others' behalf under way at most; further requests are dropped.
-        challenges_max: the most id claims checked at a time; further claimants get no reply and retry.
-        challenge_pings: how often the old holder of an id is pinged before a claimant gets it.
-        history_max: limits each member's entries for `Swim.why`; the oldest go first.
+        retransmit_mult: Each peer sends each rumour retransmit_mult * ceil(log10(N + 1)) times.
+        rumour_bytes_max: It limits the estimated size of one message's rumours. One rumour always fits.
+        sync_period_s: State is exchanged with a random member at this interval, and less often above 32
+            members.
+        sync_members_max: One `SyncState` holds about this many records, since a bucket is not split.
+        join_retry_s: While no other member is known, the seeds are asked at this interval.
+        reconnect_period_s: One silent seed and one dead member are tried at this interval, for ever.
+        leave_timeout_s: A leaving peer waits at most this long for the news to spread.
+        reap_after_s: Dead and departed members become tombstones after this time.
+        tombstones_max: Beyond this many tombstones, the oldest is evicted.
+        members_max: Once the table has this many records, news of further nodes is dropped.
+        relays_max: At most this many pings are relayed at a time. Further requests are dropped.
+        challenges_max: At most this many claims to ids are checked at a time. Further claimants get no reply,
+            and retry.
+        challenge_pings: The holder of an id is pinged this often before a claimant gets the id.
+        history_max: This many of each member's latest entries are kept for `Swim.why`.
     """
 
     probe_period_s: float

@@ -31,9 +31,9 @@ def suspicion_timeout_s(confirmations: int, expected: int, min_s: float, max_s: 
     """Return how long a suspicion lasts from its start.
 
     Args:
-        confirmations: accusers beyond the first.
-        expected: the confirmations needed to reach `min_s`; 0 if no peer could confirm.
-        min_s, max_s: the shortest and the longest, in seconds.
+        confirmations: This many accusers have joined the first.
+        expected: This many confirmations shorten it from `max_s` to `min_s`. It is 0 if no peer could
+            confirm.
     """
     if expected <= 0 or confirmations >= expected:
         return min_s
@@ -45,10 +45,10 @@ class Suspicion:
     """One suspicion under way.
 
     Attributes:
-        accusers: distinct, in the order in which we heard of them; at most `expected` + 1 count.
-        started_s: says when the suspicion began here.
-        expected, min_s, max_s: see `suspicion_timeout_s`.
-        latest_s: an upper bound on the deadline.
+        accusers: Each is listed once, in the order in which we heard of them. At most `expected` + 1 count.
+        started_s: The suspicion began on this peer at this time.
+        expected, min_s, max_s: See `suspicion_timeout_s`.
+        latest_s: The suspicion ends by this time, however few confirm it.
     """
 
     accusers: tuple[NodeId, ...]
@@ -75,7 +75,7 @@ class Suspicions:
     """The suspicions under way, by suspect.
 
     Attributes:
-        deadline_s: when the first suspect dies; infinity if there is none.
+        deadline_s: The first suspicion runs out at this time. It is infinity if there is none.
     """
 
     __slots__ = ("_by_node", "_entries", "_heap", "deadline_s")

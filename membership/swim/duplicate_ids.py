@@ -53,10 +53,10 @@ class Challenge:
     """A claim to an id that is being checked.
 
     Attributes:
-        claimant, holder: the two records with one id.
-        number: identifies the pings to the holder.
-        pings: how many were sent.
-        due_s: when the next ping, or the admission, is due.
+        claimant, holder: These two records have the same id.
+        number: It identifies the pings to the holder.
+        pings: This many pings have been sent.
+        due_s: At this time the holder is pinged again, or the claimant is admitted.
     """
 
     claimant: Member
@@ -70,10 +70,10 @@ class IdChallenges:
     """The pending challenges, by id.
 
     Args:
-        challenges_max: further claims are ignored; the claimants retry.
+        challenges_max: While this many are pending, further claims are ignored. Their claimants retry.
 
     Attributes:
-        deadline_s: when the next step is due; infinity if there is none.
+        deadline_s: The next challenge is due at this time. It is infinity if there is none.
     """
 
     __slots__ = ("_by_node", "_challenges_max", "deadline_s")

@@ -1,5 +1,7 @@
 """The effects and events that the membership state machine returns.
 
+The *shell* is the code that runs the machine and owns the sockets and the disk.
+
 The shell performs effects in the order in which they are returned: a `Persist` comes before the `Send` that
 tells others the persisted value.
 """
@@ -89,8 +91,7 @@ class ConflictingIdentity(Struct, frozen=True):
     """Another live process keeps our id. The state machine has stopped, and the peer must exit.
 
     Attributes:
-        mine: our own record.
-        holder: the record of the process that keeps the id.
+        holder: This process keeps the id.
     """
 
     mine: Member
@@ -121,8 +122,8 @@ class Send(Struct, frozen=True):
     """Send a message, once, without waiting; losing it is expected and harmless.
 
     Attributes:
-        to_address: where to, "host:port".
-        to: the node expected there, or None if only the address is known (a seed).
+        to_address: It has the form "host:port".
+        to: This node is expected there. It is None for a seed, of which only the address is known.
     """
 
     to_address: str

@@ -32,14 +32,13 @@ class FailureDetector:
     """Probes others, for ourselves and on request.
 
     Args:
-        beliefs: the member table, which receives our accusations.
-        outgoing: builds the messages.
-        awareness: our health score; failed probes raise it, and it stretches our timeouts.
-        rng: chooses targets and relays.
+        beliefs: Our accusations go into this member table.
+        awareness: Failed probes raise this health score, and it stretches our timeouts.
+        rng: It chooses targets and relays.
 
     Attributes:
-        relays: the pings on others' behalf.
-        detours: the members that are reachable only through another.
+        relays: We have sent these pings for other peers.
+        detours: They lead to the members that are reachable only through another.
     """
 
     _beliefs: Beliefs

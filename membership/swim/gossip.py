@@ -63,10 +63,10 @@ class GossipQueue:
         """Return the rumours for one message and count them as sent.
 
         Args:
-            bytes_max: about how many bytes they may take together; one rumour is returned even if it is
+            bytes_max: The rumours may take about this much together. The first is returned even if it is
                 larger.
-            transmissions: a rumour is dropped after this many sends.
-            but: skip the rumour about this node, which the message already carries.
+            transmissions: A rumour is dropped after this many sends.
+            but: The rumour about this node is skipped, because the message already carries it.
         """
         if not self._tier_of:
             return ()

@@ -38,11 +38,10 @@ class WhyEntry:
     """One entry in a member's history.
 
     Attributes:
-        at_s: when we learned it, in seconds of our own clock.
-        cause: says what happened.
-        by: the source: the accusers, ourselves, or the member itself; empty if not known.
-        status: the status that followed.
-        incarnation: is the member's incarnation at that time.
+        at_s: We learned of the change at this time, by our own clock.
+        by: The news came from these nodes: the accusers, ourselves, or the member itself. It is empty if they
+            are not known.
+        status: The member had this status afterwards.
     """
 
     at_s: float
@@ -56,7 +55,7 @@ class History:
     """The last entries for each member.
 
     Attributes:
-        heard_at: when each member's last message came.
+        heard_at: Each member's last message came at this time.
     """
 
     def __init__(self, entries_max: int) -> None:

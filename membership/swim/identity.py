@@ -46,14 +46,13 @@ class Identity:
     """Maintains our own record and checks other processes' claims to an id.
 
     Args:
-        beliefs: where our own record is stored.
-        outgoing: builds the messages.
-        awareness: our health score, which a refutation raises.
-        admitted: whether other peers already hold our record at start.
+        beliefs: Our own record is stored there.
+        awareness: This health score rises when we have to refute an accusation.
+        admitted: Other peers already hold our record at the start.
 
     Attributes:
-        refused: whether our id belongs to another process; if so, we must send nothing more.
-        leaving: whether we have announced our leave; if so, we refute nothing.
+        refused: Our id belongs to another process, so we must send nothing more.
+        leaving: We have announced that we leave, so we refute nothing.
     """
 
     _beliefs: Beliefs

@@ -45,9 +45,8 @@ class Rumour(Struct, frozen=True, kw_only=True, array_like=True):
     """A gossiped member record and its sources.
 
     Attributes:
-        member: the whole record, its status included.
-        accusers: for a suspicion, the peers whose own probes failed; for a death, the peer that declared it;
-            otherwise empty. Bounded by `SwimConfig.suspicion_confirmations` + 1.
+        accusers: For a suspicion, these peers' own probes have failed. For a death, this peer has declared
+            it. Otherwise there are none. There are at most `SwimConfig.suspicion_confirmations` + 1.
     """
 
     member: Member
@@ -58,10 +57,9 @@ class Ping(Struct, frozen=True, kw_only=True, array_like=True):
     """A liveness probe, answered by an `Ack` with the same number.
 
     Attributes:
-        number: chosen by the sender, unique while the answer may still come.
-        target: the intended node. A peer with another id that now has this address does not answer.
-        reply_to: the address for the answer, "host:port".
-        rumours: carry piggy-backed news.
+        number: The sender chooses it, and does not reuse it while the answer may still come.
+        target: Only this node answers, even if another one now has its address.
+        reply_to: The answer goes to this "host:port".
     """
 
     number: UInt
@@ -74,8 +72,8 @@ class Ack(Struct, frozen=True, kw_only=True, array_like=True):
     """The probed peer is alive. Sent by that peer or forwarded by a relay.
 
     Attributes:
-        number: echoes the number of the `Ping` or `PingRequest`.
-        rumours: piggy-backed news. Any accusation against the requester comes first.
+        number: It repeats the number of the `Ping` or `PingRequest`.
+        rumours: Any accusation against the requester comes first.
     """
 
     number: UInt
@@ -92,11 +90,9 @@ class PingRequest(Struct, frozen=True, kw_only=True, array_like=True):
     """Ask a relay to ping `target` and forward its `Ack`, or to send a `Nack` if there is none.
 
     Attributes:
-        number: identifies the requester's probe; echoed in the reply.
-        target: the node to ping.
-        target_address: where, "host:port"; the relay may never have heard of the target.
-        reply_to: the requester's address, "host:port".
-        rumours: carry piggy-backed news.
+        number: It identifies the requester's probe. The reply repeats it.
+        target_address: The relay pings this "host:port", since it may never have heard of the target.
+        reply_to: The reply goes to this "host:port".
     """
 
     number: UInt
@@ -116,9 +112,9 @@ class SyncRequest(Struct, frozen=True, kw_only=True, array_like=True):
     """Start a state exchange. A peer also joins with this message.
 
     Attributes:
-        number: echoed in the reply.
-        me: the sender's own record.
-        digests: one unsigned 64-bit digest for each of the fixed buckets that members fall into by their id.
+        number: The reply repeats it.
+        me: It is the sender's own record.
+        digests: Members fall into fixed buckets by their ids. Each bucket has one unsigned 64-bit digest.
     """
 
     number: UInt
@@ -130,10 +126,10 @@ class SyncState(Struct, frozen=True, kw_only=True, array_like=True):
     """The records in the buckets where two peers differ. A large state comes in several of these.
 
     Attributes:
-        number: echoes the number of the `SyncRequest`.
-        me: the sender's own record (its address is where a wanted reply goes).
-        buckets: bit b is set when `members` holds all the sender knows of bucket b.
-        reply_wanted: whether the receiver should send back its newer records in these buckets.
+        number: It repeats the number of the `SyncRequest`.
+        me: It is the sender's own record. A reply goes to its address.
+        buckets: Bit b is set when `members` holds all that the sender knows of bucket b.
+        reply_wanted: The receiver should send back its newer records in these buckets.
     """
 
     number: UInt
@@ -147,8 +143,8 @@ class Conflict(Struct, frozen=True, kw_only=True, array_like=True):
     """Your id belongs to another process, which is alive: stop.
 
     Attributes:
-        session: the session that is refused; anyone else with this id ignores the message.
-        holder: the record of the process that keeps the id.
+        session: The process with this session is refused. Any other with this id ignores the message.
+        holder: This process keeps the id.
     """
 
     session: UInt

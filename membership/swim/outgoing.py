@@ -33,8 +33,7 @@ class MessageBuilder:
     """Builds messages from the member table.
 
     Args:
-        beliefs: the member table and the gossip queue.
-        rng: chooses the first message number and the recipients.
+        rng: It chooses the first message number and the recipients of gossip.
     """
 
     __slots__ = ("_beliefs", "_config", "_rng", "number")

@@ -20,10 +20,10 @@ class Seed:
     """One address.
 
     Attributes:
-        address: has the form "host:port".
-        number: identifies the last SyncRequest sent there; -1 if none was.
-        node: the node that last answered there.
-        announced: whether its silence was announced.
+        address: It has the form "host:port".
+        number: It identifies the last `SyncRequest` sent there, and is -1 before the first.
+        node: This node answered there last.
+        announced: The seed's silence has been reported.
     """
 
     address: str

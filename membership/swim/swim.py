@@ -1,12 +1,15 @@
 """SWIM with Lifeguard, as one pure machine: messages and time go in, effects come out.
 
+Each peer runs one `Swim`, which tells it who is in the ring and who has failed.
+
 Theory of operation
 -------------------
 Every period a peer probes one other member (`failure_detector`, `membership.probing.roster`). A member that
 answers neither directly nor through relays is suspected, and is declared dead unless it refutes in time
-(`suspicion`). It refutes by raising its incarnation, which no other peer may do (`view.supersedes`). Updates
-are piggy-backed on messages and also sent between probes (`gossip`). Periodically two peers compare their
-whole state (`sync`). A peer that detects its own slowness waits longer before accusing others (`awareness`).
+(`death_timers`). It refutes by raising its incarnation, which no other peer may do (`view.supersedes`).
+Updates are piggy-backed on messages and also sent between probes (`gossip`). Periodically two peers compare
+their whole state (`sync`). A peer that detects its own slowness waits longer before accusing others
+(`awareness`).
 
 This module dispatches messages and owns all timing. `beliefs` holds the member table and applies updates,
 `outgoing` builds outgoing messages, and `identity` maintains our own record.
@@ -76,12 +79,13 @@ class Swim:
     """One peer's membership.
 
     Args:
-        me: our own record, ALIVE. `incarnation` and `session` come from the shell: persisted values + 1 (the
-            session at least the wall clock in ms, so that of two processes the younger has the greater).
-        config: settings, the same at all peers of a cluster.
-        rng: the only source of randomness.
-        seeds: addresses "host:port" to join through; they may be down, and may contain our own.
-        known: members known from the start; pass one shared `MemberTable` to many machines of a simulation.
+        me: It is our own record, and must be ALIVE. The caller sets `incarnation` and `session` to the
+            persisted values + 1. The session must also be at least the wall clock in ms, so that the younger
+            of two processes has the greater one.
+        config: All peers of a cluster should use the same.
+        rng: It is the only source of randomness.
+        seeds: The peer joins through these "host:port" addresses. They may be down, and may include its own.
+        known: These members are known from the start. The peers of a simulation can share one `MemberTable`.
 
     Raises:
         InvalidMember: `me` has no id or no address, or is not alive.
@@ -132,7 +136,7 @@ class Swim:
         """Announce our record, contact the seeds and schedule the first probe.
 
         Args:
-            now: seconds of the shell's monotonic clock, as in all other calls.
+            now: It is the caller's monotonic time in seconds, as in all other calls.
         """
         self._started = True
         self._now = now
@@ -157,8 +161,7 @@ class Swim:
         """Handle a message.
 
         Args:
-            sender: the node that sent it, as authenticated by the connection.
-            now: gives the time in seconds.
+            sender: The connection must have authenticated it.
         """
         if self.stopped:
             return []

@@ -39,7 +39,7 @@ class MemberTable:
     """An immutable set of members that any number of machines may start from and share.
 
     Args:
-        members: holds at most one record for each id, in any order.
+        members: They may come in any order, with at most one record for each id.
     """
 
     def __init__(self, members: Iterable[Member] = ()) -> None:

@@ -55,7 +55,7 @@ class JobRegisters:
         queue: It receives the registers' effects.
 
     Attributes:
-        machine: the pure state machine.
+        machine: This pure state machine makes the decisions.
 
     Raises:
         OSError: the votes cannot be read.

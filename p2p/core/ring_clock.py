@@ -88,11 +88,11 @@ class RingClock:
         wall_s: It is this peer's estimate of the time.
         now: It is the monotonic time of the same moment, in seconds.
         others_known: This many other peers were known before the restart.
-        is_sure: `wall_s` is ring time.
+        is_sure: The estimate is known to be ring time.
 
     Attributes:
-        offset_s: ring time minus `now`.
-        is_sure: whether the clock may be used to delete data.
+        offset_s: Adding it to the monotonic time gives ring time.
+        is_sure: The clock may be used to delete data.
     """
 
     def __init__(self, wall_s: float, now: float, *, others_known: int = 0, is_sure: bool = False) -> None:

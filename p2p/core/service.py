@@ -59,7 +59,7 @@ class Service(Protocol):
     """A machine in the loop. Subclasses override the hooks they need.
 
     Attributes:
-        handles: the message types that are routed here; no two services share one.
+        handles: Messages of these types are routed here. No two services share a type.
     """
 
     handles: frozenset[type] = frozenset()
@@ -99,11 +99,11 @@ class LeftHere(Struct, frozen=True, kw_only=True):
     """The work and data that still depend on a peer.
 
     Attributes:
-        tasks: attempts that run here, or wait.
+        tasks: So many attempts run or wait here.
         jobs: So many jobs have tasks that run here, or a record that this peer helps to keep.
         results: So many results of ended jobs, with their records, are yet to be handed over.
         blocks: So many blocks of files have too few copies elsewhere.
-        replicas: the most copies that a job or file is to have; 0 where there is none.
+        replicas: No job or file is to have more copies than this. It is 0 if there is neither.
     """
 
     tasks: int = 0

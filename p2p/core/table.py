@@ -43,9 +43,10 @@ class JobTable:
         store: It holds the specs.
 
     Attributes:
-        unreadable: jobs whose specs are stored here and are not understood, and why.
-        heard: each job's leader, from its own announcements.
-        stalled: why a job that is led here gets no further, in words; "" if it does.
+        unreadable: It gives the reason for each job whose spec is stored here but is not understood.
+        heard: It names each job's leader, as that leader has announced itself.
+        stalled: It says in words why a job that is led here gets no further, and is "" while the job
+            advances.
     """
 
     def __init__(self, store: Store) -> None:

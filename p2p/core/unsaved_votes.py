@@ -46,7 +46,7 @@ class UnsavedVotes:
     """The suspended registers of one peer.
 
     Attributes:
-        retry_at: when to try saving again; infinity if nothing is suspended.
+        retry_at: Saving is tried again at this time. It is infinity if nothing is suspended.
     """
 
     def __init__(self) -> None:

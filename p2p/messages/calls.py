@@ -1,5 +1,8 @@
 """Direct calls: the frames of a channel between a client and a peer, and the messages within its stream.
 
+A client uses them to run batches of function calls in a peer's processes. The *carrier* is the job that gives
+those processes their code.
+
 `p2p.calls.channel` delivers each message once and in order. A batch ends with its last `BatchReport`, or with
 `BatchEnded`, `BatchFailed` or `BatchDeclined`.
 
@@ -62,11 +65,11 @@ class Packet(Struct, frozen=True, kw_only=True, array_like=True):
     """A range of one end's stream, which may be empty, and the state of the opposite stream.
 
     Attributes:
-        sender, receiver: the ids of the channel's ends; `receiver` is 0 until the sender has heard it.
-        offset: `data` begins at this position in the sender's stream.
-        round: begins at 1, and grows each time the sender goes back to repeat lost bytes.
-        received: how many bytes of the opposite stream have arrived.
-        gap_round: the latest round of the opposite stream in which bytes were lost; 0: none.
+        sender, receiver: They identify the channel's ends. `receiver` is 0 until the sender has heard it.
+        offset: The data begins at this position in the sender's stream.
+        round: It begins at 1, and grows each time the sender goes back to repeat lost bytes.
+        received: So many bytes of the opposite stream have arrived.
+        gap_round: The opposite stream last lost bytes in this round. It is 0 if it has lost none.
     """
 
     sender: UInt
@@ -113,12 +116,12 @@ class RunBatch(Struct, frozen=True, array_like=True, tag=2):
     """Run calls in a process of a carrier job.
 
     Attributes:
-        batch: a number that the channel has not used before.
-        calls, budget_s, max_calls, exit_timeout_s, worker_number: see `mapreduce.tasks.orders.CallOrder`.
-        values: ring files that the calls read as side files. The channel keeps each copy by its name.
-        generation: what the shared folder must have reached, if the carrier has one.
-        is_urgent: it begins even if no slot is free, since the running batches may wait for it.
-        wants_figures: the client gets `BatchSampled` and whole reports. One of 0.5 can read neither.
+        batch: The channel must not have used this number before.
+        calls, budget_s, max_calls, exit_timeout_s, worker_number: See `mapreduce.tasks.orders.CallOrder`.
+        values: The calls read these ring files as side files. The channel keeps each copy by its name.
+        generation: If the carrier has a shared folder, that must have reached this generation first.
+        is_urgent: The batch begins even if no slot is free, since the running batches may wait for it.
+        wants_figures: The client gets `BatchSampled` and whole reports. A client of 0.5 can read neither.
     """
 
     batch: UInt

@@ -22,12 +22,12 @@ class Deliver(Struct, frozen=True, kw_only=True, array_like=True):
     """Stage some parts of a result, or, without `parts`, wait for the job and publish all of it.
 
     Attributes:
-        delivery: a random id; the same one is begun once.
-        output: a URL or "ring:NAME".
+        delivery: It is a random id, so that a repeated request starts no second delivery.
+        output: It is a URL or "ring:NAME".
         style: It names the files' format (`mapreduce.records.outputs.styles`). "" means the job's own.
-        folder, token: see `mapreduce.records.outputs.staging.Staging`.
-        is_detached: continue even if the client stops polling.
-        promised: this is the output that the job's spec names.
+        folder, token: See `mapreduce.records.outputs.staging.Staging`.
+        is_detached: The peer continues even if the client stops polling.
+        promised: It is set if this is the output that the job's spec names.
     """
 
     number: UInt

@@ -1,4 +1,7 @@
-"""What peers store and exchange about names: entries, and the list of the peers that vote on them."""
+"""What peers store and exchange about names: entries, and the list of the peers that vote on them.
+
+An *entry* says which ring file a name stands for. `p2p.files.catalogue` keeps the entries.
+"""
 
 from __future__ import annotations
 
@@ -52,12 +55,12 @@ class OutputParts(Struct, frozen=True, kw_only=True, array_like=True):
     """What an output's entry lists (`p2p.files.outputs`).
 
     Attributes:
-        hides: the last parts of plain names that it has replaced.
+        hides: The output has replaced plain files of these names, which are relative to its own.
         job, style: The output is this job's result in this format; "" once it is amended. After a job has
             replaced one folder, `style` names that job and the folder.
-        changed: the part that was put or removed by the latest amendment.
-        replaced: short hashes of the plain files that it has replaced, as in `Earlier`.
-        promise: if it is a job's own output, what all its publications share; "" once it is amended.
+        changed: The latest amendment has put or removed this part.
+        replaced: It holds short hashes of the plain files that the output has replaced, as in `Earlier`.
+        promise: All publications of a job's own output share this text. It is "" once the output is amended.
     """
 
     parts: Annotated[tuple[OutputPart, ...], Meta(max_length=MAX_LISTED)]
@@ -73,18 +76,18 @@ class Entry(Struct, frozen=True, kw_only=True, array_like=True):
     """Maps a name to a file, or to the files of an output.
 
     Attributes:
-        name: parts with "/" between them.
+        name: Its components are separated by "/".
         version: Of two entries for one name, the one with the greater version wins.
-        file: the id under which the blocks are stored, 40 hexadecimal digits; for a removal, just an id.
-        is_removal: the name has been deleted.
+        file: The blocks are stored under this id of 40 hexadecimal digits. A removal has an id too.
+        is_removal: The name has been deleted.
         size_bytes, block_bytes: They are the sizes of the content, and of each block but the last.
-        digests: the xxh3-128 digests of the blocks, concatenated.
-        replicas: how many peers shall hold each block.
-        made_at_s, expires_at_s: ring time; 0 in the latter: never.
-        earlier: the puts and removals of this name that it replaces.
-        has_whole_history: `earlier` goes back to the name's first entry.
-        was_alone: a single voter accepted it.
-        as_of_s, output: see `p2p.files.outputs`.
+        digests: The blocks' xxh3-128 digests are concatenated here.
+        replicas: So many peers are to hold each block.
+        made_at_s, expires_at_s: They are in ring time. An expiry of 0 means never.
+        earlier: The entry replaces these puts and removals of its name.
+        has_whole_history: The list in `earlier` goes back to the name's first entry.
+        was_alone: A single voter accepted the entry.
+        as_of_s, output: See `p2p.files.outputs`.
     """
 
     name: FileName
@@ -141,10 +144,10 @@ class Parting(Struct, frozen=True, kw_only=True, array_like=True):
     """Records that a voter was dropped. Times are ring time.
 
     Attributes:
-        dropped_at_s: the remaining voters have every entry that it accepted with others until then.
-        shared_at_s: they have every entry that it accepted alone until then.
-        heard_at_s: when it last answered; 0 if that is not known.
-        may_go_on: it was the other of two and fell silent, so it may be taking puts alone.
+        dropped_at_s: The remaining voters have every entry that it accepted with others until this time.
+        shared_at_s: They have every entry that it accepted alone until this time.
+        heard_at_s: The voter last answered at this time. It is 0 if that is not known.
+        may_go_on: The voter was one of two and fell silent, so it may be taking puts alone.
     """
 
     node: MemberId

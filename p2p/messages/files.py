@@ -4,7 +4,7 @@
 question       answer                                                      who may ask
 =============  ==========================================================  ==========================
 BeginPut       PutBegun: the name is free, or why not                      submit
-AskTargets      TargetsAre: addresses of each block's intended holders       observe
+AskTargets     TargetsAre: addresses of each block's intended holders      observe
 PutBlock       BlockPut: so much is here; in the end, how many copies      submit
 NameFile       FileNamed: all peers will know it, or why not               submit
 AskFiles       FilesAre: some names, in order                              observe
@@ -18,7 +18,7 @@ ForgetAbsent   AbsentForgotten: the voters that no longer count            peer
 CheckNames     NamesChecked: whether the receiver knows more               peer
 FilesInUse     nothing: unfinished jobs read these unnamed files           peer
 BlocksMapped   nothing: a client has released these blocks                 peer
-ClaimName      NameClaimed: granted, or why not (`p2p.files.catalogue`)          peer
+ClaimName      NameClaimed: granted, or why not (`p2p.files.catalogue`)    peer
 UnclaimName    nothing                                                     peer
 KeepName       NameKept: the entry is on disk here                         peer
 NameBundle     as for each of its messages                                 peer
@@ -153,7 +153,7 @@ class FileRow(Struct, frozen=True, kw_only=True, array_like=True):
         copies: The block with the fewest copies has this many. For a file without blocks, it is `replicas`.
         age_s: The file was put this long ago. -1 means that the peer does not say.
         left_s: The file expires after this time. -1 means never, or that the peer does not say.
-        output: the version of the output that lists it; 0: it has an entry of its own.
+        output: The output that lists the file has this version. It is 0 if the file has its own entry.
     """
 
     name: FileName
@@ -327,9 +327,10 @@ class FilesAre(Struct, frozen=True, kw_only=True, array_like=True):
     """A page of files, in order. `more` is true if others follow.
 
     Attributes:
-        outputs_above: the versions of the outputs that contain the name `after`, outermost first.
-        outputs_open: the same for the last row. The next page fits if it has these as `outputs_above`.
-        absent: as in `FileIs`.
+        outputs_above: The outputs that contain the name `after` have these versions, outermost first.
+        outputs_open: These are the same for the last row. The next page fits if it has them as
+            `outputs_above`.
+        absent: See `FileIs`.
     """
 
     number: UInt
@@ -356,7 +357,7 @@ class FileIs(Struct, frozen=True, kw_only=True, array_like=True):
     """A name's entry, or None with a similar name in `near`.
 
     Attributes:
-        absent: the other peer of two, if this one answers without it and so may miss its puts.
+        absent: In a ring of two, the sender answers without this peer, and so may miss its puts.
     """
 
     number: UInt
@@ -537,10 +538,11 @@ class VoterReport(Struct, frozen=True, kw_only=True, array_like=True):
     """What a peer says of itself in each check (`p2p.files.voters`).
 
     Attributes:
-        state: the digest of its catalogue.
-        returned_s: it has caught up with its own partings until then.
+        state: It is the digest of the sender's catalogue.
+        returned_s: The sender has caught up after each time that it was dropped as a voter, up to this ring
+            time.
         parting: It is the sender's record of dropping the receiver as a voter, if there is one.
-        forgets_before_s: the sender may have forgotten removals from before this ring time.
+        forgets_before_s: The sender may have forgotten removals from before this ring time.
     """
 
     voters: VoterList
@@ -613,7 +615,7 @@ class NameClaimed(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         earlier, has_whole_history: They go into the put's `Entry`.
-        is_replaced: the put has taken effect before, and a later entry has replaced it.
+        is_replaced: The put has already taken effect, and a later entry has replaced it.
     """
 
     number: UInt
@@ -689,7 +691,7 @@ class HoldsBlocks(Struct, frozen=True, kw_only=True, array_like=True):
     """The sender's blocks of these files. With `is_all`, it has no blocks of other files.
 
     Attributes:
-        room_bytes: how much repairs may add to its store; None from release 0.8.0.
+        room_bytes: Repairs may add this much to the sender's store. It is None if the sender runs 0.8.0.
         session: It identifies the sender's process. It is 0 if the sender runs release 0.8.0.
     """
 
@@ -703,8 +705,8 @@ class CompareBlocks(Struct, frozen=True, kw_only=True, array_like=True):
     """A digest of all the sender's blocks.
 
     Attributes:
-        room_bytes: as in `HoldsBlocks`.
-        ends_waits: an operator has declared the absent peers lost.
+        room_bytes: See `HoldsBlocks`.
+        ends_waits: An operator has declared the absent peers lost.
     """
 
     state: State

@@ -13,7 +13,7 @@ AskJobs        JobsAre                                                observe
 Follow         JobIs, now and whenever it changes, for the lease      observe
 AskParts       PartsAre, some rows at a time                          observe
 ReadPart       PartChunk                                              observe
-FindPart       PartFound: where a part is on that peer's disk           observe
+FindPart       PartFound: where a part is on that peer's disk         observe
 CancelJob      Cancelled                                              submit
 ReleaseBlocks  BlocksReleased                                         submit
 AskLogs        LogsAre: what user code printed on that one peer       observe
@@ -113,21 +113,24 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
     Attributes:
         ballot: It is the number of the last leadership.
         epoch: It is the epoch of the job's group, which consists of `members`.
-        input_bytes: what its splits hold together.
-        waiting_for: why nothing moves, "" while something does.
-        is_fresh: the leader says so, or it is final; otherwise the leader may know more.
-        age_s: from its birth to its end, or to this answer; -1: the peer does not say.
-        condition: what `waiting_for` says, as a code.
+        input_bytes: The job's splits hold this much together.
+        waiting_for: It says why the job does not advance, and is "" while it does.
+        is_fresh: This view comes from the leader, or is final. Otherwise the leader may know more.
+        age_s: It runs from the job's creation to its end, or to this answer. -1 means that the peer does not
+            say.
+        condition: It gives the reason in `waiting_for` as a code.
         left_out: Once the job has ended, it lists the first records that were left out, each as its location,
             a tab, and the reason. `counters["bad_records"]` says how many there were.
-        task_status: the last line that a task of the running stage gave to `task.status`.
-        reused_tasks: -1 unless it keeps steps under a name.
-        running: the oldest attempts of that stage, if the leader says so.
-        notices: what its tasks tell the user; until it ends, `mapreduce.tasks.noticing.notices.urgent`.
-        risk: why the job might not survive the loss of another peer; "" if it would, or nobody leads it.
-        uses_locks: a task has asked for a lock.
-        may_yield, task_folder, awaits_reader: as in its plan.
-        reused_jobs: it reads the kept steps of these earlier jobs.
+        task_status: It is the last line that a task of the running stage gave to `task.status`.
+        reused_tasks: So many tasks were reused. It is -1 unless the job keeps steps under a name.
+        running: These are the oldest attempts of the running stage, if the leader reports them.
+        notices: The tasks have these lines for the user. Until the job ends, only those chosen by
+            `mapreduce.tasks.noticing.notices.urgent` are listed.
+        risk: It says why the job might not survive the loss of another peer. It is "" if the job would, or
+            has no leader.
+        uses_locks: A task has asked for a lock.
+        may_yield, task_folder, awaits_reader: They are copied from the job's plan.
+        reused_jobs: The job reads the kept steps of these earlier jobs.
         shortfall: The peer that answers a client adds what the ring lacks, if the job may wait for that.
     """
 

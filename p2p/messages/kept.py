@@ -47,8 +47,8 @@ class KeptJobIs(Struct, frozen=True, kw_only=True, array_like=True):
     Attributes:
         attempts: The peer holds the parts of these attempts. Each is a little-endian number of
             `ATTEMPT_BYTES`.
-        record: the newest record that it knows, packed; empty if it has none.
-        idle_s: since a client has last asked to keep the job; -1 if none has.
+        record: It is the newest record that the peer knows, packed. It is empty if there is none.
+        idle_s: A client last asked to keep the job this long ago. It is -1 if none has.
     """
 
     number: UInt

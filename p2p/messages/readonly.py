@@ -123,10 +123,11 @@ class Node(Struct, frozen=True, array_like=True):
     """One name in a folder.
 
     Attributes:
-        mtime_ns: a folder's is that of some moment in this run: no `Stale` follows it.
+        mtime_ns: For a folder it dates from some moment in this run, and no `Stale` reports its change.
         version: It is set for a file.
         target, is_rooted: They are set for a link, as in `p2p.messages.shares.Link`.
-        changed_ns: the change time, or 0. It tells a file's new state from a new version of the same one.
+        changed_ns: It is the change time, or 0. It tells a file's new state from a new version of the same
+            state.
     """
 
     name: Name
@@ -165,8 +166,8 @@ class AskListing(Struct, frozen=True, array_like=True, tag=44):
     """Ask for the names of a folder that sort behind `after`, as bytes.
 
     Attributes:
-        known: the digest of such a page that the peer has, perhaps from an earlier run.
-        most: how many nodes the page may have.
+        known: The peer already has such a page with this digest, perhaps from an earlier run.
+        most: The page may have at most this many nodes.
     """
 
     number: UInt
@@ -230,9 +231,9 @@ class Listing(Struct, frozen=True, array_like=True, tag=41):
     """A page of names in order. No other name sorts between `after` and the last one.
 
     Attributes:
-        nodes: None if the page is the `known` one. Only the last page may be empty. A folder that is gone
-            has no names.
-        digest: covers `nodes` and `is_last`.
+        nodes: It is None if the page is the `known` one. Only the last page may be empty. A folder that is
+            gone has no names.
+        digest: It covers `nodes` and `is_last`.
     """
 
     number: UInt
@@ -245,8 +246,9 @@ class Refused(Struct, frozen=True, array_like=True, tag=42):
     """The client cannot answer.
 
     Attributes:
-        errno_name: such as "EACCES", if the script itself would get that error. Then calls get it too, and
-            their attempts count. With "" the attempt does not count, and the client has failed the work.
+        errno_name: It names an error, such as "EACCES", that the script itself would get. Then calls get it
+            too, and their attempts count. With "" the attempt does not count, and the client has failed the
+            work.
     """
 
     number: UInt

@@ -33,11 +33,12 @@ class JobRestarted(Struct, frozen=True, kw_only=True, array_like=True):
     """The job goes on, or not.
 
     Attributes:
-        reason: "" if it does; else "unknown", "ended", "quorum" (it has one), "spec" (no peer has it), "busy"
-            (another restart is under way) or "silent" (a peer does not answer).
-        text: one line: why not, or what it goes on from.
-        lost: the keepers that were given up.
-        members: the keepers from now on.
+        reason: It is "" if the job goes on. Otherwise it is "unknown", "ended", "quorum" (the job has one),
+            "spec" (no peer has it), "busy" (another restart is under way) or "silent" (a peer does not
+            answer).
+        text: This line tells the user what the job goes on from, or why it does not.
+        lost: These keepers of the job's record were given up.
+        members: These peers keep the record from now on.
     """
 
     number: UInt

@@ -42,10 +42,11 @@ class AskResultCopies(Struct, frozen=True, kw_only=True, array_like=True):
     """Ask which parts of a result a peer holds, and say how long to keep these and any it will receive.
 
     Attributes:
-        number: the answer repeats it.
+        number: The answer repeats it.
         stage: The outputs of this stage are the result.
         left_s: The result expires after this time.
-        record: the number of the sender's final record (`p2p.jobs.results.result_records`); 0 if it has none.
+        record: The sender's final record has this number (`p2p.jobs.results.result_records`). It is 0 if
+            there is none.
         kept_stages: The outputs of these stages are kept like the result.
     """
 
@@ -61,8 +62,8 @@ class ResultCopiesAre(Struct, frozen=True, kw_only=True, array_like=True):
     """The sender holds the whole outputs of these attempts, and this final record with its spec (0: none).
 
     Attributes:
-        room_bytes: how much repairs may add to its store; None from release 0.8.0.
-        is_leaving: gossip may not have told that yet.
+        room_bytes: Repairs may add this much to the sender's store. It is None if the sender runs 0.8.0.
+        is_leaving: The sender is leaving the ring, which gossip may not have spread yet.
     """
 
     number: UInt

@@ -1,5 +1,8 @@
 """Shared folders: what a session's client and each peer say to each other over a channel.
 
+The client lists its files in a *manifest*, and sends its changes in numbered *generations*. A *harvest* goes
+the other way: it is one batch of the changes that user code has made on a peer.
+
 `p2p.calls.channel` delivers each message once and in order. A folder lives as long as its channel, so a new
 channel begins with `OpenFolder` and the whole manifest, less what the peer has cached (`p2p.messages.stock`).
 
@@ -133,14 +136,16 @@ class OpenFolder(Struct, frozen=True, array_like=True, tag=1):
     """The first message. It closes an earlier channel of the same share.
 
     Attributes:
-        share: as in `JobPlan.share`.
-        paths: the files and folders that the user has named; "." is the whole folder.
-        level: of the client's release. An earlier one gets no folder.
-        roots: where the project is on the client: as an absolute path, and perhaps below "~".
-        host, root_inode, root_changed_ns: by these a peer recognises the project itself at such a location.
-        patterns, same_path, project_name, aliases, home, readonly, holes: as in `SharedPaths`.
-        landmarks: for each place outside the project, its nearest folder that exists on the client.
-        wants_stock: is always set, because a peer of 0.9.0 sends no `Stock` without it.
+        share: See `JobPlan.share`.
+        paths: The user has named these files and folders. "." is the whole folder.
+        level: It is the level of the client's release. A client below the peer's level gets no folder.
+        roots: They locate the project on the client: as an absolute path, and perhaps below "~".
+        host, root_inode, root_changed_ns: By these a peer recognises that it sees the client's own project
+            folder at one of `roots`.
+        patterns, same_path, project_name, aliases, home, readonly, holes: See `SharedPaths`.
+        landmarks: For each location outside the project, they give the nearest folder that exists on the
+            client.
+        wants_stock: It is always set, because a peer of 0.9.0 sends no `Stock` without it.
     """
 
     share: Hex
@@ -190,10 +195,10 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
     """One path of the manifest. Its parents need no entries.
 
     Attributes:
-        digest: the state of a file or link. A peer that has this content at this path reads no blob.
-        blob, offset: where the content is stored; `blob` is the text of a `RingPath`, or "" if it is in
-            `data`.
-        inode: is the same for the hard links of one file; "" if the file has only one name.
+        digest: It is the state of a file or link. A peer that has this content at this path reads no blob.
+        blob, offset: The content is stored there. `blob` is the text of a `RingPath`, or "" if the content is
+            in `data`.
+        inode: The hard links of one file share it. It is "" if the file has only one name.
     """
 
     path: RelativePath
@@ -219,11 +224,13 @@ class Generation(Struct, frozen=True, array_like=True, tag=4):
     """Apply the entries sent so far.
 
     Attributes:
-        number: positive, and never lower than the one before.
-        harvest: the channel's last harvest that the client had stored before it looked for these changes.
+        number: It is positive, and never lower than the one before.
+        harvest: The client had stored the channel's harvests up to this one when it looked for these changes.
             The peer keeps a file that it has changed since then, and ignores its entry.
-        problem: why the client cannot send its files. The peer declines work until the next generation.
-        confirmed: in the first one without a problem, the buckets of the `Stock` whose paths stay.
+        problem: It says why the client cannot send its files. The peer declines work until the next
+            generation.
+        confirmed: The paths in these buckets of the `Stock` stay. It is set in the first generation without a
+            problem.
     """
 
     number: UInt
@@ -248,7 +255,7 @@ class AskLook(Struct, frozen=True, array_like=True, tag=7):
     """Send what workers have written since their last result, for example while they exited.
 
     Attributes:
-        rests: the pool has ended, so its workers are killed first. Until the next generation, the peer may
+        rests: The pool has ended, so its workers are killed first. Until the next generation, the peer may
             close the channel if another share needs what the folder holds.
     """
 
@@ -282,7 +289,7 @@ class UpdateFailed(Struct, frozen=True, array_like=True, tag=3):
     """The peer keeps the entries that it could not apply, and tries them again at the next `Generation`.
 
     Attributes:
-        lost_blobs: those that no running peer has. If there are any, work waits for the next generation.
+        lost_blobs: No running peer has these blobs. If there are any, work waits for the next generation.
             Otherwise the peer declines work until then.
     """
 
@@ -312,13 +319,13 @@ class Origin(Struct, frozen=True, array_like=True):
     """How a change has come about.
 
     Attributes:
-        base: the state that its maker has found at the path.
-        authors: those that have said that they change the path. If there are none, any of the harvest's
-            writers may have made it.
-        uses_base: the base may have been read, moved or extended. Otherwise the path was written anew.
-            Of a path that has come and gone, it says that one author has taken what another has made.
-        is_edit: the file or folder is the one that was there, and not a successor under the same name.
-        base_mode: the mode that the path had.
+        base: The path had this state before the change.
+        authors: They have said that they change the path. If there are none, any of the harvest's writers may
+            have made the change.
+        uses_base: The base may have been read, moved or extended. Otherwise the path was written anew. For a
+            path that was created and removed again, it says that one author has taken what another has made.
+        is_edit: The file or folder is the one that was there, and not a successor under the same name.
+        base_mode: The path had this mode before the change.
     """
 
     base: Text = ABSENT
@@ -341,10 +348,10 @@ class Tail(Struct, frozen=True, array_like=True):
     """Calls have only appended to a file; see `p2p.shares.appends`.
 
     Attributes:
-        offset: the size of the base.
-        state: the digest of the whole file.
-        may_have_header: an author may have found no file, or an empty one.
-        has_looked: an author has surely asked whether the file exists, or for its size.
+        offset: The appended bytes begin here, at the end of the base.
+        state: It is the digest of the whole file.
+        may_have_header: An author may have found no file, or an empty one, and so have written a header.
+        has_looked: An author is known to have asked whether the file exists, or for its size.
     """
 
     offset: UInt
@@ -357,8 +364,8 @@ class FileBegan(Struct, frozen=True, array_like=True, tag=5):
     """`FileData` follows, and then `FileEnded` or `FileAbandoned`. One file travels at a time.
 
     Attributes:
-        other_name: a hard link to the same file, which was sent before; b"" if there is none.
-        tail: if set, the size, the data and the digest of `FileEnded` are only those of the tail.
+        other_name: This hard link to the same file was sent before. It is b"" if there is none.
+        tail: If it is set, the size, the data and the digest in `FileEnded` cover only the appended bytes.
     """
 
     path: RelativePath

@@ -59,7 +59,7 @@ class TracePiece(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         number: It repeats the number of a client's question.
-        is_current: the sender leads the job, or knows of its end; then it has most likely the whole trace.
+        is_current: The sender leads the job or knows of its end, so it most likely has the whole trace.
         is_answer: This piece answers a peer's question or piece.
     """
 

@@ -50,7 +50,7 @@ class Forward(Struct, frozen=True, kw_only=True, array_like=True):
     """Ask a relay to forward a frame to a peer that the sender cannot reach.
 
     Attributes:
-        to: the final receiver.
+        to: This peer is the final receiver.
         frame: The final receiver gets these bytes unchanged.
     """
 
@@ -99,7 +99,7 @@ class Forwarding:
 
     Args:
         swim: It is only read.
-        counters: `frames_forwarded` and `bulk_forwarded` are counted here, `bulk_not_forwarded` too.
+        counters: It receives the counts `frames_forwarded`, `bulk_forwarded` and `bulk_not_forwarded`.
     """
 
     def __init__(self, swim: Swim, transport: Transport, counters: Counter[str]) -> None:

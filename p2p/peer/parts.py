@@ -101,7 +101,7 @@ class OwnLimits:
         slots: So many attempts run at a time.
         memory_bytes: Each attempt may use this much memory.
         resources: Steps that declare needs draw on these.
-        short_circuits: peers on one machine read each other's outputs from disk.
+        short_circuits: Peers on one machine read each other's outputs from disk.
     """
 
     slots: int
@@ -126,8 +126,8 @@ class EngineParts:
         history: It stores the traces of finished jobs. With None, only the last few stay, in memory.
 
     Attributes:
-        hooked: the parts that have the hooks of `JobPart`.
-        ticked_at: the time of the engine's last tick.
+        hooked: These parts have the hooks of `JobPart`.
+        ticked_at: The engine's last tick was at this time.
 
     Raises:
         OSError: the votes cannot be read.

@@ -1,5 +1,7 @@
 """How long the turns of the peer's loop take, and what the longest one was busy with.
 
+A *turn* is one pass through the loop in `p2p.peer.loop`.
+
 During a turn the peer reads no messages. After a few seconds clients give up on it and other peers suspect
 it. Long work must therefore be split into steps, and these measurements show whether it is.
 
@@ -24,7 +26,7 @@ class Turns:
         log: It is told of each turn above `LONG_TURN_S`.
 
     Attributes:
-        clock: monotonic seconds; the loop is given it when it runs.
+        clock: It returns monotonic seconds, and is set when the loop starts to run.
     """
 
     def __init__(self, log: Callable[[str], None]) -> None:

@@ -36,33 +36,33 @@ class PeerConfig:
     """Everything a peer is told when it starts.
 
     Attributes:
-        listen: where the control inbox is bound; a number, not a name; port 0 for any free one.
-        bulk_port: the port of the bulk inbox, 0 for any free one.
-        advertise: what others connect to; not `listen` behind a wildcard or an address translation.
-        join: addresses to join through, resolved.
-        data: the data directory, None for a temporary one.
-        slots: how many tasks it runs at a time.
-        memory_bytes: how much memory each of them may use.
-        max_disk_bytes: what it may store; None: as much as the disk takes.
-        max_cache_bytes: how much of that idle blobs may take.
-        repair_after_s: how long the others wait for its return, if it has `data`; see `p2p.files.absences`.
-        zone: its failure domain, empty where zones are not used.
-        weight: its share of the ring; 0 owns nothing.
-        swim: membership's settings.
-        keys: where the keys are.
-        short_circuits: outputs of peers on this machine are read from disk, see
-        `p2p.transfers.short_circuit`.
-        durability: with `safe` and `data`, what is reported as done survives a power cut of all peers, see
-            `p2p.storage.syncing`; `fast` gives that up.
-        log_format: see `p2p.process.logs`.
-        metrics: where Prometheus metrics are served; None: nowhere.
-        metrics_token_file: holds the bearer token that scrapers must send; None: they need none.
-        waits_when_alone: jobs wait when the other of two peers is lost, see `p2p.jobs.recovery.pair_rules`.
-        is_restored: `data` comes from a backup, so its votes are discarded.
-        gives_work_folders: tasks run in empty folders, see `p2p.storage.work_folders`.
-        ssh_routes: the file that lists the peers to reach through SSH, see `p2p.transport.peer_routes`.
-        resources: what it has for steps with needs.
-        unresolved: the names of --join that are missing from `join`, as they have no address yet.
+        listen: The control inbox is bound to this numeric address. Port 0 takes any free port.
+        bulk_port: The bulk inbox is bound to this port. 0 takes any free port.
+        advertise: Others connect to this address. It differs from `listen` if that is a wildcard or is behind
+            an address translation.
+        join: The peer joins through these addresses, which are already resolved.
+        data: The peer stores its data in this directory. With None it uses a temporary one.
+        slots: So many tasks run at a time.
+        memory_bytes: Each task may use this much memory.
+        max_disk_bytes: The peer may store this much. With None, the disk is the limit.
+        max_cache_bytes: Idle blobs may take this much of that.
+        repair_after_s: If the peer has `data`, the others wait this long for its return; see
+            `p2p.files.absences`.
+        zone: Peers of one zone may fail together. It is empty where zones are not used.
+        weight: It sets the peer's share of the ring. With 0 the peer owns nothing.
+        short_circuits: Outputs of peers on this machine are read from disk; see
+            `p2p.transfers.short_circuit`.
+        durability: With `safe` and `data`, what is reported as done survives a power cut of all peers; see
+            `p2p.storage.syncing`. `fast` gives that up.
+        log_format: See `p2p.process.logs`.
+        metrics: Prometheus metrics are served at this address, if it is set.
+        metrics_token_file: It holds the bearer token that scrapers must send. With None they need none.
+        waits_when_alone: Jobs wait when the other of two peers is lost; see `p2p.jobs.recovery.pair_rules`.
+        is_restored: The data directory comes from a backup, so its votes are discarded.
+        gives_work_folders: Tasks run in empty folders; see `p2p.storage.work_folders`.
+        ssh_routes: This file lists the peers to reach through SSH; see `p2p.transport.peer_routes`.
+        resources: Steps that declare needs draw on these.
+        unresolved: These names of --join have no address yet, so they are missing from `join`.
     """
 
     listen: HostPort

@@ -1,5 +1,8 @@
 """Lasting SSH logins: those that forward Unix sockets to peers' ports, and those to jump hosts.
 
+Clients and peers use them to reach a peer to which they cannot connect directly. A login is *attended* if ssh
+may ask a person, for example for a password.
+
 Theory
 ------
 A login has no thread and never waits for the network. Each call looks at ssh and takes one step:
@@ -146,7 +149,7 @@ class Forwarder(_LastingLogin):
         options: They are passed on to ssh.
         jump: It replaces the configured jump hosts.
         may_ask: A person may be asked, for this host and its jump hosts.
-        has_key: `options` name a key, so the first login is unattended.
+        has_key: The options name a key, so the first login is unattended.
         is_configured: The user's configuration applies; if not, `options` must say so.
         clock: It returns monotonic seconds.
     """

@@ -23,9 +23,9 @@ class KeySource:
     """Where the keys are.
 
     Attributes:
-        directory: holds `keys.json`; None for the default below the user's state directory.
-        cluster: its name; None takes that of the keys, or `default`.
-        token: a token's text, used instead of any file; None without.
+        directory: It holds `keys.json`. None means the default below the user's state directory.
+        cluster: It names the cluster. None takes the name in the keys, or `default`.
+        token: If it is set, the keys come from this text and no file is read.
     """
 
     directory: Path | None = None

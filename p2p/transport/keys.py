@@ -256,7 +256,7 @@ def store(keys: KeySet, directory: Path, *, replaces: bool = False) -> bool:
     """Write the set.
 
     Args:
-        directory: `keys.json` is written there.
+        directory: The file `keys.json` is written there.
         replaces: If true, an existing file may be replaced.
 
     Returns:

@@ -48,7 +48,7 @@ class Master:
     """One ssh process of ours, and its forwardings.
 
     Attributes:
-        path: its control socket.
+        path: The control socket of ssh is there.
     """
 
     def __init__(self, host: str, options: Sequence[str], settings: Settings, *, is_attended: bool) -> None:
@@ -132,7 +132,7 @@ class UsersMaster:
     notice.
 
     Attributes:
-        path: its control socket.
+        path: The control socket of ssh is there.
     """
 
     def __init__(self, host: str, options: Sequence[str], settings: Settings) -> None:

@@ -46,10 +46,10 @@ class SshPeer(Struct, frozen=True, kw_only=True):
     """How one peer is reached.
 
     Attributes:
-        address: what it advertises. Its data port is the next one.
-        user, host, port: the login to its host.
-        target: the IP address at which its host's sshd finds it.
-        host_key_alias: the name of its host's key; "" for the one that ssh derives from host and port.
+        address: The peer advertises this address. Its data port is the next one.
+        user, host, port: They are used to log in to the peer's host.
+        target: That host's sshd finds the peer at this IP address.
+        host_key_alias: The host's key is listed under this name. With "", ssh derives it from host and port.
     """
 
     address: str
@@ -108,7 +108,7 @@ class PeerRoutes(Route):
     """The routes of one file.
 
     Attributes:
-        lent: the folder in which clients on this host find the forwardings.
+        lent: Clients on this host find the forwardings in this folder.
 
     Raises:
         BadConfig: the file cannot be read, or its folder cannot be written.

@@ -16,9 +16,9 @@ class Way(Struct, frozen=True, kw_only=True):
     """How one address is reached at present. At most one attribute is set.
 
     Attributes:
-        address: HOST:PORT for a TCP connection.
-        path: a Unix socket that ssh forwards.
-        failure: why there is no way.
+        address: The transport connects to this HOST:PORT over TCP.
+        path: The transport connects to this Unix socket, which ssh forwards.
+        failure: It says why the address cannot be reached.
     """
 
     address: str = ""
@@ -33,8 +33,8 @@ class Route:
     """The direct route, and the base of all others. Only `prepare` and `recover` may block.
 
     Attributes:
-        changes: how often a search has replaced the route.
-        trouble: why the last search failed.
+        changes: Searches have replaced the route this often.
+        trouble: It says why the last search failed.
     """
 
     changes = 0

@@ -117,8 +117,8 @@ class Trial:
     """Handshakes with all peers over one route.
 
     Attributes:
-        reached: the addresses at which a peer of the ring has answered.
-        failures: the reasons for the others, as far as they are known yet.
+        reached: A peer of the ring has answered at these addresses.
+        failures: It gives the reason for each address that has failed so far.
     """
 
     def __init__(self, keys: KeySet, route: Route, addresses: Sequence[str]) -> None:
@@ -209,9 +209,10 @@ class RouteFinder(Route):
     With `begins_directly`, the saved gateway is not the first guess.
 
     Attributes:
-        saved: the file's latest readable content.
+        saved: The file had this content when it was last readable.
         hosts: The key is the address of the host's peer.
-        jump: returns the host through which the user wants to log in to each host; "" for the saved ones.
+        jump: It returns the jump host through which the user wants to log in to each host, or "" for the
+            saved ones.
     """
 
     _wants_all = False

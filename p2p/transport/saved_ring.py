@@ -61,19 +61,19 @@ class SavedHost(Struct, kw_only=True):
     """One host and the settings of its peer.
 
     Attributes:
-        name: its SSH destination.
-        alias: see `lasting_name`; "" for a digest of `name`.
-        jump: the SSH host through which it is reached; "" for none.
-        python: its interpreter; "" to search for one.
-        directory: on the host, holds the peer's installation, keys, data and log.
-        fixed_ip: the address that the user chose for the peer; "" for the one that SSH reaches.
-        port: where the peer listens. Its data port is the next one.
-        address: HOST:PORT of the peer when it was last started.
-        target: the IP on which that peer listens, behind an address translation; "" for that of `address`.
-        sshd: set while the host's `authorized_keys` may hold the ring's key.
-        options: further options of `ringreduce peer`, by flag.
-        is_up: a peer was started there, and not stopped by `down`.
-        at_boot, nice: the options of `up`.
+        name: It is the host's SSH destination.
+        alias: It sets `lasting_name`. With "", that is made from a digest of `name`.
+        jump: The host is reached through this SSH host, unless it is "".
+        python: This interpreter is used on the host. With "", `up` searches for one.
+        directory: This folder on the host holds the peer's installation, keys, data and log.
+        fixed_ip: The user chose this address for the peer. With "", it gets the one that SSH reaches.
+        port: The peer listens on this port. Its data port is the next one.
+        address: The peer had this HOST:PORT when it was last started.
+        target: Behind an address translation, the peer listens on this IP. "" means that of `address`.
+        sshd: It is set while the host's `authorized_keys` may hold the ring's key.
+        options: They are passed on to `ringreduce peer`. Each key is a flag.
+        is_up: A peer was started there, and `down` has not stopped it.
+        at_boot, nice: They record `up --at-boot` and `up --nice`.
     """
 
     name: str
@@ -102,11 +102,11 @@ class SavedRing(Struct, kw_only=True):
 
     Attributes:
         hosts: Clients try them in this order.
-        packages: what peers get besides ringreduce and its dependencies.
-        via: the SSH host through which clients reach the peers; "" if they connect directly.
-        over_ssh: each peer is reached through its host's sshd.
-        identity: the file of the ring's SSH key, beside this one; "" if there is none.
-        revision: orders this list and its copies on the hosts (`p2p.hosts.taking_up`).
+        packages: Peers get these besides ringreduce and its dependencies.
+        via: Clients reach the peers through this SSH host. With "" they connect directly.
+        over_ssh: Each peer is reached through its host's sshd.
+        identity: This file, beside `ring.json`, holds the ring's SSH key. It is "" if there is none.
+        revision: It tells which is newer, this list or a copy on a host (`p2p.hosts.taking_up`).
         keys_digest: It identifies the keys that the hosts have.
     """
 

@@ -50,12 +50,12 @@ class Settings:
     """What the user's configuration says about one host.
 
     Attributes:
-        jumps: the jump hosts that lead to it, the nearest first.
-        has_proxy: some other program makes the connection, and may ask questions of its own.
-        connect_timeout_s: 0 if it is not set.
-        has_keepalive: `ServerAliveInterval` is set.
-        master_path: the socket of the user's shared connection; "" if connections are not shared.
-        keeps_master: a login becomes that connection, and stays after its end.
+        jumps: These jump hosts lead to the host, in the order in which ssh passes them.
+        has_proxy: Some other program makes the connection, and may ask questions of its own.
+        connect_timeout_s: It is the user's `ConnectTimeout`, or 0 if that is not set.
+        has_keepalive: The user has set `ServerAliveInterval`.
+        master_path: The user's shared connection has this socket. It is "" if connections are not shared.
+        keeps_master: A login becomes that shared connection, which stays open after the login's end.
     """
 
     jumps: tuple[str, ...] = ()

@@ -42,7 +42,7 @@ def judge(request: Sequence[bytes], users: Mapping[bytes, Role]) -> Verdict | No
 
     Args:
         request: It has the frames behind the empty delimiter: version, request id, domain, address, identity,
-        mechanism and, for CURVE, the client's public key (32 bytes).
+            mechanism and, for CURVE, the client's public key (32 bytes).
         users: It maps public keys (32 bytes) to roles.
 
     Returns:

@@ -68,9 +68,6 @@ BACKLOG = 1_024
 class Inboxes:
     """Binds and tests both inboxes. They are closed with `sockets`, and report to `notices`.
 
-    Attributes:
-        port, bulk_port: where they listen.
-
     Raises: as `ZmqTransport`.
     """
 
