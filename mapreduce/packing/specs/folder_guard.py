@@ -14,6 +14,7 @@ import os
 import re
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from pathlib import Path
 
 from mapreduce.errors import OutputError
 from mapreduce.job import Job, Step
@@ -22,6 +23,9 @@ from mapreduce.records import readers
 from mapreduce.records.inputs.names import is_ring, shown
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.inputs.streams import open_source
+from mapreduce.records.outputs.listed_files import marked_parts, outputs_around
+from mapreduce.records.outputs.places import local_directory
+from mapreduce.records.outputs.publishing import SUCCESS
 from mapreduce.records.outputs.repeats import may_read
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.readers.folders import folder_columns
@@ -53,6 +57,8 @@ def check_no_column_is_lost(files: Iterable[InputSource], output: str, kept: Col
         folder, _, last = file.name.rpartition("/")
         if "=" in folder and file.size_bytes and is_part(last) and not last.endswith(".parquet"):
             first_parts.setdefault(folder, file)
+    if not (first_parts and _may_be_partitioned(output)):
+        return
     staying = {*kept, *folder_columns(f"{output}/"), *folder_columns(f"{os.path.realpath(output)}/")}
     for file in first_parts.values():
         columns = folder_columns(file.name).keys() - staying
@@ -62,6 +68,19 @@ def check_no_column_is_lost(files: Iterable[InputSource], output: str, kept: Col
                 "folders' names; use read_csv or read_json with folder_columns=True, take the column from "
                 "task.input_path, or choose another output"
             )
+
+
+def _may_be_partitioned(output: str) -> bool:
+    """Whether `partition_by` may have written an output, or one around it."""
+    directory = local_directory(output)
+    if directory is None:  # `write_files` makes folders only in a local directory
+        return True
+    directory = os.path.realpath(directory)
+    for one in (directory, *outputs_around(directory)):
+        with suppress(OSError):
+            if marked_parts(Path(one, SUCCESS).read_bytes()):
+                return True
+    return False
 
 
 def _ignores_folders(step: Step) -> bool:

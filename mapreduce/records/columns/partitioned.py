@@ -2,7 +2,7 @@
 
 Each row arrives with the name of its folder (`mapreduce.interfaces.datasets.partition_by`). Tasks write
 sections by that name, and `mapreduce.records.outputs.dividing` makes files of them. So a folder gets one part
-for about `file_bytes` of rows, however many tasks have rows for it. `_SUCCESS` has a JSON line [name] for
+for about `file_bytes` of rows, however many tasks have rows for it. `_SUCCESS` has a `marked_line` for
 each part.
 
 Shell: writes files.
@@ -10,7 +10,6 @@ Shell: writes files.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain, repeat
@@ -22,6 +21,7 @@ from mapreduce.records.columns.csv_drafts import CHUNK_ROWS, Draft, common_heade
 from mapreduce.records.outputs.dividing import DividedOutput
 from mapreduce.records.outputs.file_plans import WriteFile, write_joined
 from mapreduce.records.outputs.formats import encoded
+from mapreduce.records.outputs.listed_files import marked_line
 from mapreduce.records.outputs.part_writing import write_encoded
 from mapreduce.records.outputs.publishing import part_name
 from mapreduce.records.outputs.sections import layout_id, spills_of, write_sections
@@ -51,7 +51,7 @@ class PartitionedOutput(DividedOutput):
 
     def _entry(self, name: str, number: int, _label: bytes) -> tuple[str, bytes]:
         path = f"{name}/{part_name(number)}{self._style.ending}"
-        return path, f"{json.dumps([path])}\n".encode()
+        return path, marked_line(path)
 
     def _writer(self, layouts: list[bytes]) -> WriteFile:
         style = self._style

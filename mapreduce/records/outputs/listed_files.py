@@ -1,11 +1,13 @@
 """Which files of an output jobs have written, beside its own parts. `overwrite` replaces no others.
 
-They are those that `_SUCCESS` lists. If it lists parts in folders such as `day=1/`, the output is
-*partitioned*, and a later job may add or replace one such folder as an output of its own. So:
+They are those that `_SUCCESS` lists. If its lines have the mark of `partition_by`, the output is
+*partitioned*, and a later job may add or replace a folder such as `day=1/` as an output of its own. So:
 
 - A folder without `_SUCCESS` is a job's if the partitioned output around it lists its files.
-- A partitioned output also owns the outputs in such folders. So does an output without any files, which
-  `partition_by` writes if there are no rows.
+- A partitioned output also owns the outputs in such folders.
+
+Names alone do not tell, because `write_files` can give the same ones. An output without rows has no mark:
+readers of all releases know it by its empty `_SUCCESS`.
 """
 
 from __future__ import annotations
@@ -19,10 +21,11 @@ from mapreduce.records.inputs.value_folders import is_value_folder, outputs_arou
 from mapreduce.records.outputs.styles import is_part
 
 __all__ = [
-    "is_empty_output",
     "is_folder_part",
     "is_value_folder",
     "listed_around",
+    "marked_line",
+    "marked_parts",
     "names_listed",
     "outputs_around",
     "unfinished_folder",
@@ -30,6 +33,7 @@ __all__ = [
 ]
 
 _SUCCESS = "_SUCCESS"
+_MARK = "partition_by"
 
 Read = Callable[[str], bytes | None]
 
@@ -43,15 +47,24 @@ def names_listed(success: bytes) -> set[str]:
     return set()
 
 
+def marked_line(name: str) -> bytes:
+    """Return the line in `_SUCCESS` for a part that `partition_by` has written."""
+    import json
+
+    return f"{json.dumps([name, _MARK])}\n".encode()
+
+
+def marked_parts(success: bytes | None) -> set[str]:
+    """Return the parts that the content of `_SUCCESS` lists as written by `partition_by`."""
+    ending = f', "{_MARK}"]'.encode()
+    lines = [line for line in (success or b"").splitlines() if line.endswith(ending)]
+    return set(filter(is_folder_part, names_listed(b"\n".join(lines))))
+
+
 def is_folder_part(name: str) -> bool:
     """Whether a relative name is like `day=1/part-00000`."""
     folder, _, last = name.rpartition("/")
     return is_value_folder(folder) and is_part(last)
-
-
-def is_empty_output(listed: Collection[str], found: Collection[str]) -> bool:
-    """Whether the job that wrote an output gave it no file but `_SUCCESS`."""
-    return _SUCCESS in found and not listed and not any(map(is_part, found))
 
 
 def listed_around(path: str, success_of: Read) -> set[str]:
@@ -59,7 +72,7 @@ def listed_around(path: str, success_of: Read) -> set[str]:
     for output in outputs_around(path):
         if (success := success_of(output)) is not None:
             prefix = f"{path[len(output) + 1 :]}/"
-            parts = filter(is_folder_part, names_listed(success))
+            parts = marked_parts(success)
             return {name.removeprefix(prefix) for name in parts if name.startswith(prefix)}
     return set()
 
@@ -83,12 +96,14 @@ def unfinished_folder(found: Collection[str]) -> str:
 
 def with_inner_outputs(listed: set[str], found: Collection[str], read: Read) -> set[str]:
     """Return the listed names and, in a partitioned output, those of the outputs among the found files."""
-    if not (any(map(is_folder_part, listed)) or is_empty_output(listed, found)):
+    if not any(map(is_folder_part, listed)):
         return listed
     split = [name.rpartition("/") for name in found]
     inner = {folder for folder, _, last in split if last == _SUCCESS and is_value_folder(folder)}
+    if inner and _SUCCESS in found and not marked_parts(read(_SUCCESS)):
+        return listed
     owned = listed | {f"{folder}/{last}" for folder, _, last in split if folder in inner and is_part(last)}
     for folder in inner:
-        parts = filter(is_folder_part, names_listed(read(f"{folder}/{_SUCCESS}") or b""))
+        parts = marked_parts(read(f"{folder}/{_SUCCESS}"))
         owned.update(f"{folder}/{name}" for name in (_SUCCESS, *parts))
     return owned

@@ -35,7 +35,6 @@ from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.remarks import is_of_finder
 from mapreduce.records.outputs.listed_files import (
-    is_empty_output,
     is_value_folder,
     listed_around,
     names_listed,
@@ -242,7 +241,7 @@ def _check_written_by_job(path: str) -> None:
 def _open_folders(path: str, found: dict[str, bool], listed: set[str]) -> None:
     """In {name: whether it is a file}, replace the folders that may be a job's with their entries."""
     folders = folders_of(listed)
-    is_partitioned = any(map(is_value_folder, folders)) or is_empty_output(listed, found)
+    is_partitioned = any(map(is_value_folder, folders))
     waiting = list(found)
     while waiting:
         name = waiting.pop()

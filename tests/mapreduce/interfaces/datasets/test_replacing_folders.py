@@ -130,18 +130,43 @@ def test_a_job_that_gets_the_folder_column_runs_in_place() -> None:
 @pytest.mark.parametrize("text", ['n;"day"\r\n2;1', json.dumps({"day": 1})])
 @pytest.mark.parametrize("out", ["directory"], indirect=True)
 def test_files_that_hold_their_folders_column_are_rewritten_in_place(out: str, text: str) -> None:
-    rr.items([("day=1/part-00000", text)]).write_files(out)
+    write(days(1), "json", out)
+    Path(out, "day=1/part-00000").write_bytes(text.encode())
     rr.read(out).write(out, overwrite=True)
     assert rr.read(out).collect() == text.splitlines()
 
 
-def test_an_empty_output_is_replaced_with_the_days_that_were_added(out: str) -> None:
-    write(days(1).filter(lambda _: False), "json", out)
-    rr.items([{"n": 9}]).write_json(f"{out}/day=1")
-    assert list(write(days(2), "json", out)) == ["day=2/part-00000"]
+def test_named_files_that_look_partitioned_are_rewritten_in_place() -> None:
+    named = rr.items([("day=1/part-00000", '{"n": 1}')])
+    for rewrite in (
+        lambda: (
+            rr.read("out").map(lambda line: ("day=1/part-00000", line)).write_files("out", overwrite=True)
+        ),
+        lambda: rr.read_json("out").write_json("out", overwrite=True),
+        lambda: rr.Job(mapper=only_record).run("out", output="out", overwrite=True, inline=True),
+    ):
+        named.write_files("out", overwrite=True)
+        rewrite()
+        assert rr.read("out").count() == 1
 
 
-@pytest.mark.parametrize("others", [[], ["part-00000", "day=1/_SUCCESS"], ["day=1/_SUCCESS", "day=1/mine"]])
+def test_named_files_that_look_partitioned_give_up_no_folder() -> None:
+    rr.items([("day=1/part-00000", "mine")]).write_files("out")
+    rr.items([9]).write("out/day=2")
+    for output in ("out", "out/day=1"):
+        with pytest.raises(OutputError, match="no job has written"):
+            rr.items([1]).write(output, overwrite=True)
+
+
+def test_a_job_in_one_folder_drops_no_column_of_the_folders_below(out: str) -> None:
+    write(rr.items([{"year": 1, "day": 2, "n": 3}]), "json", out, partition_by=["year", "day"])
+    with pytest.raises(OutputError, match="would lose the column 'day'"):
+        rr.read(f"{out}/year=1").write(f"{out}/year=1", overwrite=True)
+
+
+@pytest.mark.parametrize(
+    "others", [[], ["day=1/_SUCCESS"], ["part-00000", "day=1/_SUCCESS"], ["day=1/_SUCCESS", "day=1/mine"]]
+)
 def test_an_empty_success_file_owns_no_other_folders(out: str, others: list[str]) -> None:
     for name in ("_SUCCESS", "day=1/part-00000", *others):
         with fsspec.open(f"{out}/{name}", "wb"):
