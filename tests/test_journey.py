@@ -5,7 +5,6 @@ The command and three whole peers run in the simulator. `test_readme.py` checks 
 
 from __future__ import annotations
 
-import sys
 from itertools import product
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -15,6 +14,7 @@ from msgspec.structs import replace
 
 from mapreduce.engines.protocol.messages import Offer
 from mapreduce.packing.specs.spec import InputSplit
+from mapreduce.packing.user_code.code import replace_job
 from p2p.cli.jobs.submit import submit
 from p2p.client.receiving.download import Download
 from p2p.client.sending import submit_client
@@ -139,7 +139,7 @@ def test_the_messages_of_the_page_arrive_in_its_order(
     try:
         assert run_calmly(SEED, journey.run).violation == ""
     finally:
-        sys.modules.pop("count", None)
+        replace_job()  # unloads count.py
 
     check_listings(journey.arrows)
     assert Path("out/counts/part-00000").read_text() == "job\t12\nleader\t12\nleads\t12\nthe\t24\n"
