@@ -12,7 +12,7 @@ SUITE = {
 from released_examples import count
 from tests.helpers import expected
 CASES = [10]
-CASES.append(11)
+for case in [11]: CASES.append(case)
 UNUSED = 20
 
 @pytest.mark.slow

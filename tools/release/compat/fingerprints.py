@@ -94,7 +94,8 @@ class Fingerprints:
         if text in ("pytestmark = ", "pytestmark = []"):
             return
         names = set(defined_by(node))
-        if not names or "pytestmark" in names or is_autouse(node):
+        may_change_others = not names or isinstance(node, ast.For | ast.While | ast.With | ast.If | ast.Try)
+        if may_change_others or "pytestmark" in names or is_autouse(node):
             names.add(_ALWAYS)
         for name in names:
             yield name, _Statement(text, frozenset(needs))
