@@ -23,8 +23,8 @@ from mapreduce.records import readers
 from mapreduce.records.inputs.names import is_ring, shown
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.inputs.streams import open_source
+from mapreduce.records.outputs.destinations import local_directory
 from mapreduce.records.outputs.listed_files import marked_parts, outputs_around
-from mapreduce.records.outputs.places import local_directory
 from mapreduce.records.outputs.publishing import SUCCESS
 from mapreduce.records.outputs.repeats import may_read
 from mapreduce.records.outputs.styles import is_part
@@ -57,12 +57,13 @@ def check_no_column_is_lost(files: Iterable[InputSource], output: str, kept: Col
         folder, _, last = file.name.rpartition("/")
         if "=" in folder and file.size_bytes and is_part(last) and not last.endswith(".parquet"):
             first_parts.setdefault(folder, file)
-    if not (first_parts and _may_be_partitioned(output)):
+    replaced = [file for file in first_parts.values() if may_read(file.name, output)]
+    if not (replaced and _may_be_partitioned(output)):
         return
     staying = {*kept, *folder_columns(f"{output}/"), *folder_columns(f"{os.path.realpath(output)}/")}
-    for file in first_parts.values():
+    for file in replaced:
         columns = folder_columns(file.name).keys() - staying
-        if columns and may_read(file.name, output) and (lost := _missing_in(file, columns)):
+        if columns and (lost := _missing_in(file, columns)):
             raise OutputError(
                 f"{shown(output)}: replacing it would lose the column {min(lost)!r}, which is only in its "
                 "folders' names; use read_csv or read_json with folder_columns=True, take the column from "
@@ -73,14 +74,25 @@ def check_no_column_is_lost(files: Iterable[InputSource], output: str, kept: Col
 def _may_be_partitioned(output: str) -> bool:
     """Whether `partition_by` may have written an output, or one around it."""
     directory = local_directory(output)
-    if directory is None:  # `write_files` makes folders only in a local directory
-        return True
+    if directory is None:  # nothing else makes folders in a ring's output
+        return is_ring(output) or _may_be_marked(output.rstrip("/"))
     directory = os.path.realpath(directory)
     for one in (directory, *outputs_around(directory)):
         with suppress(OSError):
             if marked_parts(Path(one, SUCCESS).read_bytes()):
                 return True
     return False
+
+
+def _may_be_marked(url: str) -> bool:
+    from mapreduce.records.outputs.url_outputs import UrlStorage
+
+    try:
+        return any(marked_parts(UrlStorage(one).read(SUCCESS)) for one in (url, *outputs_around(url)))
+    except PermissionError:  # then `overwrite` cannot read the list either, and removes no folder
+        return False
+    except OSError:
+        return True
 
 
 def _ignores_folders(step: Step) -> bool:

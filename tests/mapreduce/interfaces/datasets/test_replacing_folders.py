@@ -173,3 +173,12 @@ def test_an_empty_success_file_owns_no_other_folders(out: str, others: list[str]
             pass
     with pytest.raises(OutputError, match="no job has written"):
         write(days(2), "json", out)
+
+
+@pytest.mark.parametrize("out", ["url"], indirect=True)
+def test_folders_are_copied_to_the_same_path_in_another_store(out: str) -> None:
+    write(days(1), "json", out)
+    other = out.replace("store", "store:2")
+    for _ in range(2):
+        rr.read_json(out).write_json(other, overwrite=True)
+    assert rr.read_json(other).collect() == [{"n": 0}]
