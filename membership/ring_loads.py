@@ -1,19 +1,24 @@
 """Consistent hashing with bounded loads: places many keys at once without overloading a peer.
 
-Plain hashing gives the busiest of ten peers about 1.2 times the mean, now and then 1.5. `assign` caps it:
-no peer gets more than ``ceil(keys * its share of the points)``, and a key whose peer is full goes
-to the next one with room (Mirrokni, Thorup, Zadimoghaddam, *Consistent Hashing with Bounded Loads*, 2016,
-section 2, without their slack). A second owner is bounded by the peer's first and second keys together.
+`mapreduce.engines.ring.replicas.placement` uses it to choose the peers that store a stage's outputs. A peer's
+*points* are its positions on the ring, in proportion to its weight.
+
+Plain hashing gives the busiest of ten peers about 1.2 times the mean, now and then 1.5. `assign` caps it: no
+peer gets more than ``ceil(keys * its share of the points)``, and a key whose peer is full goes to the next
+one with room (Mirrokni, Thorup, Zadimoghaddam, *Consistent Hashing with Bounded Loads*, 2016, section 2,
+without their *slack*, a margin above that share). Second owners are chosen next, and the bound then applies
+to a peer's first and second copies together.
 
 With few keys, a bound alone leaves some peers without any. So all peers first get their share rounded down.
 
-If peers have unlike *speeds*, one key too many costs a slow peer much more time than a fast one. The bounds
-are then those with which the last peer finishes soonest (D'Hondt's method).
+If peers have different *speeds*, one key too many costs a slow peer much more time than a fast one. The
+bounds are then those with which the last peer finishes soonest (D'Hondt's method of allotting seats).
 
 Which keys are displaced depends on the order in which keys are placed. To make the result a function of the
 *set* of keys and the *set* of peers, keys are placed in the order of a second, independent hash of their own:
 a fixed random priority, whatever the order in which the caller gave them. Without slack, a join or leave also
-moves some keys of other peers. So this is for placements that are drawn once, and then repaired.
+moves some keys of other peers. So this is for placements that are computed once. When a peer leaves, the
+caller replaces only that peer.
 """
 
 from __future__ import annotations
@@ -62,6 +67,7 @@ def _by_points(ring: Ring, copies: int) -> _Bounds:
 
 
 def _by_speed(ring: Ring, keys: int, rank: int, speeds: Mapping[NodeId, float]) -> _Bounds:
+    # When each peer would finish 1, 2, … keys. `last` is the earliest time by which all copies can be done.
     ends = {
         peer.id: [load / (peer.points * speeds.get(peer.id, 1.0)) for load in range(1, keys + 1)]
         for peer in ring.peers

@@ -5,12 +5,12 @@ Theory of operation
 Everything a peer believes about another peer is one immutable `Member` record. Records travel through the
 network in any order, late, twice, and from peers that disagree. What makes all peers agree in the end is that
 any two records of the same node are comparable: a peer keeps the higher one, and as "the higher of two" is
-commutative, associative and idempotent, the order of arrival does not matter (a join semilattice; SWIM,
+commutative, associative and idempotent, the order of arrival does not matter (SWIM,
 section 4.2, calls it the order of overriding).
 
 The order is lexicographic: the incarnation, which only its owner raises, then the severity of the status,
-then (only where two processes claim one id at the same incarnation) the session and the remaining fields.
-`supersedes` shows it as a table.
+then (only where two processes claim one id at the same incarnation) the process's start (`session`) and the
+remaining fields. `supersedes` shows it as a table.
 
 A `View` is the frozen, versioned, sorted snapshot that the rest of the program uses. The ring is built from
 it, and its `digest` lets two peers detect that their views differ.
@@ -32,7 +32,7 @@ from membership.bounds import Address, MemberId, NodeId, UInt
 __all__ = ["BULK_PORT_META", "MAX_WEIGHT", "Member", "NodeId", "Status", "View", "supersedes"]
 
 BULK_PORT_META = "bulk"  # in a member's meta: the port of its inbox for data, at the same host
-MAX_WEIGHT = 1000.0  # 64,000 points; more would cost every other peer too much memory
+MAX_WEIGHT = 1000.0  # 64,000 positions on the ring; more would cost every peer too much memory
 
 
 _Note = Annotated[str, Meta(max_length=128)]
@@ -132,8 +132,9 @@ class View:
     Attributes:
         version: It grows with every change at this peer. Unlike `digest`, it is not comparable between peers.
         members: Dead and departed members are included.
-        silent: These suspects have had time to refute, and have not (`SwimConfig.silent_s`). Whatever can be
-            undone need not wait for their verdict: others stand in as holders, keepers and workers.
+        silent: These suspects have had time to refute, and have not (`SwimConfig.silent_s`). Other peers
+            stand in for them as holders, keepers and workers before they are declared dead, since that can be
+            undone.
     """
 
     version: int
@@ -171,7 +172,7 @@ class View:
 
     @cached_property
     def digest(self) -> bytes:
-        """Sixteen bytes that are equal at two peers exactly when they would build the same ring.
+        """A hash of sixteen bytes. Two peers with equal digests build the same ring.
 
         Covers (id, incarnation, address, weight, zone) of the ring's members in order of id.
         """

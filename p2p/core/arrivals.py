@@ -58,12 +58,12 @@ class JobArrivals(Fetches, JobPart):
         *,
         is_kept: bool = False,
     ) -> None:
-        """Begin to fetch an output; `sought` is told how that ended. See `Fetches.want`."""
+        """Begin a fetch (`Fetches.want`). The callback `sought` gets "" on success, or else the reason."""
         super().want(job, stage, attempt, holders, sought, now, is_kept=is_kept)
         self.tick(now)
 
     def want_spec(self, job: str, holders: Sequence[NodeId], sought: Sought, now: float) -> None:
-        """Start fetching a job's spec, unless our copy has an unknown format: all copies are identical."""
+        """Start fetching a job's spec. Fail at once if our copy has an unknown format, as all others will."""
         if (reason := self._table.unreadable.get(job)) is not None:
             sought(reason, now)
         else:
@@ -80,10 +80,10 @@ class JobArrivals(Fetches, JobPart):
         if not (self._transfers.is_under_way(key) or self._bulk.is_bringing(sources, sender)):
             self._transfers.send(message.job, message.stage, sources, sender, key, _ignored, now)
 
-    # ---- going on ------------------------------------------------------------------------------------------
+    # ---- progress ------------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> None:
-        """Do what is due."""
+        """Extend the fetches that receive bytes, send due requests, and fail those with no holder left."""
         silent = self._context.view.silent
         if self.next_deadline() > now and not silent:
             return

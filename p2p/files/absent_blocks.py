@@ -1,8 +1,15 @@
 """Tells a job's leader which peers are absent, and which of the job's blocks only they may hold.
 
 A block is *away* if no peer that answers holds it, and a peer that may return (`p2p.files.returning`) has
-reported it. After our own start, the last reports are unknown, so any such peer may hold it. A blob that a
-client is still sending is not away.
+reported it. After our own start, the last reports are unknown, so any such peer may hold it. An uploaded
+input (a *blob*, `p2p.blobs`) is not away while its client is still sending it.
+
+The leader holds back the tasks that read such blocks, instead of letting them fail
+(`mapreduce.engines.ring.leader.absent_peers`).
+
+Sets of blocks are bitmaps: bit n stands for block n. A *pack* stores many small files in one block
+(`p2p.packs`). Its bit 0 stands for that block, and bit n for its file n. A *loose* copy of such a file is one
+outside the pack.
 
 Pure: no clock, socket, file or process.
 """
@@ -30,7 +37,7 @@ __all__ = ["absent_for"]
 
 @dataclass(frozen=True, slots=True)
 class _AwayBlocks:
-    """A bitmap for each file that has such blocks."""
+    """The blocks of a job's inputs that are away, as a bitmap for each file."""
 
     by_file: dict[str, int]
     has_side_file: bool
@@ -46,7 +53,7 @@ def absent_for(
 ) -> Absent:
     """Return the absences that concern a job."""
     took_part = _took_part(context, replicator, record)
-    # A named file may be older than the job, and so may the absence of its holders.
+    # Unlike a blob, a file that a user has put is also awaited from peers that left before the job began.
     any_holders = {*took_part, *replicator.absences.awaited_by_jobs}
     if not any_holders:
         return NOBODY_ABSENT
@@ -57,9 +64,10 @@ def absent_for(
     for row in replicator.inputs.of(record.job):
         if is_blob(row.file) and replicator.is_leased(row.file, now):
             continue
+        # Find the blocks that no answering peer holds, and then the absent peers that had them.
         lacking = ((1 << row.blocks) - 1) & ~replicator.holdings.with_copies(row.file, 1, answering)
         is_missing_pack = bool(lacking) and is_pack(row.file)
-        if is_missing_pack:  # from here on, bits stand for its files
+        if is_missing_pack:  # all its files are lacking, except those that an answering peer has loose
             lacking = ~1 & ~in_at_least(1, (loose(node).get(row.file, 0) for node in answering))
         for node in took_part if is_blob(row.file) else any_holders:
             held = replicator.holdings.last_bits(node, row.file)
@@ -89,5 +97,6 @@ def _took_part(context: Context, replicator: BlockReplicator, record: JobRecord)
 
 
 def _has_any(by_file: dict[str, int], path: RingPath, blocks: range) -> bool:
+    # A packed file's only block is the bit at its index. Any other file has index 0.
     away = by_file.get(pack_of(path.file), 0) >> index_of(path.file)
     return bool(away >> blocks.start & (1 << len(blocks)) - 1)

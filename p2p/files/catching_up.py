@@ -1,11 +1,13 @@
-"""Decides when a newly started peer may take part in naming files.
+"""Decides when a newly started peer has learnt the names of the ring's files from the other peers.
 
-A restarted peer's catalogue is stale, and a new peer has none. So a peer does not coordinate until
-it has compared its catalogue with every other member, which takes a round trip or two. A peer that is alone
-waits for its seeds to answer, and briefly for peers that may know it (longer after a restart). It stops
-waiting when no comparison has made progress for `LONGEST_S`.
+A restarted peer's catalogue is stale, and a new peer has none. A peer has *caught up* once it has compared
+its catalogue with every other member, which takes a round trip or two. A peer that is alone waits for its
+seeds (the addresses that it joins) to answer, and briefly for peers that may know it (longer after a
+restart). It stops waiting when no comparison has made progress for `LONGEST_S`.
 
-This is all that protects the hidden names of inputs; for other names see `p2p.files.confirming`.
+`p2p.files.service` reports the comparisons. A client's question waits for them only if it is about an
+uploaded input, or if the ring has no voters (`p2p.files.questions`). Otherwise a check with the voters
+prevents stale answers (`p2p.files.confirming`).
 
 Pure: no clock, socket, file or process.
 """
@@ -21,7 +23,7 @@ from membership.view import NodeId
 __all__ = ["CatchingUp"]
 
 ALONE_S: Final = 0.5
-ALONE_AGAIN_S: Final = 2.5  # the others look for a lost peer every two seconds
+ALONE_AGAIN_S: Final = 2.5  # after a restart: the others look for a lost peer every two seconds
 LONGEST_S: Final = 10.0
 
 
@@ -47,7 +49,7 @@ class CatchingUp:
         self._until = max(self._until, now + LONGEST_S)
 
     def look(self, others: Collection[NodeId], now: float, *, is_joining: bool) -> None:
-        """Check whether this peer may take part. If so, `is_done` stays true from then on.
+        """Check whether this peer has caught up. If so, `is_done` stays true from then on.
 
         Args:
             others: They are the other peers of the ring.

@@ -6,29 +6,30 @@ An *item* is a block of a file or a blob, or a part of a result or a kept step. 
 zones as possible. Hashing places a new copy, and then it counts wherever it is stored: a join or a full disk
 moves nothing. Each peer applies `decide` to what the others have reported (`p2p.files.block_repair`,
 `p2p.jobs.results.result_replicator`). A copy *counts* if its holder is present: it answers, is not leaving,
-and its current process has reported.
+and its current process has reported. An item is *short* if the copies that count are too few, or in too few
+zones. *Awaited* peers are expected back (`p2p.files.absences`).
 
 ==============================================================  ==============================================
 the item                                                        verdict
 ==============================================================  ==============================================
-lacks a copy or a zone, also with the awaited peers' copies     `Copy`, to present peers with room; or `Wait`
-lacks one without those, and a job reads it or no copy counts   the same
-lacks one only without those (`p2p.files.absences`)             `Wait`
-has more than R copies that count                               `Drop`; beside release 0.8.0, `Wait`
+is short, even if the awaited peers return                      `Copy`, to present peers with room; or `Wait`
+is short, and a job reads it or no copy counts                  the same
+is short only until the awaited peers return                    `Wait`
+has more than R copies that count                               `Drop`; `Wait` if a member runs release 0.8.0
 ==============================================================  ==============================================
 
 Why drops are safe
 ------------------
 Each item *ranks* all possible peers: its recorded holders first, then clockwise from its key. Whether one
 peer ranks before another depends only on their ids and weights, never on who else is up, full or leaving.
-The *retained holders* of a set are its first R in rounds: the best of each zone, then the second best of
-each, and so on. A peer drops only its own copy, and only if R others are retained among the holders that it
-knows.
+Zones matter more than ranks: list the best holder of each zone, then the second best of each, and so on. The
+first R are the *retained holders*. With R = 2 and the ranking a1, a2, b1 in zones a and b, they are a1 and
+b1. A peer drops only its own copy, and only if R others are retained among the holders that it knows.
 
 *Different views.* Adding a holder to a set moves no other holder forward. So a holder retained in a set is
-retained in each subset that contains it. Take the set of all peers that hold the item or were reported to.
-Every view is a subset of it, however partial or stale. Its R retained holders therefore never drop, whatever
-the others do.
+retained in each subset that contains it. Take the set of all peers that hold the item or were reported to
+hold it. Every view is a subset of it, however partial or stale. Its R retained holders therefore never drop,
+whatever the others do.
 
 *Zones.* The retained holders are in R zones, or in all zones that had a copy. So drops cost no zone that is
 needed.
@@ -195,6 +196,7 @@ def _repair(
     item: Item, peers: Peers, takers: Sequence[NodeId], has_room: Callable[[NodeId], bool]
 ) -> Copy | Wait:
     counted = item.holders & peers.present
+    # A handover cannot wait: no copy counts, or a holder is leaving for good.
     is_handed_over = not counted or not peers.retiring.isdisjoint(item.holders)
     is_calm = not is_handed_over and not item.is_read
     kept = counted | item.awaited if is_calm else counted

@@ -1,6 +1,6 @@
 """Saves how far a peer has verified its store (`p2p.files.scrubbing`), so that it resumes after a restart.
 
-The file is a hint. Without it, or with a later format, the first pass begins a week after the start.
+The file is a hint. Without it, or with a later format, the first pass begins a week after the peer starts.
 
 Reads and writes that file.
 """
@@ -26,7 +26,7 @@ class Position(Struct, frozen=True, kw_only=True):
     """How far the latest pass has come.
 
     Attributes:
-        began_at_s: The pass began at this ring time.
+        began_at_s: The pass began at this ring time (`p2p.core.ring_clock`).
         segment: This segment is read next. It has the form "JOB/FILE", and is "" if the pass has ended.
     """
 

@@ -9,21 +9,22 @@ the job over. So an unexpected exception ends its job, not the peer:
 where it came up               what happens
 =============================  =======================================================================
 at a peer that knows the       it proposes the failure to the job's register, once a second until the
-job's group (its leader, too)  job is over there, and tells all peers; a leader here steps down
+job's group (its leader, too)  job has ended, and tells all peers; a leader here steps down
 elsewhere (a worker)           it asks the job's leader, which does the same
 in a change to the register    the record stays as it is; then as above
 =============================  =======================================================================
 
-The failure is as durable as any other record, so no later leader resumes the job, and a restarted peer finds
-it ended. Half-finished local state is left alone and dropped with the job. Until then it may raise again,
-which is not logged a second time.
+A job's *group* is its keepers, which agree on its record through a *register*. The failure is as durable as
+any other record, so no later leader resumes the job, and a restarted peer finds it ended. Half-finished local
+state is left alone and dropped with the job. Until then it may raise again, which is not logged a second
+time.
 
 *A client request* that raises ends nothing. It is logged, and a submission is refused.
 
 *Some errors stop the peer,* because they need an operator: host errors (disk full, out of memory), errors in
 the peer's own files, and exceptions outside the work for one job. So does an exception inside
-`membership.consensus.registers`, which may have made a promise whose `Save` is lost. A job whose record this
-release cannot read is left to the peers that can.
+`membership.consensus.registers`, which may have cast a vote that will now never be saved to disk. A job whose
+record this release cannot read is left to the peers that can.
 """
 
 from __future__ import annotations
@@ -135,7 +136,7 @@ class JobFaults(JobPart):
         self._log(f"job {job[:12]} fails, as this peer cannot work for it: {reason}", error)
 
     def end(self, job: str, reason: str, node: NodeId, now: float) -> None:
-        """Let a job fail that a peer cannot work for; this peer leads it."""
+        """Fail a job that this peer leads, because its work has raised an exception on the peer `node`."""
         self._failing.setdefault(job, _Failing(reason, node, now))
 
     def question_failed(self, error: Exception, question: object, client: Connection) -> None:
@@ -183,7 +184,7 @@ class JobFaults(JobPart):
         reason = failing.reason
         message = f"peer {node} cannot work for this job, which is a bug in ringreduce: {reason}"
         failure = Failure(kind="JobError", message=message, node=node)
-        # The full record may be too large or not encodable, so retries use the bare form.
+        # The full record may be too large or not encodable, so retries omit its stages, counters and log.
         fail = Fail(failure=failure, at_s=self._context.clock.at(now), is_bare=failing.tries > 1)
 
         def change(record: Record) -> bytes:
@@ -214,7 +215,7 @@ def _told(error: Exception) -> str:
 
 
 def job_of(subject: object) -> str:
-    """Return the job that an effect, a message, an event or a machine is for, or ""."""
+    """Return the job that an effect, a message, an event or a state machine is for, or ""."""
     for _ in range(len(_NAMING)):  # the nesting is shallower than this bound
         if isinstance(subject, str):
             name = subject.removeprefix(JOB_KEY).removeprefix(LOCK_KEY)
@@ -224,7 +225,7 @@ def job_of(subject: object) -> str:
 
 
 def _job_at(frames: TracebackType | None) -> str:
-    """Return the job whose own machine, or whose turn in a loop over all jobs, an exception comes from."""
+    """Return the job whose state machine, or whose turn in a loop over all jobs, an exception comes from."""
     found = ""
     for frame, _ in traceback.walk_tb(frames):
         here: dict[str, Any] = frame.f_locals

@@ -2,9 +2,9 @@
 
     DIR/JOB/code/…            the user's source files, as they were bundled
     DIR/JOB/side/NAME         side files
-    DIR/JOB/items             the items that came in the spec
+    DIR/JOB/items             input values that came in the spec, not in files
     DIR/JOB/attempts/STAGE/…  what attempts write, until it has been pushed to the peers that store it
-    DIR/value-N/side/0        a large value of direct calls, which outlasts their jobs
+    DIR/value-N/side/0        a large value of a pool's calls, which outlasts their jobs
     DIR/share-ID/files/…      the working folder of a session with `share` (`p2p.shares`)
     DIR/work-N/files/…        that of any other job or session, if the peer gives it one (`work_folders`)
     DIR/removed-N             a file or folder that a thread is about to remove (`removals`)
@@ -14,7 +14,7 @@ modules must find their files. It lasts while such a job or child exists.
 
 The packages of jobs are beside DIR, in `environments/` and `packages/`, and outlast them
 (`p2p.jobs.submitting.packages`). So does their compiled code, in `bytecode-1/`
-(`mapreduce.system.kept_bytecode`).
+(`mapreduce.system.kept_bytecode`). The cache of read-only paths is there too, in `readonly-1/`.
 
 All below DIR can be recreated from the spec, so it is removed when the peer starts and when the job ends.
 This module never unpickles: the code is passed to child processes, which load it after its digest is checked.
@@ -109,6 +109,7 @@ class JobFiles:
         self._directory = directory
         self._gives_work_folders = gives_work_folders
         self._work_folders = WorkFolders(directory)
+        # A set is a folder with all the packages that one job needs.
         self.sets = PackageStore(os.path.join(os.path.dirname(directory), "environments"))
         self.archives = PackageStore(os.path.join(os.path.dirname(directory), "packages"), MAX_ARCHIVES)
         self._bytecode_folder = os.path.join(os.path.dirname(os.path.abspath(directory)), "bytecode-1")
@@ -137,6 +138,7 @@ class JobFiles:
             choice = choose(code.environment)
             packages = self.sets.packages(choice.key) if choice.key else ""
             plan = spec.plan
+            # Tasks of kept steps may record which code they use, so that later runs can reuse their parts.
             records_uses = bool(plan.reuse and plan.reuse.has_names and any(step.keep for step in plan.steps))
             session = _session_of(spec, packages) if plan.session and not records_uses else ""
             if self._dropped & {job, session}:
@@ -150,7 +152,7 @@ class JobFiles:
             if session:
                 self._sessions[session] = replace(unbundled, job=b"")
             unbundled = replace(unbundled, job=code.job, records_uses=records_uses)
-            if not records_uses:  # a task's record needs to see its modules being compiled
+            if not records_uses:  # cached bytecode would hide which code a task uses
                 unbundled = replace(unbundled, bytecode_folder=self._bytecode_folder)
             if plan.share:
                 data = os.path.dirname(os.path.abspath(self._directory))
@@ -216,7 +218,7 @@ class JobFiles:
             self._work_folders.release(session)
 
     def work_directory(self, job: str, stage: int) -> str:
-        """Return where attempts of a stage write; made if need be.
+        """Return the directory for a stage's outputs, made if need be. Tasks do not run in it.
 
         Raises:
             OSError: it cannot be made.

@@ -1,11 +1,12 @@
 """Writes a segment to a temporary file, verifies it and then makes it visible.
 
-A segment is written under a name that ends in ``.tmp`` and renamed when its digest has been checked; only
-then is it admitted to the store, and only then may it be acknowledged.  Whole outputs (blocks, specs, parts
-of results) are synced before that (`p2p.storage.syncing`).
+A segment (`p2p.storage.segments`) is written under a name that ends in ``.tmp`` and renamed when its digest
+has been checked; only then is it admitted to the store, and only then may it be acknowledged. Whole outputs
+(blocks, specs, parts of results) are synced before that (`p2p.storage.syncing`).
 
-Transfers write and check their bytes in steps beside the loop (`p2p.storage.io_threads`). The steps of one
-segment run in order, and the loop takes every step's result before it looks at the digest:
+Transfers write and check their bytes in threads, so that the peer's loop does not wait. A *step* here is one
+piece of that work (`p2p.storage.io_threads`). The steps of one segment run in order, and the loop takes every
+step's result before it looks at the digest:
 
     state       event                      next
     ----------------------------------------------------------------------------------------------------
@@ -94,7 +95,7 @@ class SegmentWriter:
 
     @property
     def destination(self) -> tuple[str, int, Covers]:
-        """The job, the stage and what is covered."""
+        """The job, the stage, and the attempts and partitions that the segment holds."""
         return self._header.job, self._header.stage, self._header.covers
 
     @property
@@ -212,7 +213,7 @@ class SegmentWriter:
         return self._syncing is not None and self._syncing.is_over
 
     def is_stored(self) -> bool:
-        """Return whether the segment is visible. Poll this after `finish`; it raises likewise."""
+        """Continue `finish`, and return or raise as it does. After `abort` or an error, do not call this."""
         if self._is_finishing:
             return self.finish()
         if self._syncing is None:

@@ -6,18 +6,20 @@ A *segment* is one file: a header that lists what it holds, then the bytes, as t
 
     magic "RSEG", version, length of the header, xxh3-128 of the header | header (msgpack) | body
 
-In another version the header follows the body. A task's output file with room for the fixed-size head thus
-becomes a segment without being copied or read (`heading`). Its body may hold more than the header lists.
+The fields before the header are the *head*. This release writes two versions: 2 as above, and 3, in which the
+header follows the body. A task's output file with room for the fixed-size head thus becomes a segment without
+being copied or read (`heading`). Its body may hold more than the header lists.
 
 The header holds the job, the stage and the digest of the body. For each entry it lists the task, attempt,
 partition (`WHOLE` for a part, a spec or a file block) and range in the body. A segment is therefore
 self-describing, and no separate metadata has to be kept consistent.
 
-The header also lists what the segment *covers*: attempts and their partitions (none means all). An attempt
-without pairs for a covered partition has no entry, and the holder knows that the partition is empty.
+The header also lists what the segment *covers*: attempts and their partitions (an empty list of partitions
+means whole outputs). An attempt without pairs for a covered partition has no entry, and the holder knows that
+the partition is empty.
 
-A map task's spills are further entries of their partition. Releases before 0.4 would read only the first, so
-such a header begins with `_SEVERAL_RUNS`, which they refuse.
+A map task that has spilled to disk has several runs for a partition, each with an entry. Releases before 0.4
+would read only the first, so such a header begins with `_SEVERAL_RUNS`, which they refuse.
 
 A header that begins with `_DIGESTED` has a digest for each entry instead of one for the body. Any selection
 of such entries makes a new segment without being read (`p2p.storage.body_checks`). Release 0.9 refuses this
@@ -27,8 +29,8 @@ Headers are untrusted and are validated before use (`parse_header`). A written s
 runs (`p2p.storage.freed_runs`). A copy is built from its *sources* (`describing`, `read_ranges`).
 
 *Later releases* may append fields to a header or an entry; this release ignores them. A field that must not
-be ignored requires a new version, whose checksum also covers the version number. This distinguishes a later
-version from a damaged version byte, where the checksum of a known version still matches.
+be ignored requires a new version, whose checksum also covers the version number. So if the version is unknown
+but the checksum matches the header alone, the version byte is damaged.
 
 This module reads files.
 """
@@ -96,6 +98,7 @@ MANY_ROWS: Final = 1_000
 _MAGIC: Final = b"RSEG"
 _VERSION: Final = 2
 _HEADER_BEHIND: Final = 3
+# These two are not versions, but marks in a header's first field.
 _SEVERAL_RUNS: Final = 2
 _DIGESTED: Final = 3
 _HEAD = struct.Struct("<4sBxxxI16s")
@@ -193,7 +196,7 @@ class Header(Struct, frozen=True, kw_only=True):
 def describing(
     job: str, stage: int, sources: Sequence[EntrySource], covers: Covers | None = None, known: bytes = b""
 ) -> Generator[int, None, tuple[bytes, int]]:
-    """Build the header of a segment that concatenates these sources. They are read only for want of digests.
+    """Build the header of a segment that concatenates these sources. It reads them if digests are missing.
 
     Args:
         covers: It says what the sources hold completely. The default is whole outputs.
@@ -248,6 +251,7 @@ def are_digested(sources: Sequence[EntrySource]) -> bool:
 def are_compressed(sources: Sequence[EntrySource]) -> bool:
     """Whether their producers have compressed nearly all of these bytes, so that a link need not try."""
     entries = [source.entry for source in sources]
+    # An entry counts as compressed if it has shrunk to half or less.
     other_bytes = sum(entry.length for entry in entries if entry.saved_bytes < entry.length)
     return 10 * other_bytes < sum(entry.length for entry in entries)
 
@@ -352,7 +356,7 @@ def parse_header(header: bytes, *, is_behind: bool = False) -> Header:
             raise ValueError("its first fields")
         if size < 0:
             raise ValueError("its size")
-        digest_bytes = 0 if by_entry and stage >= 0 else DIGEST_BYTES  # readers of blocks need it
+        digest_bytes = 0 if by_entry and stage >= 0 else DIGEST_BYTES  # blocks need the body's digest
         if not (isinstance(digest, bytes) and len(digest) == digest_bytes and len(rows) <= MAX_ENTRIES):
             raise ValueError("its digest or its number of entries")
         if not 0 < len(attempts) == len(tasks) <= MAX_ENTRIES:

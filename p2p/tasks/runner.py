@@ -6,10 +6,14 @@ The worker (`mapreduce.engines.ring.worker.worker`) says which attempts to run, 
 there are slots, or a few more where tasks are short.  They wait here until a child has room.  `pump` asks the
 children what is new, without waiting, and is called whenever `fileno` is readable.
 
-A child serves one job, from its check or its first task on, and ends with that job.  So nothing that a job
-does to its process reaches another job.  Only the jobs of one session share children
-(`p2p.tasks.idle_children`).  New children are forks of a template (`p2p.tasks.preloading`).
-Where there is none, a new interpreter is started ahead for each child that ends with its job.
+An *order* tells a child what to do: an attempt, or a *check* that a submitted job's code loads and its inputs
+exist. A `Load` has the code and limits for an order, and a `Run` holds both in this peer's queues.
+
+A child serves one job, from its check or its first task on, and ends with that job. So nothing that a job
+does to its process reaches another job. Only the jobs of one session share children
+(`p2p.tasks.idle_children`). New children are forks of a template (`p2p.tasks.preloading`). Without a
+template, a child that ends with its job is replaced at once, so the next job need not wait for Python to
+start.
 
 `p2p.tasks.orders` makes the order for an attempt, `p2p.tasks.dispatcher` chooses its child,
 `p2p.tasks.child_events` handles the child's reports, and `p2p.tasks.outputs` stores what it wrote.
@@ -66,9 +70,10 @@ __all__ = ["TaskRunner"]
 CHECK_TIMEOUT_S = 600.0  # large libraries take minutes to import from a cold or remote disk
 # Letting a short attempt finish is cheaper than replacing its child. Checked at each `pump`.
 CANCELLED_GRACE_S = 0.2
-# Most turns of a peer's loop do not concern its children. Unless something waits, `pump` looks this seldom.
+# Most turns of a peer's loop do not concern its children. Without news, `pump` skips its work this long.
 QUIET_S = 0.1
 # A reduce task's order takes microseconds for each map task, and all slots may get one at the same moment.
+# So one `pump` makes orders for about this many map outputs (`RunTask.reads`), and the rest wait.
 READS_PER_PUMP = 8_192
 
 
@@ -80,7 +85,8 @@ class TaskRunner:
         slots: This many attempts run at a time.
         memory_bytes: Each attempt may use this much.
         store: It holds the inputs of reduce tasks and of later steps.
-        resources: Steps with needs reserve them. By default there are only the slots.
+        resources: Steps reserve what they need of these, such as cores or GPUs. By default there are only the
+            slots.
     """
 
     def __init__(
@@ -103,6 +109,7 @@ class TaskRunner:
         self._idle = IdleChildren(self._executor, files, slots)
         self._orders = TaskOrders(memory_bytes=memory_bytes, files=files, store=store)
         self._outputs = TaskOutputs(store)
+        # These verify the inputs of failed attempts, and are unrelated to `check`.
         self._checks = DamageChecks(store)
         self.call_workers = CallWorkers(self._executor)
         self.logs = JobLogs()
@@ -151,10 +158,10 @@ class TaskRunner:
     def check(
         self, opened: OpenedJob, job: str, inputs: tuple[tuple[str, int], ...], more_s: float = 0.0
     ) -> None:
-        """Have a child load a job's code and look for its inputs; `Checked` tells the end of it.
+        """Have a child load a job's code and look for its inputs; `pump` later returns `Checked`.
 
-        It does not wait for tasks of other jobs.  Of more than `MAX_CHECKS` that wait for a child nothing is
-        told of the oldest.
+        It does not wait for tasks of other jobs. If too many checks wait for a child
+        (`p2p.tasks.order_queues`), the oldest is dropped without an event.
 
         Args:
             more_s: It is added to the check's time limit.
@@ -169,7 +176,7 @@ class TaskRunner:
             self.begin_check(job)
 
     def begin_check(self, job: str) -> None:
-        """Queue a deferred check."""
+        """Queue a job's check. With `share`, `p2p.shares.work` calls this when the check may begin."""
         self._quiet_until = -inf
         self._queues.unchecked.append(self.deferred_checks.pop(job))
         self._dispatcher.hand_out()
@@ -216,7 +223,7 @@ class TaskRunner:
             self._dispatcher.hand_out()
 
     def cancel(self, job: str, attempt: int) -> None:
-        """End an attempt, whatever it does, and remove what it wrote; nothing is told of it."""
+        """Stop an unwanted attempt, queued or running, and remove what it wrote. No event follows."""
         self._quiet_until = -inf
         others = (one for one in self._without_order if (one.setup.job, one.attempt) != (job, attempt))
         self._without_order = deque(others)
@@ -235,19 +242,19 @@ class TaskRunner:
         self.release(job, (attempt,))
 
     def answer_lock(self, job: str, attempt: int, answer: LockAnswer | ScriptAnswer) -> None:
-        """Tell a running attempt what became of its claim, or of its question."""
+        """Answer a running attempt that has asked for a lock, or has asked its pool's script something."""
         child = self._queues.running(self._executor.children, job, attempt)
         if child is not None:
             self._executor.answer(child, answer)
 
     def end(self, job: str, attempt: int, reason: str) -> None:
-        """Have a running attempt fail, for this reason."""
+        """Kill a running attempt for `p2p.jobs.locks`. Unlike `cancel`, this is reported as a failure."""
         child = self._queues.running(self._executor.children, job, attempt)
         if child is not None:
             self._executor.kill(child, reason)
 
     def supply(self, wanted: BlockWanted) -> None:
-        """Let an attempt read on, since its block is stored here."""
+        """Resume an attempt that waits for an input block, now that the block is stored here."""
         job = wanted.task.setup.job
         child = self._queues.running(self._executor.children, job, wanted.task.attempt)
         if child is None:
@@ -260,7 +267,7 @@ class TaskRunner:
             self._news.abandon_read(wanted, describe_os_error(error))
 
     def abandon(self, job: str, attempt: int, failure: Failure) -> None:
-        """Fail a running attempt by ending its process, since user code could catch an exception."""
+        """Fail an attempt that cannot get its input. It is killed: user code could catch an exception."""
         if self._news.abandon(job, attempt, failure):
             self._quiet_until = -inf
 
@@ -278,7 +285,7 @@ class TaskRunner:
             self._executor.throttle(child, is_throttled=is_throttled)
 
     def children_of(self, share: str) -> list[Child]:
-        """Return the children that work in a shared folder, but for those that check a job."""
+        """Return the children that work in a shared folder, except those that check a job."""
         children = [child for child in self._executor.children if child.share == share]
         return [child for child in children if not child.orders or self._queues.has_task(child)]
 
@@ -288,7 +295,7 @@ class TaskRunner:
         return any(child.orders and not self._queues.has_task(child) for child in children)
 
     def pump(self) -> list[RunnerEvent]:
-        """Take what is new, give out what waits."""
+        """Read the children's reports, give waiting orders to free children, and return the new events."""
         now = time.monotonic()
         self._reads_left = READS_PER_PUMP
         if now < self._quiet_until and not self._news.events and not self._executor.has_news():

@@ -47,7 +47,7 @@ class HostPort(Struct, frozen=True):
 
     @property
     def is_loopback(self) -> bool:
-        """Whether only this machine can reach it.  A name that is not resolved yet counts as reachable."""
+        """Whether only this machine can reach it.  Of unresolved names, only "localhost" counts."""
         return self.host == "localhost" if (ip := self._ip()) is None else ip.is_loopback
 
     @property
@@ -76,7 +76,7 @@ class HostPort(Struct, frozen=True):
 
 
 def bulk_address(member: Member) -> str:
-    """Return the address of a member's bulk inbox; "" if it advertises no port."""
+    """Return the address at which a member receives data transfers; "" if it advertises no port."""
     port = dict(member.meta).get(BULK_PORT_META)
     return f"{host_of(member.address)}:{port}" if port is not None else ""
 

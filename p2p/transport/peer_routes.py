@@ -8,10 +8,10 @@ There are two logins to each host. All channels of a login share one TCP connect
 behind megabytes of data. One login therefore carries only this peer's control link. The other carries its
 bulk link, and the connections of its tasks and launched scripts.
 
-Those are clients, often short-lived, and a login takes longer than many a task. So they borrow the peer's
-forwardings: beside the file, `forwards/ADDRESS` is a symbolic link to the present socket, or holds the
-address to connect to (`p2p.transport.tunnel`). For their sake the peer logs in before it has anything to
-send.
+Tasks and scripts connect as clients. They are often short-lived, and a login takes longer than many a task.
+So they borrow the peer's forwardings: beside the file, `forwards/ADDRESS` is a symbolic link to the login's
+current Unix socket. Without one, the link's text is the address to connect to (`p2p.transport.tunnel`). For
+their sake the peer logs in before it has anything to send.
 
 The file is read again when it changes, so hosts join and leave without a restart of the others.
 """
@@ -97,6 +97,8 @@ def _load(path: Path) -> SshRoutes:
 
 
 class _Leg(Struct, frozen=True):
+    """The login that leads to an address, and the address to which its sshd connects."""
+
     forwarder: Forwarder | None  # None for our own peer
     target: str
 
@@ -136,7 +138,7 @@ class PeerRoutes(Route):
         return self._legs[address].way() if address in self._legs else Way(address=address)
 
     def tend(self, _now: float) -> None:
-        """Follow the file, keep all logins, and lend the forwardings."""
+        """Reload the file if it has changed, renew lost logins, and update the links in `lent`."""
         version = self._file_version()
         if version != self._version:
             self._version = version
@@ -145,6 +147,7 @@ class PeerRoutes(Route):
             except BadConfig as error:
                 self._warn(f"{error}; keeping the present routes")
         for leg in self._legs.values():
+            # Asking for the way logs in, if that is needed.
             leg.way()
         with suppress(OSError):  # on a full disk, a later call catches up
             self._publish()

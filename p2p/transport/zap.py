@@ -2,7 +2,7 @@
 
 For each handshake libzmq sends a request with the key that the other side has proven to own, and waits.
 The answer 200 lets it in and names a user, which libzmq then attaches to every frame of that connection;
-400 turns it away. There is no third answer here, and whatever is odd about a request is turned away.
+400 turns it away. Anything but a known CURVE key gets 400. Frames that are not a ZAP request get no answer.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ ZAP_DOMAIN = b"ringreduce"
 
 UNKNOWN_KEY = "it does not know our key, which was replaced or is another cluster's: ask for a new token"
 OTHER_CLUSTER = "it hung up during the handshake; perhaps it belongs to another cluster"
-"""What a refused sender learns of the reason."""
+"""The reasons that `p2p.transport.zmq_sockets` gives a refused sender. "It" is the peer that refused."""
 
 _KEY_BYTES = 32
 
@@ -41,7 +41,7 @@ def judge(request: Sequence[bytes], users: Mapping[bytes, Role]) -> Verdict | No
     """Answer one request.
 
     Args:
-        request: It has the frames behind the empty delimiter: version, request id, domain, address, identity,
+        request: It has the frames after ZeroMQ's envelope: version, request id, domain, address, identity,
             mechanism and, for CURVE, the client's public key (32 bytes).
         users: It maps public keys (32 bytes) to roles.
 

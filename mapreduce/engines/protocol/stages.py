@@ -1,16 +1,17 @@
 """The stages of a job and the tasks of each.
 
-A step becomes up to three stages, one after the other: sample (a `TotalOrder` looks for borders), map, and
-reduce (not in a map-only step).  Steps follow each other in execution order.  The *parts stage* of a step
-is the one whose outputs are the step's parts: its reduce stage, or the map stage of a map-only step.
+A step becomes up to three stages, one after the other: sample (a `TotalOrder` chooses the keys that separate
+its partitions), map, and reduce (not in a map-only step). Steps follow each other in execution order. The
+*parts stage* of a step is the one whose outputs are the step's parts: its reduce stage, or the map stage of a
+map-only step. A map task reads a split of the job's input, or a *piece*: a range of an earlier step's part.
 
 Everything here is a function of the plan and the record, so that every leader, whenever it takes over,
 finds the same tasks with the same numbers; and the same that `mapreduce.engines.local.run` would give the
 job, up to `MAX_TASKS` (`mapreduce.packing.specs.split_growth`).
 
 *Kept steps.*  The parts of a kept step are never dropped, and outlive the job like its result.  A *reused*
-task has won when its stage is opened, without an output: the plan names a part of an earlier job instead.
-This job neither copies nor recomputes such a part; if it is lost, the job fails with `KeptLost`.
+task never runs, and counts as committed when its stage is opened: the plan names a part of an earlier job
+instead. This job neither copies nor recomputes such a part; if it is lost, the job fails with `KeptLost`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ TaskInput = InputSplit | Piece
 
 # A peer of 0.8.0 may take over an older job, and would number its tasks without joining pieces.
 JOINING_LEVEL = 28
-FORESEEING_LEVEL = 29  # likewise, a peer of 0.9.0 joins none for the sake of partitions or later steps
+FORESEEING_LEVEL = 29  # likewise, a peer of 0.9.0 joins pieces only if they exceed `MAX_TASKS`
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,18 +111,20 @@ class StageGraph:
         if self.plan.reuse is not None and self.plan.steps[step].map_only:
             return fitting  # a job with other readers may reuse these parts by their numbers
         steps = self.plan.steps
+        # Count the parts of each earlier step, to predict whether this step or a later one exceeds a limit.
         parts = [
             max(record.stages[self._parts_stage[before]].tasks, len(steps[before].reused))
             for before in range(step)
         ]
-        # Empty parts take no task. Only the step's own inputs are sure to be listed whenever this is asked.
+        # Empty parts take no task. Subtract them only for this step's inputs: others may have been dropped.
         for before in steps[step].after:
             parts[before] = sum(len(part.cuts) > 1 for part in self.parts_of(record, before))
         if not foreseen_excess(steps, parts, len(fitting)):
             return fitting
         if foreseen_excess(steps, parts, len(_joined(pieces, 1))):
-            # Larger pieces cannot make the later steps fit, though empty parts still may.
+            # Even the largest pieces are too many. Fit only this step: later ones may get empty parts.
             steps = steps[: step + 1]
+        # Halve the number of tasks until no limit is exceeded.
         most = GROWN_TASKS
         while most and foreseen_excess(steps, parts, len(fitting)):
             fitting = _joined(pieces, most)
@@ -179,11 +182,11 @@ class StageGraph:
         ]
 
     def revival(self, record: JobRecord, stage: int) -> list[Change]:
-        """Return what must be taken back if tasks of a stage run again.
+        """Return a `Redo` for each stage that must be repeated if tasks of this stage run again.
 
         They need their inputs, which may have been dropped. And code that is not deterministic gives other
         outputs the second time, so whatever reads them must not keep what it made of the first ones. Samples
-        stay, since any borders are right. Both rules apply again to each stage that is taken back.
+        stay, since any borders are right. Both rules apply again to each stage that is repeated.
         """
         opened = self.stages[: len(record.stages)]
         waiting = [stage]

@@ -4,17 +4,17 @@ state      event                                next state
 WAITING    granted to a worker                  GRANTED
 GRANTED    granted to another worker as well    GRANTED     (speculation)
 GRANTED    an attempt reports success           FINISHED    (the first that does)
-GRANTED    its last attempt fails, is given     WAITING     after a pause, if one is given
+GRANTED    its last attempt fails, is given     WAITING     (it stays GRANTED during a pause)
            back, or is lost with its worker
 FINISHED   the record has the winner            COMMITTED
 FINISHED   the output has no holder left        WAITING
-COMMITTED  the record has lost the winner       WAITING
+COMMITTED  the record has lost the winner       WAITING     (the leader builds a new pool)
 COMMITTED  anything else                        COMMITTED
 
-A task waits at its *home*, the node that should run it.  An idle worker takes from the home with the most
-waiting tasks, from the end that its owner comes to last.  A task that waits stands in exactly one queue at
-least once; what a queue holds of tasks that do not wait any more is skipped when it is met, so every
-operation costs constant time in the long run.
+A task waits at its *home*, the node that should run it. One that waits again after an attempt is *urgent*. A
+worker gets urgent tasks first, then its own, and then steals from the back of the longest queue. Queues may
+hold stale entries, of tasks that no longer wait. These are skipped when they are reached, so every operation
+costs amortised constant time.
 """
 
 from __future__ import annotations
@@ -65,8 +65,9 @@ class GrantedAttempt:
             another leader.
         begun_at: The attempt was first seen running at this time. Until then it is infinity.
         mentioned_at: Its worker last reported it at this time. Before any report it equals `granted_at`.
-        is_isolated: It is copied from the attempt's `mapreduce.engines.protocol.messages.Grant`.
-        awaits_link, read_waits: They are copied from the `HeldAttempt` that its worker last reported.
+        is_isolated: Its job is suspected of killing peers, so it does not run beside another such job.
+        awaits_link, read_waits: They say whether it waited for the network at its last report, and how often
+            it has waited for a block in the middle of its input.
         input_due_at: A worker that has to fetch the input should have it by this time.
         waited_until: The attempt was last known to wait for the network at this time.
         advances, advanced_at: They hold its latest count of progress, and the time at which that count grew.
@@ -260,7 +261,7 @@ class TaskPool:
         return self.failures.get(task, 0)
 
     def avoid(self, number: int) -> None:
-        """An attempt could not read its input: the next gets its number, and prefers other workers."""
+        """An attempt could not read its input: leave it out of `granted`, and prefer other workers."""
         attempt = self.attempts[number]
         self.granted[attempt.task] -= 1
         self._avoid.setdefault(attempt.task, set()).add(attempt.worker)
@@ -272,7 +273,7 @@ class TaskPool:
             self._requeue(attempt.task, 0.0)
 
     def returned(self, number: int) -> None:
-        """An attempt was given back before it began: the next one gets its number."""
+        """An attempt was given back before it began: leave it out of `granted`."""
         self.granted[self.attempts[number].task] -= 1
         self.lost(number)
 

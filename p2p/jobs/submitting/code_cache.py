@@ -1,26 +1,31 @@
-"""Decides how long a peer keeps the packages of jobs, and the *code archives* with their own files.
+"""Decides how long a peer keeps the packages of jobs, and the *code archives* with users' source files.
 
 Theory
 ------
 A peer has such code in two forms: blocks of its archive on the ring, and a local folder. Both are *idle*
-while no unfinished job needs them. A client sends an archive again when a peer asks for it.
+while no unfinished job needs them. Each *review* lists idle code in `p2p.storage.spares`, which evicts it as
+below. Only code archives count as *cached*, that is, towards the size budget of the peer's caches. A client
+sends an archive again when a peer asks for it. Specs call code archives `parcels`.
 
 ======================================  ==================================================================
 idle code                               is removed
 ======================================  ==================================================================
-any                                     when it is the oldest spare, and room is short
+any                                     when it is the oldest on that list, and room is short
 a code archive, after `GRACE_S`         when it is the oldest cached data, and the caches exceed the budget
-a code archive, which may be private    after `CODE_ARCHIVE_TTL_S`; its blocks expire by themselves
+a code archive, for its user's privacy  after `CODE_ARCHIVE_TTL_S`; its blocks expire by themselves
 ======================================  ==================================================================
 
-A peer that drops blocks of an archive withdraws its name, or other peers would restore the copies. If it dies
-in between, they do so; or the archive is found to be lost, and is sent again.
+A peer that drops blocks of an archive withdraws its name, or other peers would restore the copies. A crash
+between the two is harmless: the copies are restored, or the archive is found to be lost and is sent again.
 
-*Safety.* A job that outlives its client needs the ring's archives. All peers know a new job, since they vet
-it. Later only its keepers may know it, so they lease its archives (`p2p.files.job_inputs`). No archive goes
-while this peer is behind, or too new to have heard those leases, or beside a peer of release 0.8.0, which
-sends none. Each removal checks again what is needed, and an unfinished job whose spec cannot be read needs
-everything.
+*Safety.* A folder can be unpacked again, but a job that outlives its client cannot replace an archive's
+blocks. So every holder must know that the job needs them. All peers know a new job, since they check its
+spec. Later only its keepers may know it, so they *lease* its archives: they keep telling all peers that these
+are in use (`p2p.files.job_inputs`).
+
+This peer drops no blocks while it may have missed a lease: while it may lack names or jobs (`is_behind`),
+just after its start, or while a member runs release 0.8.0, which sends none. Each removal checks again what
+is needed, and an unfinished job whose spec cannot be read needs everything.
 
 A folder's last use is its modification time, which survives a restart.
 
@@ -115,7 +120,8 @@ class CodeCache:
         self._reviewed_at = -inf
         self._lease_at = -inf
         self._due_at = 0.0
-        # Without stored jobs or files, this peer holds no archive of a job that it has not vetted.
+        # After its start, a peer listens this long for leases before it drops an archive.
+        # One with an empty store need not: it holds archives only of jobs that it has vetted since.
         self._listens_s = 2 * REVIEW_EVERY_S if self._store.jobs else 0.0
 
     def use(self, keys: Iterable[str]) -> None:
@@ -123,7 +129,7 @@ class CodeCache:
         used = set(keys)
         for folder, facts in self._folders.items():
             if folder.key in used:
-                folder.store.has(folder.key)  # which stores the time
+                folder.store.has(folder.key)  # this also updates the folder's modification time
                 facts.used_at_s = time.time()
                 self._store.spares.discard(folder)
         for file, entry in self._held.items():
@@ -172,7 +178,7 @@ class CodeCache:
         self._store.spares.trim()
 
     def _find_folders(self) -> None:
-        # A set of links comes first: until it is gone, removing its packages frees nothing.
+        # Sets come first. They link to the files of packages, so removing only a package frees nothing.
         stores = self._files.sets, self._files.archives
         found = [_Folder(store, key) for store in stores for key in store.complete()]
         for folder in self._folders.keys() - found:
@@ -248,7 +254,7 @@ class CodeCache:
     def _drop_folder(self, folder: _Folder) -> None:
         if not self._is_idle(folder.key):
             return
-        if self._folders[folder].is_cached:  # a small budget is how users get their files off the ring
+        if self._folders[folder].is_cached:  # drop the blocks too: users lower the budget to erase their code
             if not self._knows_leases:
                 return
             for entry in list(self._ring.catalogue.files(ARCHIVES)):

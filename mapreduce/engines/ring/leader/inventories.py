@@ -33,7 +33,7 @@ class Inventories:
         absent: It is told which outputs the job waits for.
 
     Attributes:
-        gather_until: At this time the leader stops waiting for workers that have not answered.
+        gather_until: The leader sets this time, at which it stops waiting for workers to answer.
         losses: It tracks the outputs that have no known holder.
     """
 
@@ -59,7 +59,7 @@ class Inventories:
 
     @property
     def loss_due_at(self) -> float:
-        """When the first of them can be declared lost."""
+        """When the first missing output can be declared lost."""
         return self.losses.due_at if self.knows_all else inf
 
     def has_gathered(self, view: View, now: float) -> bool:
