@@ -46,7 +46,7 @@ class Carriers(JobPart):
     """The carriers that this peer leads or has clients of.
 
     Args:
-        release: lets all peers forget a job that has ended.
+        release: It lets all peers forget a job that has ended.
     """
 
     _context: Context

@@ -61,10 +61,10 @@ class Channel(Generic[Sent, Received]):
     """One end of a channel.
 
     Attributes:
-        own_id: positive, and never used for another end.
-        other_id: 0 until the other end was heard.
-        heard_at: when its last packet arrived, or else when this end was made.
-        backlog_bytes: written and not yet acknowledged.
+        own_id: It is positive, and never used for another end.
+        other_id: It is 0 until the other end was heard.
+        heard_at: It says when its last packet arrived, or else when this end was made.
+        backlog_bytes: This much is written and not yet acknowledged.
     """
 
     def __init__(self, own_id: int, decoder: Decoder[Received], max_message_bytes: int, now: float) -> None:

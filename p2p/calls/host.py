@@ -114,7 +114,7 @@ class CallHost(JobPart):
     """The channels and batches of one peer. The engine calls `advance` in each turn.
 
     Args:
-        answer: takes a job, an attempt, the script's answer, and `AnswerBatch.generation`.
+        answer: It takes a job, an attempt, the script's answer, and `AnswerBatch.generation`.
     """
 
     _context: Context

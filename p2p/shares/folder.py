@@ -71,15 +71,15 @@ class Folder:
     """A peer's working folder for one session, with its channel to the client.
 
     Args:
-        reuse: begins and ends the tree.
-        interrupt: cancels attempts, so that they run again, for this reason and cause.
-        predecessor: the closing of an earlier folder at the same location.
+        reuse: It begins and ends the tree.
+        interrupt: It cancels attempts, so that they run again, for this reason and cause.
+        predecessor: It is the closing of an earlier folder at the same location.
 
     Attributes:
         mounts: None if nothing is read-only, or the folder has copies of it.
-        problem_cause: that of `problem_for`.
-        due_at: when to call `advance`, even if nothing arrives.
-        is_resting: it waits for its client's next pool.
+        problem_cause: It is the cause of the problem that `problem_for` returns.
+        due_at: It says when to call `advance`, even if nothing arrives.
+        is_resting: It waits for its client's next pool.
     """
 
     _tree: Tree

@@ -52,9 +52,9 @@ class Look:
     """The state of the gate when a look began.
 
     Attributes:
-        reports, losses, beginnings: how many there had been.
-        writers: the attempts that have run since the last settled look began.
-        running: those of them that had not ended.
+        reports, losses, beginnings: There had been this many of each.
+        writers: These are the attempts that have run since the last settled look began.
+        running: These writers had not ended.
     """
 
     reports: int

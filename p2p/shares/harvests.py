@@ -42,14 +42,15 @@ class Harvest:
     """What one look has found.
 
     Args:
-        number: which it gets if it has anything to send.
-        writers: the attempts that have run since the previous look.
-        running: those of them that had not ended when this look began.
-        is_idle: no attempt ran during the look.
+        number: The harvest gets this number if it has anything to send.
+        writers: These are the attempts that have run since the previous look.
+        running: These writers had not ended when this look began.
+        is_idle: No attempt ran during the look.
 
     Attributes:
-        deferred: the attempts whose results must wait, since a file that may be theirs was not sent.
-        must_repeat: that file has changed since the look, so another look may succeed at once.
+        deferred: These are the attempts whose results must wait, since a file that may be theirs was not
+            sent.
+        must_repeat: That file has changed since the look, so another look may succeed at once.
     """
 
     def __init__(

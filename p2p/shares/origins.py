@@ -48,7 +48,7 @@ def origin_of(
     """Describe the change from a path's version to `status`, which one of `writers` has made.
 
     Args:
-        file: the new content, if it is a regular file.
+        file: It is the new content, if it is a regular file.
     """
     version = tree.version(path)
     claims = tree.claims_of(path)

@@ -41,8 +41,8 @@ class Places:
     """The places of one working folder, and their links on the host. `release` may come from any thread.
 
     Attributes:
-        has_links: they take paths of the host from other shares.
-        is_displaced: another share's link has taken the path of a place.
+        has_links: They take paths of the host from other shares.
+        is_displaced: Another share's link has taken the path of a place.
     """
 
     def __init__(self, folder: str, shared: SharedPaths, request: OpenFolder) -> None:

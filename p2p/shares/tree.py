@@ -41,7 +41,7 @@ class Seen(NamedTuple):
     """The state that a path had when an attempt began, and whether any process has opened or read that.
 
     Attributes:
-        generation: the one that has replaced it.
+        generation: This generation has replaced the state.
     """
 
     state: str
@@ -56,12 +56,13 @@ class KnownVersion:
 
     Attributes:
         status: None if the path is absent.
-        digest: the state of a file or link.
-        source: its entry; None if it was written here. That of a cached file lacks the content.
-        harvest: the one that sent it.
-        unread_at_ns: the file's access time, if any reading would move it.
-        overtaken: the attempts that were running when an update replaced an earlier version.
-        earlier_states: the latest of those that calls on this peer have extended to it.
+        digest: It is the state of a file or link.
+        source: It is the path's entry, or None if the path was written here. That of a cached file lacks the
+            content.
+        harvest: This harvest sent it.
+        unread_at_ns: It is the file's access time, if any reading would move it.
+        overtaken: These are the attempts that were running when an update replaced an earlier version.
+        earlier_states: These are the latest states that calls on this peer have extended to this one.
     """
 
     status: PathStatus | None
@@ -97,20 +98,22 @@ class Tree:
     """The files of one working folder. Its parent belongs to it too, and holds files that are on their way.
 
     Attributes:
-        overruled: the client's entries that were ignored, since a task had changed their path or a parent.
-            None is older than its path's version.
-        behind: the paths among those to which calls append, until an entry is applied or they are read.
-        caught_up: the generation at which each running attempt was last handed a lock.
-        fleeting: paths that have come and gone since the last harvest.
-        unreadable: folders whose content cannot be known, of which the client was not told yet.
-        replaced_links: see `Places.replaced`; the client was not told yet.
-        strays: files outside the named paths, of which the client was not told yet.
-        written_here: the paths of which a task on this peer has ever made a version.
-        hard_links: the paths whose entries have named each inode of the client.
-        parted: by inode, the path and status of each file that an update has met with a name too many.
-        has_found_unclaimed_deletion: in the last `collect`.
-        mount_points: where it must not look, since it would read the client's files.
-        has_copies: it holds the read-only paths, like shared ones.
+        overruled: These are the client's entries that were ignored, since a task had changed their path or a
+            parent. None is older than its path's version.
+        behind: Calls append to these overruled paths. They stay listed until an entry is applied or they
+            are read.
+        caught_up: It has the generation at which each running attempt was last handed a lock.
+        fleeting: These are paths that have come and gone since the last harvest.
+        unreadable: These are folders whose content cannot be known, of which the client was not told yet.
+        replaced_links: See `Places.replaced`; the client was not told yet.
+        strays: These are files outside the named paths, of which the client was not told yet.
+        written_here: These are the paths of which a task on this peer has ever made a version.
+        hard_links: It has the paths whose entries have named each inode of the client.
+        parted: It has, by inode, the path and status of each file that an update has met with a name too
+            many.
+        has_found_unclaimed_deletion: The last `collect` has found such a deletion.
+        mount_points: The tree must not look there, since it would read the client's files.
+        has_copies: It holds the read-only paths, like shared ones.
     """
 
     def __init__(self, root: str, shared: SharedPaths, places: Places, misplaced: Misplaced) -> None:

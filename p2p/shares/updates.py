@@ -38,7 +38,7 @@ class Update:
     """Applies one set of entries to a working folder.
 
     Args:
-        running: the attempts that have begun before it.
+        running: These are the attempts that have begun before it.
     """
 
     def __init__(

@@ -96,11 +96,11 @@ class Batches:
     """The unfinished batches of one executor on a ring.
 
     Args:
-        large: holds the executor's large values.
-        events: receives what the owner must know.
-        lifetime: of a worker process.
+        large: It holds the executor's large values.
+        events: It receives what the owner must know.
+        lifetime: It limits the life of a worker process.
         lazy_share: It opens the executor's shared folder.
-        has_warned_of: whether the submission of the program has warned of a peer.
+        has_warned_of: It tells whether the submission of the program has warned of a peer.
     """
 
     def __init__(

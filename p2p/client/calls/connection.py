@@ -35,7 +35,7 @@ class LinkConnection(Client, ABC, Generic[Sent, Received]):
     """Moves frames between `PeerLinks` and the peers.
 
     Attributes:
-        trouble: the last reason for which a peer was not reached.
+        trouble: It is the last reason for which a peer was not reached.
     """
 
     def __init__(self, keys: KeySet, addresses: Sequence[str], links: PeerLinks[Sent, Received]) -> None:

@@ -94,7 +94,7 @@ class Courier:
     """The `Errands` of one executor. `on_done` is called, in any thread, when a future has ended.
 
     Attributes:
-        releases: a cancelled carrier also leaves the list of jobs.
+        releases: A cancelled carrier also leaves the list of jobs.
     """
 
     def __init__(

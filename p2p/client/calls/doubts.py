@@ -28,8 +28,8 @@ def with_doubt(events: list[Event], site: int, host: str, limits_bytes: Mapping[
     """Return the events of a batch's last report, ending with `Doubted` if its last outcome is in doubt.
 
     Args:
-        site, host: where it has run.
-        limits_bytes: the memory of a worker, for each site.
+        site, host: The batch has run there.
+        limits_bytes: It has the memory of a worker, for each site.
     """
     last = events[0]
     if not isinstance(last, Outcomes) or last.outcomes[-1].kind not in DOUBTFUL:

@@ -67,12 +67,12 @@ class PeerLinks(ABC, Generic[Sent, Received]):
     """The links of one executor or shared folder. A site's number is the id of its channel.
 
     Args:
-        first_id: random, and positive.
-        events: receives what the owner must know.
+        first_id: It is random, and positive.
+        events: It receives what the owner must know.
 
     Attributes:
-        heard_at: when any peer was last heard.
-        next_deadline: when `frames` is due.
+        heard_at: It says when any peer was last heard.
+        next_deadline: It says when `frames` is due.
     """
 
     def __init__(self, first_id: int, events: list[Event], now: float) -> None:

@@ -30,11 +30,11 @@ class RingWorkers:
     """Tracks which peers have workers of one executor, and has those exit.
 
     Args:
-        events: receives what the owner must know.
+        events: It receives what the owner must know.
         lazy_share: It opens the executor's shared folder.
 
     Attributes:
-        is_ending: some site has yet to answer `EndWorkers`.
+        is_ending: Some site has yet to answer `EndWorkers`.
     """
 
     def __init__(self, links: Links, events: list[Event], lazy_share: LazyShare) -> None:

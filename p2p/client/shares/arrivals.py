@@ -30,12 +30,13 @@ class Destination:
     """This machine's side of a share, into which the harvests of all peers are stored.
 
     Attributes:
-        warn: takes a kind and a text, and shows one of each kind.
-        keeps_deleted: what tasks delete stays on this machine.
-        lock: is held while files change.
-        retries: versions with which retries have created files, after their lost attempts had.
-        adopted: paths that no pattern takes, but whose content has come from a peer. They travel too.
-        made: see `missed_files.made_by_peers`.
+        warn: It takes a kind and a text, and shows one of each kind.
+        keeps_deleted: What tasks delete stays on this machine.
+        lock: It is held while files change.
+        retries: These are versions with which retries have created files, after their lost attempts had.
+        adopted: These are paths that no pattern takes, but whose content has come from a peer. They travel
+            too.
+        made: See `missed_files.made_by_peers`.
     """
 
     shared: SharedPaths
@@ -68,8 +69,9 @@ class Arrival:
     """A path's new state. A file or link is `staged`, and a file has a `header`.
 
     Attributes:
-        moved_from: the path at which this machine has the content. It is staged only when it is stored.
-        goes_along: no peer has had it; see `p2p.client.shares.hidden`.
+        moved_from: This is the path at which this machine has the content. It is staged only when it is
+            stored.
+        goes_along: No peer has had it; see `p2p.client.shares.hidden`.
     """
 
     path: str

@@ -16,7 +16,8 @@ class Attempts:
     """The interruptions and retries among the attempts of one session.
 
     Attributes:
-        unlocked_batches: retries that were told that they have a lock, which their lost attempt had released.
+        unlocked_batches: These are retries that were told that they have a lock, which their lost attempt had
+            released.
     """
 
     def __init__(self) -> None:

@@ -18,8 +18,8 @@ class Deletions:
     """The deletions of one peer's channel.
 
     Attributes:
-        arriving_states: those of the files in the harvest that is being stored.
-        has_deleted_sent_file: a temporary file, such as a lock file, was deleted here after it had been sent
+        arriving_states: The files of the harvest that is being stored have these states.
+        has_deleted_sent_file: A temporary file, such as a lock file, was deleted here after it had been sent
             to other peers. They still have their copies.
     """
 

@@ -62,10 +62,10 @@ class Folders:
     """The `ShareListener` of one share. Other threads may call the remaining methods.
 
     Args:
-        on_need: called when a folder is lost, or cannot work before it gets a generation.
+        on_need: It is called when a folder is lost, or cannot work before it gets a generation.
 
     Attributes:
-        has_finished_work: if false, files that are still open when a folder ends are no loss.
+        has_finished_work: If false, files that are still open when a folder ends are no loss.
     """
 
     def __init__(

@@ -34,11 +34,11 @@ class HarvestContext:
     """The state for storing the harvests of the channel `site`, whose peer is called `peer` in messages.
 
     Attributes:
-        named, writers, moves: those of the harvest that is being stored.
-        linked: the files of that harvest that have hard links.
-        may_delete: no file of that harvest was lost so far.
-        preserved: the states that `keeps_deleted` has left here.
-        overwritten: the old and the new state of each file with hard links that was edited in place.
+        named, writers, moves: They describe the harvest that is being stored.
+        linked: These are the files of that harvest that have hard links.
+        may_delete: No file of that harvest was lost so far.
+        preserved: These are the states that `keeps_deleted` has left here.
+        overwritten: It has the old and the new state of each file with hard links that was edited in place.
     """
 
     def __init__(self, site: int, peer: str, destination: Destination) -> None:

@@ -25,7 +25,7 @@ class LostCalls:
     """The calls without an outcome. `finished_calls` says how many of each batch have one.
 
     Args:
-        needs_claims: workers hold files of finished calls, whose content may arrive with any later batch.
+        needs_claims: Workers hold files of finished calls, whose content may arrive with any later batch.
     """
 
     def __init__(self, finished_calls: Mapping[int, int], *, needs_claims: bool = False) -> None:

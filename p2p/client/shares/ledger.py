@@ -76,10 +76,10 @@ class Version:
     """A change from `base` to `state`, which one of `authors` has made on the peer of the channel `site`.
 
     Attributes:
-        uses_base, is_edit, base_mode: see `p2p.messages.shares.Origin`.
-        round: `Ledger.round` when it arrived. After that round, other peers may have it.
-        appended_at: the size of the base, if the version is a merged tail.
-        goes_along: no peer has had its base or state; see `p2p.client.shares.hidden`.
+        uses_base, is_edit, base_mode: See `p2p.messages.shares.Origin`.
+        round: The version arrived in this `Ledger.round`. After that round, other peers may have it.
+        appended_at: It is the size of the base, if the version is a merged tail.
+        goes_along: No peer has had its base or state; see `p2p.client.shares.hidden`.
     """
 
     base: str
@@ -103,9 +103,11 @@ class Ledger:
     """Where the files of one session have come from.
 
     Attributes:
-        round: how often this machine's changes were sent to the peers.
-        mode_changes: for each path, the latest versions that changed only its mode, each with the new one.
-        passed_on: the paths that were never copied back, each with those that have made and removed it.
+        round: It says how often this machine's changes were sent to the peers.
+        mode_changes: It maps each path to the latest versions that changed only its mode, each with the new
+            mode.
+        passed_on: It has the paths that were never copied back, each with those that have made and removed
+            it.
     """
 
     def __init__(self) -> None:

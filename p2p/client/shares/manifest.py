@@ -80,13 +80,13 @@ class Manifest:
     For one thread at a time. A round is `notice`, `look`, `plan`, and after the upload `apply`.
 
     Args:
-        is_from_peer: says of a path and a state whether a peer has made it.
-        adopted: see `Destination`.
-        on_mount: is called when a disk of the shared paths has come or gone.
-        on_file: is told each published entry, with its path and inode; see `SentFiles.note`.
+        is_from_peer: It says of a path and a state whether a peer has made it.
+        adopted: See `Destination`.
+        on_mount: It is called when a disk of the shared paths has come or gone.
+        on_file: It is told each published entry, with its path and inode; see `SentFiles.note`.
 
     Attributes:
-        entries: all paths of the latest generation.
+        entries: These are all paths of the latest generation.
     """
 
     def __init__(

@@ -84,11 +84,11 @@ class FolderReuse:
     """Makes one tree from a cached folder, and seals it for the next run. It works in the tree's thread.
 
     Args:
-        earlier: the sealing of the folder that it takes over.
-        max_bytes, max_paths: a larger folder is not cached.
+        earlier: It is the sealing of the folder that it takes over.
+        max_bytes, max_paths: A larger folder is not cached.
 
     Attributes:
-        offered_bytes: the size of the cached files, until the client has judged them.
+        offered_bytes: It is the size of the cached files, until the client has judged them.
     """
 
     def __init__(

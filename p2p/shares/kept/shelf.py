@@ -43,7 +43,8 @@ class Shelf:
     """The cached folders of one peer. Only the peer's loop uses it.
 
     Args:
-        spares: the store's, which drops them when the disk is short, or the caches exceed their budget.
+        spares: This list of the store drops the folders when the disk is short, or the caches exceed their
+            budget.
     """
 
     def __init__(self, spares: Spares, removals: Removals) -> None:

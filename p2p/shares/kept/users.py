@@ -41,8 +41,8 @@ def becomes_unused(name: str, used_since_s: float) -> bool:
     """Wait briefly until no process reaches a folder, and return whether none does.
 
     Args:
-        name: that of the folder. No other path may contain it.
-        used_since_s: the `uptime_s` at which its run began.
+        name: It is the folder's name. No other path may contain it.
+        used_since_s: The folder's run began at this `uptime_s`.
     """
     cleared: set[str] = set()
     for _ in range(MAX_ROUNDS):

@@ -45,8 +45,8 @@ class Attached(NamedTuple):
     """The mounts of a server.
 
     Attributes:
-        devices: a descriptor for each read-only path.
-        covered: a descriptor of each nested shared folder, by its location.
+        devices: It has a descriptor for each read-only path.
+        covered: It has a descriptor of each nested shared folder, by its location.
     """
 
     devices: list[int]

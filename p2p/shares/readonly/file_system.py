@@ -86,10 +86,10 @@ class Sources:
     """What the mounts of one server have in common.
 
     Attributes:
-        report: tells the peer, before it returns.
-        link_root: where rooted links begin; see `p2p.messages.shares.Link`.
-        owner: the user and group of all files.
-        disk_usage: of the peer's disk, which a shared folder and a full copy show too.
+        report: It tells the peer, before it returns.
+        link_root: It says where rooted links begin; see `p2p.messages.shares.Link`.
+        owner: These are the user and group of all files.
+        disk_usage: It describes the peer's disk, which a shared folder and a full copy show too.
     """
 
     cache: DiskCache

@@ -65,12 +65,12 @@ class Mounts:
     `start`, `stop` and `remove_points` block, and belong on the folder's thread.
 
     Args:
-        selector: wakes the loop.
-        to_client, to_peer: pass the server's messages on.
+        selector: It wakes the loop.
+        to_client, to_peer: They pass the server's messages on.
 
     Attributes:
-        refusal: why the server cannot mount.
-        failure: why the mounts are broken.
+        refusal: It says why the server cannot mount.
+        failure: It says why the mounts are broken.
     """
 
     def __init__(

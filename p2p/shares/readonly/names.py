@@ -51,7 +51,7 @@ class Names:
     """The names of one share. `find` and `listing` raise `Missing` for what is not known yet.
 
     Args:
-        mount_points: empty folders, unless the client has something there. No listing shows them.
+        mount_points: These are empty folders, unless the client has something there. No listing shows them.
     """
 
     def __init__(

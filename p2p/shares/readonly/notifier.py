@@ -30,7 +30,7 @@ class Notifier:
     """The server's handle on the process that writes its notices.
 
     Attributes:
-        given, done: how many notices there have been, and how many of them have taken effect.
+        given, done: They count the notices so far, and those that have taken effect.
     """
 
     def __init__(self, devices: Sequence[int]) -> None:

@@ -41,11 +41,12 @@ class Setup(Struct, frozen=True, array_like=True, tag=100):
     """The first message to a server.
 
     Attributes:
-        folder: the working folder, in which the mount points exist.
-        nested: the shared folders that are in read-only ones.
-        exempt: where workers mount folders of the host inside read-only ones, such as their `.venv`.
-        first_number: that of its first question. It is random: an answer names only a number, and may be for
-            an earlier server of the share, even one from before this peer's restart.
+        folder: It is the working folder, in which the mount points exist.
+        nested: These are the shared folders that are in read-only ones.
+        exempt: Workers mount folders of the host, such as their `.venv`, at these paths inside read-only
+            ones.
+        first_number: The server's first question has this number. It is random: an answer names only a
+            number, and may be for an earlier server of the share, even one from before this peer's restart.
     """
 
     share: str
@@ -119,7 +120,7 @@ class Pipe(Generic[Sent, Received]):
     """One end of a stream of messages. It blocks if its socket does.
 
     Attributes:
-        is_closed: the other end is gone.
+        is_closed: The other end is gone.
     """
 
     def __init__(self, connection: socket.socket, decoder: Decoder[Received]) -> None:

@@ -22,8 +22,8 @@ class Unservable(Exception):
     """No true answer can be given.
 
     Attributes:
-        reason: follows "cannot read PATH: ".
-        is_final: the client has failed the work, so another attempt is useless.
+        reason: It follows "cannot read PATH: ".
+        is_final: The client has failed the work, so another attempt is useless.
     """
 
     def __init__(self, path: bytes, reason: str, *, is_final: bool = False) -> None:

@@ -40,7 +40,7 @@ class Server:
     """Serves the read-only paths of one share to the peers. Any thread may use it.
 
     Attributes:
-        sent_bytes: of files, so far.
+        sent_bytes: This much file content has been sent so far.
     """
 
     def __init__(self, destination: Destination, send: Callable[[int, r.ToMount], None]) -> None:

@@ -53,7 +53,7 @@ class Shown:
     """The read-only names that peers were told of. For one thread at a time. Its methods raise `OSError`.
 
     Attributes:
-        stale: the paths that peers must forget. The caller clears it.
+        stale: These are the paths that peers must forget. The caller clears it.
     """
 
     def __init__(self, source: Source) -> None:

@@ -44,10 +44,10 @@ class Sight(NamedTuple):
 
     Attributes:
         node: None if peers find nothing there.
-        mark: differs in a later sight if peers must forget this one.
-        exists: something is there, though it may be left out.
-        polled: if it can change without an event in its folder, the stamp that it has through links.
-        is_unsettled: it can change without any trace.
+        mark: It differs in a later sight if peers must forget this one.
+        exists: Something is there, though it may be left out.
+        polled: If it can change without an event in its folder, this is the stamp that it has through links.
+        is_unsettled: It can change without any trace.
     """
 
     node: Node | None = None
@@ -118,7 +118,7 @@ class Source:
         """Return the blocks of files in folders that peers find; None where the version is not the file's.
 
         Args:
-            on_opened: gets paths that were just opened for this.
+            on_opened: It gets paths that were just opened for this.
         """
         ranges = {}
         for index, one in enumerate(wanted):

@@ -55,8 +55,8 @@ class Item:
     """What was at the absolute `path`.
 
     Attributes:
-        content: where the file or link is now; "" for a folder.
-        state: see `p2p.messages.shares`; "" if it is unknown.
+        content: It says where the file or link is now; "" for a folder.
+        state: It is a state as in `p2p.messages.shares`, or "" if that is unknown.
     """
 
     kind: ItemKind

@@ -31,11 +31,11 @@ class Trash:
     """The trash as one pool or session uses it. For one thread at a time. What adds to it raises `OSError`.
 
     Args:
-        project: the folder in which `ringreduce trash` lists the run.
-        warn: takes a kind and a text, and shows one of each kind.
-        tell: shows a line.
-        is_shared: says of a real, absolute path whether it is in a shared folder.
-        run: replaces the run of this process.
+        project: This is the folder in which `ringreduce trash` lists the run.
+        warn: It takes a kind and a text, and shows one of each kind.
+        tell: It shows a line.
+        is_shared: It says of a real, absolute path whether it is in a shared folder.
+        run: It replaces the run of this process.
     """
 
     def __init__(
@@ -79,9 +79,9 @@ class Trash:
         """Give the file or link at a location a name in the trash.
 
         Args:
-            is_from_peer: this pool's work has made that state.
-            copies: the file will live on, so a hard link would change with it.
-            meant_for: its path, if it is under a temporary name.
+            is_from_peer: This pool's work has made that state.
+            copies: The file will live on, so a hard link would change with it.
+            meant_for: If the file is under a temporary name, this is its path.
         """
         # A restore must not remove the run from which it reads, which may be beyond the bounds.
         if self._unchecked_bytes > bounds.MAX_BYTES // 8 and not self._open.is_restore:

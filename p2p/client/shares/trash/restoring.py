@@ -64,7 +64,7 @@ def restore(
     """Give each item's path its content. A problem with one does not hold up the others.
 
     Args:
-        disks: the mount points that were above the items.
+        disks: These are the mount points that were above the items.
     """
     gone = [point for point in sorted(disks) if not is_mounted(point)]
     ordered = sorted(set(items), key=lambda item: item.path)

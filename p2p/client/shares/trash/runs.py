@@ -35,8 +35,9 @@ class OpenRun:
 
     Attributes:
         run: None until something is saved.
-        deleted: the paths of originals that peers have deleted, and of which the user was not told yet.
-        tell: shows a line.
+        deleted: These are the paths of originals that peers have deleted, and of which the user was not told
+            yet.
+        tell: It shows a line.
     """
 
     def __init__(self, project: str, *, is_restore: bool = False) -> None:

@@ -79,10 +79,10 @@ class Stores:
     """The folders of the trash that one pool uses.
 
     Args:
-        is_walked: says of a real, absolute path whether it is in the project or a shared folder.
+        is_walked: It says of a real, absolute path whether it is in the project or a shared folder.
 
     Attributes:
-        on_other_disks: the stores there that it has used.
+        on_other_disks: The pool has used these stores on other disks.
     """
 
     def __init__(self, is_walked: Callable[[str], bool], warn: Callable[[str, str], None]) -> None:
@@ -96,7 +96,7 @@ class Stores:
         """Give a file or link the relative `name` in a store, and return the store. Raises `OSError`.
 
         Args:
-            copies: the file will live on, so a hard link would change with it.
+            copies: The file will live on, so a hard link would change with it.
         """
         if not copies and _link(source, home, name):
             return home
