@@ -30,6 +30,7 @@ from mapreduce.records.columns.ordering import (
     ordered_codes,
     values_of_codes,
 )
+from mapreduce.records.columns.schemas import exceeds_floats
 from mapreduce.steps.column_sums import LOW, FloatSums, Groups, filled, with_room
 from mapreduce.steps.sums import not_numbers
 
@@ -128,6 +129,7 @@ class _Integers(_Counts):
         self._kind = kind
         self._words = 2 if types.is_decimal(kind) else 1
         self._sums = np.zeros((0, 2 * self._words), np.int64)
+        self._has_large = False
 
     @property
     def size_bytes(self) -> int:
@@ -139,6 +141,7 @@ class _Integers(_Counts):
         is_signed = not types.is_uint64(self._kind)
         if self._words == 1:
             values = filled(column, np.int64 if is_signed else np.uint64)
+            self._has_large |= exceeds_floats(values.min(initial=0), values.max(initial=0))
         else:
             values = numbers(column.cast(pa.decimal128(self._kind.precision, self._kind.scale)), "V16")
             values = values.view(np.int64) * np.repeat(is_valid(column), 2)
@@ -154,6 +157,8 @@ class _Integers(_Counts):
         state = super().columns(rows)
         sums = with_room(self._sums, len(rows))[: len(rows)].T
         if self._words == 1:
+            if self._has_large:  # every partition learns of a column, whichever rows it gets
+                state["large"] = pa.nulls(len(rows))
             return state | {"high": array_of(sums[1] + (sums[0] >> 32)), "low": array_of(sums[0] & LOW)}
         digits = np.empty((len(rows), 8), np.uint32)
         carry = np.zeros(len(rows), np.int64)

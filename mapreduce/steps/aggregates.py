@@ -159,7 +159,9 @@ class AggregateColumns(Reduction):
         return table
 
     def _deciding(self, prefix: str, sums: dict[str, Any]) -> dict[str, Any]:
-        """Leave out the sums of blank columns, where they do not mix: decimals mix with no others."""
+        """Leave out the sums of blank columns, where they do not mix: with decimals or large integers."""
+        if "large" in sums and prefix + "floats" not in self._filled:
+            sums = {part: column for part, column in sums.items() if part != "floats"}
         if "decimal" not in sums:
             return sums
         filled = {part: column for part, column in sums.items() if prefix + part in self._filled}

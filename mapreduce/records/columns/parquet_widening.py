@@ -18,10 +18,12 @@ import pyarrow.parquet as pq
 
 from mapreduce.records.columns.parquet_writing import row_groups, with_placeholders, write_groups
 from mapreduce.records.columns.schemas import (
+    beyond_floats,
     beyond_int64,
     blank_columns,
     conformed,
     empty_table,
+    exceeds_floats,
     imported,
     unified,
     with_marks,
@@ -31,13 +33,17 @@ from mapreduce.records.columns.schemas import (
 
 __all__ = ["common_schema", "schema_in", "survey", "survey_table", "widen"]
 
+# This is metadata of a survey's schema, because clients of 0.9.0 expect a survey to have three items.
+_LARGE = b"ringreduce.large"
+
 
 class _Survey(NamedTuple):
-    """A file's schema, its columns with a type but no values, and those whose values need uint64."""
+    """A file's schema, and its columns that are blank, that need uint64, and that are `beyond_floats`."""
 
     schema: pa.Schema
     blank: list[str]
     unsigned: list[str]
+    large: list[str]
 
 
 def survey(file: BinaryIO) -> bytes:
@@ -45,6 +51,7 @@ def survey(file: BinaryIO) -> bytes:
     with pq.ParquetFile(file, pre_buffer=False) as source:
         schema = imported(empty_table(source.schema_arrow)).schema
         filled = _known_to_have_values(source.metadata)
+        large = _known_to_exceed_floats(source.metadata, schema)
     blank = {field.name for field in schema if field.type != pa.null()} - filled
     with closing(row_groups(file, sorted(blank))) as tables:
         while blank and (table := next(tables, None)) is not None:
@@ -52,12 +59,12 @@ def survey(file: BinaryIO) -> bytes:
     unsigned: set[str] = set()
     if names := [field.name for field in schema if field.type == pa.uint64()]:
         unsigned = {name for table in row_groups(file, names) for name in beyond_int64(table)}
-    return _packed(schema, blank, unsigned)
+    return _packed(schema, blank, unsigned, large)
 
 
 def survey_table(table: pa.Table) -> bytes:
     """Like `survey`, for rows that are not in a file yet."""
-    return _packed(table.schema, blank_columns(table), set(beyond_int64(table)))
+    return _packed(table.schema, blank_columns(table), set(beyond_int64(table)), set(beyond_floats(table)))
 
 
 def schema_in(packed_survey: bytes) -> pa.Schema:
@@ -65,7 +72,9 @@ def schema_in(packed_survey: bytes) -> pa.Schema:
     return _unpacked(packed_survey).schema
 
 
-def _packed(schema: pa.Schema, blank: set[str], unsigned: set[str]) -> bytes:
+def _packed(schema: pa.Schema, blank: set[str], unsigned: set[str], large: set[str]) -> bytes:
+    if large:
+        schema = schema.with_metadata({_LARGE: msgpack.packb(sorted(large))})
     return bytes(msgpack.packb([schema.serialize().to_pybytes(), sorted(blank), sorted(unsigned)]))
 
 
@@ -84,6 +93,19 @@ def _known_to_have_values(footer: pq.FileMetaData) -> set[str]:
     return filled
 
 
+def _known_to_exceed_floats(footer: pq.FileMetaData, schema: pa.Schema) -> set[str]:
+    """Like `beyond_floats`, but from the statistics, which `write_groups` always writes for numbers."""
+    integers = {field.name for field in schema if pa.types.is_integer(field.type)}
+    groups = [footer.row_group(number) for number in range(footer.num_row_groups)]
+    large = set()
+    for at, column in enumerate(footer.schema):
+        if column.path == column.name and column.name in integers:
+            statistics = (group.column(at).statistics for group in groups)
+            if any(one and one.has_min_max and exceeds_floats(one.min, one.max) for one in statistics):
+                large.add(column.name)
+    return large
+
+
 def common_schema(surveys: Sequence[bytes]) -> tuple[bytes, set[bytes]]:
     """Return the schema for all files, and the surveys of those that have it already.
 
@@ -97,7 +119,8 @@ def common_schema(surveys: Sequence[bytes]) -> tuple[bytes, set[bytes]]:
         packed: with_marks(one.schema, {name for name in one.blank if type_counts[name] > 1})
         for packed, one in found.items()
     }
-    common = without_marks(unified(marked[packed] for packed in surveys))
+    large = {name for one in found.values() for name in one.large}
+    common = without_marks(unified((marked[packed] for packed in surveys), large=large))
     schema = pa.schema(with_placeholders(field, are_allowed=False) for field in common)
     schema = with_unsigned(schema, {name for one in found.values() for name in one.unsigned})
     fitting = {packed for packed, one in found.items() if one.schema.equals(schema)}
@@ -113,8 +136,10 @@ def widen(packed_schema: bytes, path: str, target: BinaryIO) -> None:
 
 
 def _unpacked(packed: bytes) -> _Survey:
-    schema, blank, unsigned = msgpack.unpackb(packed)
-    return _Survey(_schema(schema), blank, unsigned)
+    packed_schema, blank, unsigned = msgpack.unpackb(packed)
+    schema = _schema(packed_schema)
+    large = (schema.metadata or {}).get(_LARGE)
+    return _Survey(schema.remove_metadata(), blank, unsigned, msgpack.unpackb(large) if large else [])
 
 
 def _schema(packed: bytes) -> pa.Schema:

@@ -26,6 +26,7 @@ from mapreduce.records.columns.arrays import resized, row_sizes
 from mapreduce.records.columns.blocks import unpacked, write_blocks
 from mapreduce.records.columns.key_index import grouped
 from mapreduce.records.columns.schemas import (
+    beyond_floats,
     beyond_int64,
     conformed,
     empty_table,
@@ -106,14 +107,17 @@ def _popped(tables: list[pa.Table] | deque[pa.Table]) -> Iterator[pa.Table]:
 
 
 def _write_when_complete(tables: Iterable[pa.Table], file: BinaryIO, compress: str, held_bytes: int) -> None:
-    schema = pa.schema([])
+    schemas: dict[bytes, pa.Schema] = {}  # by their bytes, because == ignores marks
+    large: set[str] = set()
     unsigned: set[str] = set()
     row_bytes = 0
     held: deque[pa.Table] = deque()
     with TemporaryFile(dir=task._directory or None) as waiting:
         run = RunWriter(waiting)
         for table in tables:
-            schema = unified((schema, marked_schema(table)))
+            marked = marked_schema(table)
+            schemas[marked.serialize().to_pybytes()] = marked
+            large.update(beyond_floats(table))
             unsigned.update(beyond_int64(table))
             row_bytes = max(row_bytes, int(row_sizes(table).max(initial=0)))
             # A slice keeps all of the buffers that it is cut from.
@@ -122,6 +126,7 @@ def _write_when_complete(tables: Iterable[pa.Table], file: BinaryIO, compress: s
             else:
                 write_blocks(run, [table])
             del table
+        schema = unified(schemas.values(), large=large)
         schema = pa.schema(map(with_placeholders, with_unsigned(without_marks(schema), unsigned)))
         spilled = (unpacked(payload)[0] for _, payload in read_payloads(waiting, 0, run.finish()))
         if schema.names:

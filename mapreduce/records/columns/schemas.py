@@ -11,6 +11,9 @@ A *blank* column has no values: its table has no rows, or only nulls there. Its 
 that no filter changes the type of a result. It gives way only to values that it does not mix with. A schema
 marks such columns in their fields' metadata (`marked_schema`), which outputs never have. A column without a
 declared type has Arrow's type null, and takes any type.
+
+Integers beyond 2**53 do not mix with floats, so in an output blank floats give way to them. A shuffle refuses
+them: only some partitions get these integers, and the others would choose floats.
 """
 
 from __future__ import annotations
@@ -23,10 +26,11 @@ import pyarrow as pa
 from pyarrow import types
 
 from mapreduce.errors import BadValue, Cause
-from mapreduce.records.columns.arrays import comparable, compute
+from mapreduce.records.columns.arrays import comparable, compute, dtype_of, is_valid, numbers
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.system.warning_lines import warn
 
+MAX_EXACT_INTEGER = 1 << 53  # Arrow casts no larger one to a float
 _ENCODED = pa.dictionary(pa.int32(), pa.string())
 _BLANK = {b"ringreduce.blank": b""}
 _USUAL_IDS = frozenset(kind.id for kind in (pa.int64(), pa.float64(), pa.string()))
@@ -122,8 +126,10 @@ def is_blank(field: pa.Field) -> bool:
     return bool(field.metadata == _BLANK or types.is_null(field.type))
 
 
-def unified(schemas: Iterable[pa.Schema], key: Names = ()) -> pa.Schema:
+def unified(schemas: Iterable[pa.Schema], key: Names = (), large: Collection[str] = ()) -> pa.Schema:
     """Return the common schema. A column keeps its mark if it is blank in all of them.
+
+    Blank floats do not count in the `large` columns, which `beyond_floats` has found in any of the tables.
 
     Raises:
         BadValue: a column has types that do not mix. In a key, integers and floats do not: 1 and 1.0 are
@@ -139,7 +145,9 @@ def unified(schemas: Iterable[pa.Schema], key: Names = ()) -> pa.Schema:
         for field in schema:
             name = field.name
             known = kinds.get(name, field.type)
-            if is_blank(field):
+            if name in large and is_blank(field) and types.is_floating(field.type):
+                kinds.setdefault(name, pa.null())
+            elif is_blank(field):
                 kinds[name] = _with_blank(known, field.type, known if name in filled else None, name in key)
             elif name in filled:
                 kinds[name] = _common(name, known, field.type, name in key)
@@ -208,6 +216,23 @@ def beyond_int64(table: pa.Table) -> list[str]:
     return [name for name in unsigned if (compute().max(table[name]).as_py() or 0) >= 1 << 63]
 
 
+def beyond_floats(table: pa.Table) -> list[str]:
+    """Return the columns with integers that are too large to become floats."""
+    large = []
+    for name, column in zip(table.column_names, table.columns, strict=True):
+        if types.is_int64(column.type) or types.is_uint64(column.type):
+            values = numbers(column, dtype_of(column.type))
+            values = values[is_valid(column)] if column.null_count else values
+            if exceeds_floats(values.min(initial=0), values.max(initial=0)):
+                large.append(name)
+    return large
+
+
+def exceeds_floats(least: int, greatest: int) -> bool:
+    """Whether a range has integers that are too large to become floats."""
+    return max(-int(least), int(greatest)) > MAX_EXACT_INTEGER
+
+
 def _family(kind: pa.DataType) -> str:
     families = ("integer", "floating", "decimal", "string")
     return next((family for family in families if getattr(types, f"is_{family}")(kind)), "other")
@@ -262,16 +287,20 @@ def empty_table(schema: pa.Schema) -> pa.Table:
     return pa.Table.from_arrays([pa.nulls(0, kind) for kind in schema.types], schema=schema)
 
 
-def concatenated(tables: Sequence[pa.Table], key: Names = (), *, are_marked: bool = False) -> pa.Table:
+def concatenated(
+    tables: Sequence[pa.Table], key: Names = (), *, are_marked: bool = False, is_output: bool = False
+) -> pa.Table:
     """Return the rows of all tables in their common schema.
 
     With `are_marked`, only marked columns are blank, and the result has marks too.
+    With `is_output`, blank floats give way to large integers.
     """
     schemas = [table.schema for table in tables]
     if are_marked or all(schema == schemas[0] for schema in schemas):
         schema = unified(schemas, key)
     else:
-        schema = without_marks(unified(map(marked_schema, tables), key))
+        large = {name for table in tables for name in beyond_floats(table)} if is_output else set()
+        schema = without_marks(unified(map(marked_schema, tables), key, large))
     if any(table.schema != schema for table in tables):
         schema = with_unsigned(schema, [name for table in tables for name in beyond_int64(table)])
     filled = [conformed(table, schema) for table in tables if len(table)]

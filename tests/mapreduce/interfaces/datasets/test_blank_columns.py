@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import permutations
 from pathlib import Path
 from typing import Any
 
@@ -136,6 +137,67 @@ def test_a_blank_file_whose_types_do_not_mix_changes_no_value() -> None:
     rows = rr.read_parquet("*.parquet")
     assert with_types(through_parquet(rows)) == with_types(ORDERS)
     assert with_types(rows.aggregate({"amount": ("sum", "amount")}, by="id").collect()) == with_types(ORDERS)
+
+
+def test_a_blank_file_among_others_changes_no_value() -> None:
+    nulls(0, pa.float64())
+    pq.write_table(pa.Table.from_pylist(ORDERS), "orders.parquet")
+    rows = rr.read_parquet("*.parquet")
+    widened = [row | {"id": float(row["id"])} for row in ORDERS]  # small integers mix with floats
+    assert with_types(through_parquet(rows)) == with_types(widened)
+    assert with_types(rows.aggregate({"amount": ("sum", "amount")}, by="id").collect()) == with_types(ORDERS)
+
+
+def amounts(number: int, values: list[Any], kind: str) -> Any:
+    table = pa.table({"id": pa.array([number] * len(values), "int64"), "amount": pa.array(values, kind)})
+    return from_table(f"{number}.parquet", table)
+
+
+@pytest.mark.parametrize(
+    ("value", "kind"),
+    [
+        (-LARGE, "int64"),
+        pytest.param(LARGE, "uint64", marks=pytest.mark.slow),
+        pytest.param(LARGE - 1, "int64", marks=pytest.mark.slow),
+    ],
+)
+def test_blank_floats_give_way_to_large_integers_in_any_order(value: int, kind: str) -> None:
+    sources = [amounts(0, [None], "float64"), amounts(1, [5], kind), amounts(2, [value], kind)]
+    number = int if abs(value) == LARGE else float
+    expected = with_types([{"id": 0}, {"id": 1, "amount": number(5)}, {"id": 2, "amount": number(value)}])
+    for first, second, third in permutations(sources):
+        rows = first.union(second).union(third)
+        assert with_types(rows.to_arrow().to_pylist()) == expected
+        sums = rows.aggregate({"amount": ("sum", "amount")}, by="id", partitions=4)
+        assert with_types(sums.collect()) == expected
+        for folders in (None, "id"):
+            rows.write_parquet("out", partition_by=folders, overwrite=True)
+            assert with_types(rr.read_parquet("out").collect()) == expected
+            assert len({pq.read_schema(part) for part in Path("out").rglob("*.parquet")}) == 1
+
+
+def test_blank_floats_give_way_within_one_part() -> None:
+    from mapreduce.records.columns.parquet_writing import write_parquet
+
+    for columns in permutations([pa.nulls(1, "float64"), [5], [LARGE]]):
+        with Path("part").open("wb") as file:
+            write_parquet([pa.table({"amount": column}) for column in columns], file, "")
+        assert set(pq.read_table("part")["amount"].to_pylist()) == {None, 5, LARGE}
+
+
+def test_floats_with_values_do_not_give_way_to_large_integers() -> None:
+    rows = amounts(0, [1.0], "float64").union(amounts(1, [LARGE], "int64"))
+    for action in (rows.to_arrow, lambda: through_parquet(rows)):
+        with pytest.raises(rr.JobError, match="cannot be converted to double"):
+            action()
+    assert rows.aggregate({"sum": ("sum", "amount")}).collect() == [{"sum": LARGE + 1}]
+
+
+def test_a_shuffle_rounds_no_large_integer_beside_blank_floats() -> None:
+    rows = amounts(0, [], "float64").union(amounts(1, [LARGE], "int64"))
+    assert rows.sort("id").to_arrow()["amount"].to_pylist() == [LARGE]
+    with pytest.raises(rr.JobError, match="cannot be converted to double"):
+        rows.aggregate({"max": ("max", "amount")}).collect()
 
 
 def test_a_blank_column_that_meets_nothing_keeps_its_type() -> None:
