@@ -223,9 +223,9 @@ def test_a_library_misses_an_absolute_path_for_the_user_only_if_it_was_given_tha
     assert not warned(
         """
         import library
-        from mapreduce.tasks.noticing.surroundings import _home
+        from mapreduce.tasks.noticing.surroundings import _scope
         library.is_there("/absent/given"), library.has_own("/own")
-        assert list(_home[0].seen["read"]) == ["/absent/given"]
+        assert list(_scope[0].seen["read"]) == ["/absent/given"]
         """,
         OWN_FOLDER="/absent",
     )
@@ -234,11 +234,11 @@ def test_a_library_misses_an_absolute_path_for_the_user_only_if_it_was_given_tha
 def test_a_result_that_names_a_temporary_file_is_noted(warned):
     assert not warned("""
         import pickle
-        from mapreduce.tasks.noticing.surroundings import _home, note_result
+        from mapreduce.tasks.noticing.surroundings import _scope, note_result
         with tempfile.NamedTemporaryFile() as file:
             result = {"picture": pathlib.Path(file.name), "text": "/tmp/absent"}
             note_result(result, pickle.dumps(result))
-            assert list(_home[0].seen["returned"]) == [file.name]
+            assert list(_scope[0].seen["returned"]) == [file.name]
     """)
 
 
