@@ -43,9 +43,9 @@ class Options(TypedDict, total=False):
     """What every ready-made step accepts.
 
     Attributes:
-        mapper: prepares the rows. It yields dicts or pairs, or is marked `@batch("arrow")`.
+        mapper: It prepares the rows. It yields dicts or pairs, or is marked `@batch("arrow")`.
         plain: True runs the step in plain Python even if the extra is installed.
-        reader, partitions, on_bad_record, name, params, side_files: as in `Job`.
+        reader, partitions, on_bad_record, name, params, side_files: They work as in `Job`.
     """
 
     mapper: Mapper
@@ -94,9 +94,9 @@ def aggregate(
     """Compute several results in one pass: `aggregate({"hits": "count", "bytes": ("sum", "size")}, "url")`.
 
     Args:
-        results: for each output column, "count" or (function, column). The functions are count (of non-null
-            values), sum, min, max and mean.
-        by: the columns to group by.
+        results: It maps each output column to "count" or (function, column). The functions are count (of
+            non-null values), sum, min, max and mean.
+        by: Rows are grouped by these columns.
     """
     return _aggregate("aggregate", results, by, options)
 
@@ -131,14 +131,14 @@ def join(
     """Join two tables on equal keys. A null key matches nothing, nor does an empty, undeclared CSV field.
 
     Args:
-        left, right: which of the job's inputs form each table: the name of a file, a directory or an earlier
-            step, with shell wildcards. After `then`, one of them names the previous step, and the other a
-            file. The right rows of one key must fit in memory.
-        on: the key columns, which must have the same names in both tables.
-        how: "inner", "left", "right" or "outer".
-        select: the output columns. Default: the key, the other left columns, then the other right ones, with
-            `_right` appended to names that are taken.
-        right_reader: for the right table, if it differs from `reader`.
+        left, right: They select the job's inputs that form each table. Each names a file, a directory or an
+            earlier step, and may have shell wildcards. After `then`, one of them names the previous step, and
+            the other a file. The right rows of one key must fit in memory.
+        on: These key columns must have the same names in both tables.
+        how: It is "inner", "left", "right" or "outer".
+        select: The output has these columns. By default it has the key, the other left columns, then the
+            other right ones, with `_right` appended to names that are taken.
+        right_reader: It reads the right table. By default, `reader` reads both.
     """
     if how not in JOINS:
         raise JobDefinitionError(f"join: how={how!r}; choose from {', '.join(JOINS)}")

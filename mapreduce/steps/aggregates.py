@@ -97,8 +97,8 @@ class AggregateColumns(Reduction):
     If nearly every row has a new key, hashing does not pay. For a while, each row is then a state of its own.
 
     Args:
-        operation: the aggregate.
-        state_bytes: how much the states may take, and their hash tables again, if that is more than a round.
+        state_bytes: The states may take this much memory, and their hash tables as much again. If a round of
+            rows is larger, its size is the limit.
     """
 
     def __init__(self, operation: Aggregate, state_bytes: int = 0) -> None:

@@ -47,13 +47,13 @@ class CsvFields:
     """Applies the rule in one task of a ready-made step.
 
     Attributes:
-        numeric: the columns whose strings become numbers.
-        compared: those of them whose values `min`, `max` or `top` pass on.
-        counted: the other columns in which a blank field is null.
-        doubtful: the columns that are compared as text, but may hold undeclared fields.
-        blank_keys: the key columns of a join in which "" matches nothing.
-        is_from_parquet: the step's rows come from no other reader.
-        remedy: how the user can change the type of a column, for messages.
+        numeric: The strings in these columns become numbers.
+        compared: Values of these numeric columns reach the output through `min`, `max` or `top`.
+        counted: These columns are not numeric, but a blank field in them is null too.
+        doubtful: These columns are compared as text, but may hold undeclared fields.
+        blank_keys: In these key columns of a join, "" matches nothing.
+        is_from_parquet: All of the step's rows come from Parquet readers.
+        remedy: Messages name this way to change a column's type.
     """
 
     def __init__(self, job: Job, step: Step) -> None:

@@ -43,11 +43,9 @@ def checked_sources(
     """Return the files that a job is to read.
 
     Args:
-        job: the job.
-        sources: all files that its inputs stand for.
-        named: the inputs as the user gave them.
-        remarks: collects notes on files that are left out.
-        warn: takes a line for the user.
+        sources: The job's inputs expand to these files.
+        named: These are the inputs as the user wrote them.
+        remarks: It collects notes on files that are left out.
 
     Raises:
         UsageError: the job would give a wrong answer for this input.

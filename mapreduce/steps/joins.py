@@ -72,10 +72,9 @@ class JoinColumns(Reduction):
     """One task of a join.
 
     Args:
-        operation: the join.
-        blank_keys: the key columns in which "" matches nothing.
-        remedy: how the user can change the type of a column.
-        held_bytes, new_spill: beyond so many bytes, the right rows of a key go into a new spill.
+        blank_keys: In these key columns, "" matches nothing.
+        remedy: Messages name this way to change a column's type.
+        held_bytes, new_spill: Beyond `held_bytes`, the right rows of a key go to a spill from `new_spill`.
     """
 
     def __init__(

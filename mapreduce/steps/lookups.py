@@ -26,12 +26,11 @@ class TableLookup:
     """Holds the right table of an inner, left, semi or anti join.
 
     Args:
-        join: the join.
-        tables: the right rows.
-        blank_keys: the key columns in which "" matches nothing.
+        tables: They hold the right table's rows.
+        blank_keys: In these key columns, "" matches nothing.
 
     Attributes:
-        other_columns: those that it adds to left rows.
+        other_columns: The join adds these columns to the left rows.
     """
 
     def __init__(self, join: Join, tables: list[pa.Table], blank_keys: Names) -> None:

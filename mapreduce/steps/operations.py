@@ -1,4 +1,7 @@
-"""What a ready-made step computes, as values that travel with the job, and rules that both forms share."""
+"""Describes what each ready-made step computes, as values that are sent with the job.
+
+A step runs either on Arrow columns or in plain Python. The rules that both forms share are here too.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +31,9 @@ class Operation:
     """What all operations have.
 
     Attributes:
-        key: the columns to group by.
-        use_arrow: the extra was installed where the job was defined.
-        undeclared: the columns that the step's reader gives as floats although the user named no type.
+        key: Rows are grouped by these columns.
+        use_arrow: The `[arrow]` extra was installed where the job was defined.
+        undeclared: The step's reader gives these columns as floats, although the user named no type.
     """
 
     key: Names
@@ -100,8 +103,8 @@ class Distinct(Operation):
     """Each key once. Without a key, all columns are the key.
 
     Attributes:
-        by_name: whole rows may have their columns in any order, and lack null ones. They are partitioned
-            differently then.
+        by_name: Whole rows are compared by column name, so they may have their columns in any order, and lack
+            null ones. They are partitioned differently then.
     """
 
     by_name: bool = False
@@ -118,10 +121,10 @@ class Rearrange(Operation):
     """A dataset's rows, unchanged and in key order. Without a key, all columns are the key. Only on columns.
 
     Attributes:
-        descending: greater keys come first.
-        keeps_first: only the first row of each key stays.
-        needs_one_layout: tables that differ in columns or types are refused instead of unified.
-        forgives_spelling: the key may be spelt otherwise in the header of a CSV file.
+        descending: Greater keys come first.
+        keeps_first: Only the first row of each key is in the output.
+        needs_one_layout: Tables that differ in columns or types are refused instead of unified.
+        forgives_spelling: The header of a CSV file may spell the key differently.
     """
 
     descending: bool = False
@@ -162,12 +165,13 @@ class Join(Operation):
     """A join of two tables. See `mapreduce.steps.join`, and `mapreduce.steps.step_joins` for these fields.
 
     Attributes:
-        of_steps: both tables are steps of a dataset.
-        right_key: the names of the key columns in the right table, if they differ.
-        anti: makes a left join yield only the left rows without a match.
-        semi: makes an inner join yield only the left rows with a match, each once.
-        wrapped: which of the two steps hold a row in the value of each pair; see `rows_among_pairs`.
-        side: is the side of all inputs, in a task that reads only one table. With None, their names tell.
+        of_steps: Both tables are steps of a dataset.
+        right_key: The right table's key columns have these names. It is empty if they equal `key`.
+        anti: A left join yields only the left rows without a match.
+        semi: An inner join yields only the left rows with a match, each once.
+        wrapped: The steps named here hold a row in the value of each pair; see `rows_among_pairs`.
+        side: In a task that reads only one table, all inputs belong to this side. With None, their names
+            tell.
     """
 
     left: str

@@ -66,13 +66,12 @@ class PlainForm(ABC, Generic[T]):
     """One task of a ready-made step.
 
     Attributes:
-        names: the output columns, known once the reducer has begun.
-        blank_keys: the key columns of a join in which "" matches nothing.
-        remedy: how the user can change the type of a column.
-        has_whole_input: it reads files itself. What it gets from other code may lack a column here and there.
-        is_from_columns: its rows come from Parquet, through the functions of a dataset.
-        warn: shows a warning.
-        new_spill: takes rows that do not fit in memory.
+        names: The output has these columns. They are known once the reducer has begun.
+        blank_keys: In these key columns of a join, "" matches nothing.
+        remedy: Messages name this way to change a column's type.
+        has_whole_input: The step reads files itself. Rows from other code may lack a column here and there.
+        is_from_columns: The rows come from Parquet, through the functions of a dataset.
+        new_spill: It creates storage on disk for rows that do not fit in memory.
     """
 
     combines = True
@@ -152,8 +151,8 @@ class PlainForm(ABC, Generic[T]):
         """Return the pairs that tell every partition which columns this task has seen.
 
         Args:
-            absent: columns that were null because none of the task's files has them.
-            present: the columns of these files.
+            absent: These columns were null because none of the task's files has them.
+            present: The task's files have these columns.
         """
         seen = [(*one, absent, present) for one in self._announced()] if absent else self._announced()
         return [(partition, one) for partition in range(self._count) for one in seen]

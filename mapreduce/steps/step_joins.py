@@ -138,15 +138,16 @@ class BroadcastJoin:
     """Joins rows or tables with a right table in side files, which each process loads once.
 
     Args:
-        side_files: the names of the right table's files.
-        on, right_on: the key columns.
-        how: "inner", "left", "anti" or "semi".
-        reader: reads these files. It is None if `write_side_file` wrote them.
-        upstream: the readers behind both tables. An empty, undeclared CSV field matches nothing.
-        hidden_readers: the CSV readers behind the right table, whose undeclared fields later steps meet.
-        is_wrapped: describes the pairs that `write_side_file` wrote; see `rows_among_pairs`.
-        label, filled: the name under which it counts the layouts of left rows, and columns that it adds to
-            those that lack them; see `mapreduce.steps.join_columns`.
+        side_files: The side files with these names hold the right table.
+        on, right_on: They name the key columns. `right_on` is needed only if the right table's names differ.
+        how: It is "inner", "left", "anti" or "semi".
+        reader: It reads the side files. It is None if `write_side_file` wrote them.
+        upstream: The two tables come from these readers. An empty, undeclared CSV field matches nothing.
+        hidden_readers: The right table comes from these CSV readers, so later steps meet their undeclared
+            fields.
+        is_wrapped: It describes the pairs that `write_side_file` wrote; see `rows_among_pairs`.
+        label: The layouts of left rows are counted under this name; see `mapreduce.steps.join_columns`.
+        filled: These columns are added, as nulls, to left rows that lack them.
 
     Raises:
         JobDefinitionError: the arguments make no join.

@@ -136,8 +136,8 @@ class EvolvingParquet:
     """Reads Parquet files of which only some need have the columns of a step; in the others they are null.
 
     Attributes:
-        seen: the columns of the files that were read.
-        encoded: the columns that may come as dictionaries.
+        seen: It collects the columns of the files that were read.
+        encoded: These columns may come with dictionary encoding.
     """
 
     is_columnar = True
@@ -171,7 +171,7 @@ class SideReaders:
     """Reads each input of a join with the reader of its table.
 
     Attributes:
-        sides: the readers, at the indexes RIGHT and LEFT.
+        sides: The readers are at the indexes `RIGHT` and `LEFT`.
     """
 
     join: Join

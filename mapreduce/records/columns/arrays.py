@@ -357,8 +357,9 @@ def regrouped(
     """Cut a stream of rows into tables whose borders depend on the rows alone, not on how they arrive.
 
     Args:
-        chunks: tables of one schema, each with flags for the rows at which a table may begin.
-        size_bytes: a table ends before the first such row after each multiple of this size.
+        chunks: The tables share one schema. Each comes with flags for the rows at which a new table may
+            begin.
+        size_bytes: A table ends before the first flagged row after each multiple of this size.
 
     Yields:
         Tables that are not empty, with their flags.

@@ -59,8 +59,8 @@ class KeyIndex:
     """The keys of tables that have the same column types, apart from dictionary encoding.
 
     Attributes:
-        count: how many keys there are.
-        size_bytes: their `size_of`.
+        count: The index holds this many distinct keys.
+        size_bytes: The keys take this much memory, as `size_of` measures it.
     """
 
     def __init__(self) -> None:

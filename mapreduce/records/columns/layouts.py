@@ -30,7 +30,7 @@ _TEXTS = {
 
 
 def add_layout(counters: Counter[str], place: str, subject: str, aspect: str, layout: object) -> None:
-    """Count a layout, by its `repr`. Those of one place, subject and aspect are to be equal."""
+    """Count a layout, by its `repr`. Those of one `place`, `subject` and `aspect` are to be equal."""
     digest = xxh3_64_intdigest(repr(layout).encode()) & 0xFFFF
     for power in range(3):
         counters[f"{_PREFIX}{place!r:.100}\t{subject:.100} {aspect} {power}"] += digest**power

@@ -46,10 +46,9 @@ class Sorted(NamedTuple):
     """Rows with their order. They are not moved, since a join needs only some of them.
 
     Attributes:
-        table: the rows.
-        order: their positions in the table, sorted.
-        is_first: for each entry of `order`, whether it is the first with its key.
-        is_new: whether it differs from the entry before in the key or a secondary sort column.
+        order: It lists the rows' positions in `table`, in sorted order.
+        is_first: It flags each entry of `order` that is the first with its key.
+        is_new: It flags each entry that differs from the previous one in the key or a secondary sort column.
     """
 
     table: pa.Table

@@ -54,7 +54,7 @@ def write_parquet(tables: Iterable[pa.Table], file: BinaryIO, compress: str, hel
     """Write tables as one Parquet file, or write nothing if they have no columns.
 
     Args:
-        held_bytes: how many of the rows that must wait may do so in memory.
+        held_bytes: Rows that must wait for the final schema stay in memory up to this size.
 
     Raises:
         BadValue: the tables have no common schema, or Parquet cannot store it.

@@ -28,8 +28,8 @@ class Rows(NamedTuple):
     """Some rows of a step's output as Python values.
 
     Attributes:
-        columns: the values of each column, by name.
-        key: the columns that make the key when a row becomes a pair.
+        columns: It maps each column's name to its values.
+        key: These columns form the key when a row becomes a pair.
     """
 
     columns: dict[str, list[Any]]
@@ -125,8 +125,7 @@ def rows_among_pairs(pairs: Iterable[tuple[Any, Any]], is_wrapped: bool | None) 
     """Yield the rows that the pairs of a dataset's step stand for.
 
     Args:
-        pairs: come from a part.
-        is_wrapped: each value is a row; else each pair is. Jobs of release 0.3 do not say.
+        is_wrapped: If True, each value is a row; if False, each pair is. It is None for jobs of release 0.3.
     """
     if is_wrapped:
         return map(itemgetter(1), pairs)

@@ -1,4 +1,8 @@
-"""What a step does to tables before and after the shuffle."""
+"""The base class for what a step does to Arrow tables before and after the shuffle.
+
+Map tasks call `prepare` and `combined`, and reduce tasks call `receive` and `reduce`. The ready-made steps in
+`mapreduce.steps` override them.
+"""
 
 from __future__ import annotations
 
@@ -32,10 +36,10 @@ class Reduction:
     """Sorts rows by key, and is the base of steps that do more.
 
     Attributes:
-        key: the columns that partition and sort the rows.
-        then: the columns that sort the rows of a key.
-        only_groups: their order does not matter, as long as equal rows are adjacent.
-        descending: greater keys come first.
+        key: Rows are partitioned and sorted by these columns.
+        then: The rows of one key are sorted by these columns.
+        only_groups: The rows of one key may come in any order, as long as equal ones are adjacent.
+        descending: Greater keys come first.
     """
 
     only_groups = False

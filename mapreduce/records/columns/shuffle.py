@@ -174,11 +174,10 @@ class TableOutput:
     """Collects a map task's tables and writes one run for each partition.
 
     Args:
-        partitions: how many.
-        divide: assigns rows to them.
-        spills: takes what does not fit in memory.
-        label: names the runs.
-        spill_bytes: how much to hold in memory.
+        divide: It cuts a table into one table for each partition.
+        spills: It takes the rows that do not fit in memory.
+        label: It names the runs in their headers.
+        spill_bytes: Rows are spilled once they take more memory than this.
     """
 
     def __init__(self, partitions: int, divide: Divide, spills: Spills, label: str, spill_bytes: int) -> None:
@@ -249,11 +248,10 @@ class Sorter:
     """Sorts the rows of a partition in bounded memory.
 
     Args:
-        key: the key columns.
-        then: secondary sort columns.
-        files: where spills go.
-        size_bytes: how much to sort in memory; sorting takes several times as much.
-        sort_table: orders the rows of one table by these columns.
+        then: The rows of one key are sorted by these columns.
+        files: It creates the files for spills.
+        size_bytes: Rows up to this total size are sorted in memory, which takes several times as much.
+        sort_table: It sorts one table by `key` and `then`.
     """
 
     def __init__(

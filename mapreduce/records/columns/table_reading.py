@@ -78,7 +78,7 @@ class TableReader:
     """Wraps a reader, and yields a `TableBatch` wherever Arrow can parse the input.
 
     Attributes:
-        convert: makes a table of the records of the latest batch, if that is of another kind.
+        convert: If the latest batch is not a `TableBatch`, this function turns its records into a table.
     """
 
     def __init__(self, reader: Any) -> None:

@@ -250,11 +250,12 @@ class Core(Protocol):
         """Return `partitions` of the rows of key columns, as 64-bit integers.
 
         Args:
-            columns: each is (kind, (offsets, data), a byte for each row that is 0 for null, or no bytes).
-                Kinds: "i", "u", "f" for 64-bit numbers without offsets, "s" for str, "b" for bytes, and "m"
-                for values that are msgpack already.
-            rows, count, digest: the numbers of rows and partitions, and the hash.
-            library: the path of a loaded library; its `XXH3_64bits`, if it has one, stands in for `digest`.
+            columns: Each is (kind, (offsets, data), validity). The validity is empty, or has a byte for each
+                row that is 0 for null. The kinds are "i", "u" and "f" for 64-bit numbers without offsets, "s"
+                for str, "b" for bytes, and "m" for values that are msgpack already.
+            count: There are this many partitions.
+            digest: It hashes an encoded key.
+            library: If the loaded library at this path has `XXH3_64bits`, that replaces `digest`.
         """
 
     def add_integers(self, state: Any, ids: Any, values: Any, words: int, is_signed: bool, /) -> None:

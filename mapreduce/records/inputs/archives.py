@@ -57,9 +57,9 @@ def cached_archive(protocol: str, archive: str, open_url: Callable[[str, str], B
     """Return a cached fsspec file system for an archive, or None if the caller should open it directly.
 
     Args:
-        protocol: "tar" or "zip".
-        archive: a path or a URL.
-        open_url: opens a URL, given it and its name in messages.
+        protocol: It is "tar" or "zip".
+        archive: It is a path or a URL.
+        open_url: It is called with a URL and the name to show in messages.
     """
     path = archive.removeprefix("file://")
     directory = task._directory

@@ -44,10 +44,10 @@ class _Decompressed(io.RawIOBase):
     """The uncompressed bytes of a file of one or more concatenated streams.
 
     Args:
-        source: the compressed file; closed with this one.
-        codec: "gzip", "zlib", "bz2", "xz" or "zstd".
-        name: for messages.
-        is_sure: the bytes say that this is its codec, and not only the name.
+        source: Closing this object also closes this compressed file.
+        codec: It is "gzip", "zlib", "bz2", "xz" or "zstd".
+        name: Messages call the file by this name.
+        is_sure: The codec was detected from the file's bytes, not only from its name.
     """
 
     def __init__(self, source: BinaryIO, codec: str, name: str, is_sure: bool) -> None:

@@ -49,7 +49,7 @@ class InputNeedsMemory(MemoryError):
     """A reader has run out of memory, which says nothing about its file.
 
     Attributes:
-        needed_bytes: what the reader asked for; 0 if that is unknown.
+        needed_bytes: The reader asked for this much memory. It is 0 if unknown.
     """
 
     def __init__(self, problem: str, needed_bytes: int = 0) -> None:

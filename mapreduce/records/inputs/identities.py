@@ -86,8 +86,9 @@ class Identity(NamedTuple):
     """What the submitter saw of a file.
 
     Attributes:
-        changed_ns: 0 if the metadata is not to be taken as proof.
-        sample, digest: of a few blocks and of the whole file, hexadecimal; "" if not taken.
+        changed_ns: It is 0 if the metadata must not count as proof.
+        sample, digest: These are hexadecimal digests of a few blocks and of the whole file, or "" if not
+            taken.
     """
 
     size_bytes: int
@@ -144,7 +145,7 @@ def identify(sizes: Mapping[str, int | None]) -> dict[str, Identity]:
     """Return the identities of files.
 
     Args:
-        sizes: {path: the size for which the job was planned, or None for the present one}.
+        sizes: It maps each path to the size for which the job was planned. None means the current size.
 
     Raises:
         OSError: a file cannot be read.
@@ -190,9 +191,8 @@ def compare(path: str, expected: Identity, *, proofs: str = "", may_grow: bool =
     """Compare a file of this machine with the submitter's.
 
     Args:
-        expected: is what the submitter saw.
-        proofs: a directory in which the job's processes note the large files whose digest they have checked.
-        may_grow: this peer had the submitter's file when it vetted the job.
+        proofs: In this directory, the job's processes note the large files whose digest they have checked.
+        may_grow: This peer had the submitter's file when it vetted the job, so appended bytes are accepted.
     """
     try:
         status = os.stat(path)

@@ -42,10 +42,9 @@ class LocalFile(NamedTuple):
     """A file that was found, and what is needed of its `os.stat_result`, which takes five times the memory.
 
     Attributes:
-        path: as it was given or found.
-        size_bytes: how long it is.
-        mode: its type and permissions.
-        place: its device and inode.
+        path: It is spelt as it was given or found.
+        mode: It holds the file's type and permissions, as `st_mode` does.
+        place: It is (device, inode), which identifies the file under any name.
     """
 
     path: str
@@ -69,10 +68,10 @@ def local_files(path: str, prefix: str, hidden: bool, remarks: Remarks) -> list[
     """Return the files that one path stands for, in the order of their paths.
 
     Args:
-        path: names a file or a directory, or is a glob.
-        prefix: what the user wrote before it, for messages.
-        hidden: whether names in directories that begin with "." or "_" are read too.
-        remarks: told of what is left out.
+        path: It names a file or a directory, or is a glob.
+        prefix: The user wrote this before the path, such as "file://". Messages repeat it.
+        hidden: In directories, names that begin with "." or "_" are read too.
+        remarks: It counts what is left out.
 
     Raises:
         InputError: there is no such file, or it cannot be read.
@@ -265,9 +264,9 @@ def _refuse_circle(directory: str, prefix: str, known: dict[str, str]) -> None:
     """Refuse a directory that a link inside it leads to: `**` would go round until the path is too long.
 
     Args:
-        directory: as it was reached.
-        prefix: what the user wrote before it.
-        known: {directory: its real path} of those that were looked at; added to.
+        directory: Its links are not resolved.
+        prefix: The user wrote this before the path.
+        known: It maps each directory that was already checked to its real path. This call adds to it.
     """
     waiting = []
     while directory and directory not in known:

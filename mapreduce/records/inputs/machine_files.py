@@ -15,7 +15,7 @@ removed, compressed, truncated or rewritten          fails the job, and names th
 Inodes are used again, and a truncated log grows again. So the sampled blocks of the listed size must be
 unchanged too (`mapreduce.records.inputs.identities`).
 
-Two peers may list the same file. Its *place* is equal then: it is made of the machine, the device and the
+Two peers may list the same file. Its `place` is equal then: it is made of the machine, the device and the
 inode, or on a cluster file system of the mount's source and the inode.
 
 Shell: lists directories and reads inputs.
@@ -66,8 +66,8 @@ def list_own_files(pattern: str, hidden: bool, split_bytes: int = 0) -> tuple[li
     """Return the files that a path, a directory or a glob stands for here, which may be none.
 
     Args:
-        pattern, hidden: as of `mapreduce.records.inputs.local_files.local_files`.
-        split_bytes: no file of up to this size will be split, unless there are few; so it needs no head.
+        hidden: In directories, names that begin with "." or "_" are listed too.
+        split_bytes: Unless there are few files, none up to this size is split, so its head is not needed.
 
     Raises:
         InputError: one cannot be read, or there are too many.

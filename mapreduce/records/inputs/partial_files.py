@@ -61,9 +61,10 @@ class Piece(NamedTuple):
     """A range of a file.
 
     Attributes:
-        at, length: in bytes of the whole file.
-        path, offset: where its bytes are stored.
-        body_offset, body_length, digest: of the body in `path` that holds them, and its xxh3-128.
+        at, length: The piece covers this byte range of the whole file.
+        path, offset: Its bytes are stored in this local file, from this offset on.
+        body_offset, body_length, digest: These give the range and xxh3-128 of the body in `path` that holds
+            it.
     """
 
     at: int
@@ -79,9 +80,9 @@ class Gap(NamedTuple):
     """A byte that a read needs and cannot get from its pieces.
 
     Attributes:
-        position: in the whole file.
-        asked: how often this read has asked for it before.
-        unreadable, reason: the path of the piece that has failed, if any, and how.
+        position: It counts from the start of the whole file.
+        asked: This read has already asked for the byte this many times.
+        unreadable, reason: If a piece has failed, these give its path and the error.
     """
 
     position: int
@@ -111,10 +112,10 @@ def pieces_path(pieces: Sequence[Piece], size_bytes: int, name: str, reader: str
     """Return the path under which `inputs.streams.open_source` opens these pieces as one file.
 
     Args:
-        pieces: may come in any order. Where two have the same byte, either is taken.
-        size_bytes: is the size of the whole file.
-        name: is the file's name, whose ending the path repeats.
-        reader: names the attempt, so that its path has a supplier of its own.
+        pieces: They may come in any order. Where two overlap, either is read.
+        size_bytes: The whole file has this size.
+        name: The returned path gets the ending of this file name.
+        reader: It names the attempt, so that each attempt's path has its own supplier.
     """
     rows = sorted(pieces, key=lambda one: (one.at, one.length))
     packed: bytes = msgpack.packb((size_bytes, rows), unicode_errors="surrogateescape")

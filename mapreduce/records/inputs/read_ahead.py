@@ -31,9 +31,8 @@ def request_end(split: Split, position: int, run_start: int = 0) -> int:
     """Return how far a request for the bytes from `position` on may reach.
 
     Args:
-        split: the task's share of the file, with an end.
-        position: the first byte.
-        run_start: the reader has read sequentially from here.
+        split: The task reads this range of the file. Its `end` must not be -1.
+        run_start: The reader has read sequentially from this position on.
     """
     if _is_inside(split, position):
         return split.end + MARGIN_BYTES
@@ -65,10 +64,9 @@ class ReadAhead:
     """Serves small reads of one file from few requests.
 
     Args:
-        file_bytes: the file's length.
-        split: the task's share of it; None: all of it.
-        head: its first bytes, if they are known.
-        least_bytes: a request inside the split is at least so long.
+        split: The task reads this range of the file. None means the whole file.
+        head: The file's first bytes can be passed here if they are already known.
+        least_bytes: A request inside the split is at least this long.
     """
 
     def __init__(self, file_bytes: int, split: Split | None, head: bytes = b"", least_bytes: int = 0) -> None:
@@ -87,8 +85,7 @@ class ReadAhead:
         """Return at most `size_bytes` from a position; b"" only at the end of the file.
 
         Args:
-            position, size_bytes: what the reader wants.
-            fetch: requests the bytes at a position and of a length.
+            fetch: It requests bytes from the server, given a position and a length.
         """
         if position >= self._file_bytes:
             return b""

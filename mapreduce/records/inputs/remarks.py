@@ -1,4 +1,6 @@
-"""What a listing of inputs leaves out, or reads twice: counted by kind, with an example, for people.
+"""Counts the files that a listing of inputs leaves out or reads twice, to tell the user.
+
+Each reason is a `Remark`, and is shown as one line with a count and an example.
 
 Shell: warns of unfinished outputs.
 """
@@ -73,7 +75,7 @@ class Remarks:
     """Counts names by kind.
 
     Attributes:
-        counts: {kind: how many}, in the order in which they were first met.
+        counts: The kinds are in the order in which they first occurred.
     """
 
     def __init__(self) -> None:
@@ -85,8 +87,7 @@ class Remarks:
         """Count one; of several the first in order is the example.
 
         Args:
-            kind: why it is reported.
-            name: as messages may hold it.
+            name: It must be safe to show in a message.
         """
         if kind is Remark.HIDDEN and is_table_log(name):
             kind = Remark.TABLE_LOG

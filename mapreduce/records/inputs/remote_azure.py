@@ -24,9 +24,9 @@ def list_blobs(
     adlfs takes the marker "a/" for a file "a", and lets a blob "a" hide all that is below "a/".
 
     Args:
-        system, directory: as adlfs names them.
-        prefix: list only names that begin so.
-        is_deep: list the files at all levels.
+        system, directory: These are an adlfs file system and a path in it.
+        prefix: Only names that begin with this are listed.
+        is_deep: The files in all subdirectories are listed too.
     """
     container, _, inner = f"{directory.strip('/')}/".partition("/")
 

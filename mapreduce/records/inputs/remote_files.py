@@ -58,11 +58,10 @@ class RemoteFile(NamedTuple):
     """A file that was found.
 
     Attributes:
-        url: the URL to open.
-        size_bytes: None if the server does not say.
-        can_seek: it can be read from any position.
-        version: changes when the file does; empty if changes are not checked.
-        name: its URL as the user knows it, if that differs.
+        size_bytes: It is None if the server does not say.
+        can_seek: The file can be read from any position.
+        version: It changes whenever the file does. It is empty if changes are not checked.
+        name: If the user knows the file by another URL than `url`, this is that URL.
     """
 
     url: str
@@ -78,10 +77,10 @@ def remote_files(
     """Return the files that a URL stands for now, in the order of their names.
 
     Args:
-        url: names a file or a directory, or is a glob.
-        hidden: whether names in directories that begin with "." or "_" are read too.
-        remarks: counts what is left out.
-        commits: shared by the inputs of a job; see `mapreduce.records.inputs.remote_hub.commit_urls`.
+        url: It names a file or a directory, or is a glob.
+        hidden: In directories, names that begin with "." or "_" are read too.
+        remarks: It counts what is left out.
+        commits: All inputs of a job share this cache; see `mapreduce.records.inputs.remote_hub.commit_urls`.
 
     Raises:
         InputError: there are none, or the server cannot be asked.
@@ -425,9 +424,8 @@ def _url_of(url: str, system: AbstractFileSystem, path: str, found: str) -> str:
     """Return the URL of a file found below `url`, with host and chain kept as they were.
 
     Args:
-        url: what was looked up.
-        system, path: what `file_system` returns for `url`.
-        found: the file's path in `system`.
+        system, path: They come from `file_system(url)`.
+        found: The file has this path in `system`.
     """
     links = links_of(url)
     place = next((number for number, link in enumerate(links) if "://" in link), 0)

@@ -54,8 +54,8 @@ def commit_urls(url: str, known: dict[str, str]) -> tuple[str, str]:
     Both are "" for other URLs, and if the Hub names no commit: then fsspec's own file system reads the URL.
 
     Args:
-        url: begins with "hf://".
-        known: the answers so far, so that all inputs of a job see one commit.
+        url: It begins with "hf://".
+        known: It caches the answers, so that all inputs of a job see the same commit.
     """
     if (named := _URL.match(url)) is None:
         return "", ""

@@ -105,9 +105,9 @@ def with_retries(
     """Call `request` and return its result; retry while it raises transient errors.
 
     Args:
-        request, limit_s: see the top of this module.
-        server: its name for the user.
-        is_first_contact: its address may be wrong, so give up soon if nothing answers there.
+        limit_s: The pauses may add up to this, unless the server asks for a longer wait.
+        server: Messages call the server by this name.
+        is_first_contact: The address may be wrong, so the retries end soon if nothing answers there.
 
     Raises:
         Exception: the last one that `request` raised.

@@ -1,8 +1,11 @@
 """Which splits a sort samples, and how many keys each of them gives.
 
+A sort chooses the borders between its parts from a sample of keys. A *spot* is a position in the input from
+which the sample takes a few neighbouring records.
+
 Theory of operation
 -------------------
-Neighbouring records of an ordered file have nearly the same key. So the number of *spots* that a sample reads
+Neighbouring records of an ordered file have nearly the same key. So the number of spots that a sample reads
 decides how even the parts are, more than its number of keys. The input is divided into equal ranges, with one
 spot at a seeded random offset in each (stratified sampling). Equal ranges suit sorted and reversed inputs,
 and random offsets cannot fall in step with a periodic one. At worst the spots are independent. With 32 for
@@ -35,8 +38,8 @@ class Quota(NamedTuple):
     """One file's or split's share of a sample.
 
     Attributes:
-        keys: how many keys it gives. That is also their total weight among those of all tasks.
-        size_bytes: the mapper gets at most about so many of its stored bytes, even if they give fewer keys.
+        keys: It contributes this many keys. That is also their total weight among the keys of all tasks.
+        size_bytes: The mapper gets at most about this many stored bytes, even if they yield fewer keys.
     """
 
     keys: int
@@ -57,8 +60,8 @@ def chosen_splits(stretches: Sequence[tuple[int, int]], most: int) -> dict[int, 
     """Choose at most so many splits, and return the weight of each by its number.
 
     Args:
-        stretches: for each series of equal splits, how many they are, and the bytes of one.
-        most: there are never more than `GROWN_TASKS`, since each may become a task.
+        stretches: Each describes a series of equal splits as (number of splits, bytes of one).
+        most: It is capped at `GROWN_TASKS`, since each chosen split may become a task.
     """
     most = min(most, GROWN_TASKS)
     stretches = [(count, max(1, size_bytes)) for count, size_bytes in stretches]  # 0 may mean unknown

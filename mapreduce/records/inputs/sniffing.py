@@ -1,4 +1,4 @@
-"""What a file is, told by its first bytes: packed text, text in UTF-16, or something that is no text.
+"""Detects from a file's first bytes whether it is compressed, is text such as UTF-16, or is binary.
 
 Text readers ask this of every file that is not plain text at first sight, because names mislead: a rotated
 log is `access.log.gz.1`, a download has no ending, a pipe has no name.  One table holds the signatures;
@@ -38,9 +38,9 @@ class Refused:
     """A file that is not text, and so is refused.
 
     Attributes:
-        kind: what it is, as in "a Parquet file".
-        remedy: what to do; `{name}` stands for the file.
-        archive: "tar" or "zip", where members can be read.
+        kind: It names the format in a message, as in "a Parquet file".
+        remedy: It tells the user what to do. `{name}` stands for the file.
+        archive: It is "tar" or "zip" for an archive whose members can be read.
     """
 
     kind: str
@@ -156,7 +156,7 @@ def sniff(head: bytes) -> Content | None:
     """Tell what begins with these bytes; None for text in the reader's own encoding, or nothing known.
 
     Args:
-        head: the first 4 KiB of a file, or all of it.
+        head: It holds a file's first 4 KiB, or all of a shorter file.
     """
     for magics, content in _SIGNATURES.items():
         if head.startswith(magics, _OFFSETS.get(magics, 0)) and _fits(magics, head):

@@ -1,4 +1,4 @@
-"""Which files a job reads, and into which byte ranges they fall.
+"""Lists a job's input files and cuts them into *splits*: the byte ranges that map tasks read.
 
 Theory of operation
 -------------------
@@ -88,11 +88,11 @@ class InputSource:
     """One input file.
 
     Attributes:
-        path: what to open: an absolute local path or an fsspec URL.
-        name: the file as the user knows it, e.g. "books/a.txt"; "-" for standard input.
-        size_bytes: its size as stored; 0 where a server does not tell.
-        splittable: False when it can be read from its start only, being compressed or a mere stream.
-        version: as of `mapreduce.plan.Split`.
+        path: Tasks open this absolute local path or fsspec URL.
+        name: The user knows the file by this name, such as "books/a.txt", or "-" for standard input.
+        size_bytes: It counts the bytes as they are stored. It is 0 if the server does not tell.
+        splittable: It is False for a compressed file or a stream, which must be read from its start.
+        version: It identifies the file's content, as an ETag does. It is "" if unknown.
     """
 
     path: str
@@ -128,10 +128,10 @@ def expand(
     """Return the files that a job's inputs stand for.
 
     Args:
-        inputs: paths of files and directories, globs (also with `**`), fsspec URLs, "-".
-        stdin_path: the file into which standard input was copied; needed if "-" is among the inputs.
-        hidden: read names in directories that begin with "." or "_" too.
-        remarks: told of what is left out, or read twice.
+        inputs: Each is a file, a directory, a glob (`**` works too), an fsspec URL, or "-".
+        stdin_path: Standard input was copied into this file. It is required if "-" is among the inputs.
+        hidden: In directories, names that begin with "." or "_" are read too.
+        remarks: It counts what is left out or read twice.
 
     Returns:
         The files in the order in which they are read; see the top of this module.
@@ -212,10 +212,9 @@ def plan_splits(
     """Cut files into the map tasks' shares; this depends on the arguments alone.
 
     Args:
-        sources: the files, in order.
-        reader: tells whether and where a file can be entered midway.
-        split_bytes: how long a range should be.
-        is_stable: the tasks are kept, so that a new file should change only one of them.
+        reader: It tells whether reading can start in the middle of a file, and where.
+        split_bytes: Each range should be about this long.
+        is_stable: Later runs reuse the tasks' results, so a new file should change only one task.
 
     Raises:
         UsageError: `split_bytes` is less than 1, or would give more than `MAX_TINY_SPLITS` tiny splits.

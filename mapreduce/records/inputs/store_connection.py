@@ -1,4 +1,4 @@
-"""The one way to a store or server that fsspec knows: for listings, inputs, archives, outputs and shuffles.
+"""Connects to stores and servers through fsspec, for listings, inputs, archives, outputs and shuffles.
 
 Every request goes through `Connection.request`, which retries it as `mapreduce.records.inputs.retries` says.
 
@@ -99,8 +99,8 @@ def file_system(url: str, *, fresh: bool = False) -> tuple[Any, str]:
     """Return the fsspec file system that a URL names, and the path in it.
 
     Args:
-        url: may be a chain of several.
-        fresh: make a new connection, and look at listings anew.
+        url: It may be a chain of URLs, joined by "::".
+        fresh: No cached connection or listing is used.
     """
     import fsspec
 

@@ -45,9 +45,8 @@ def open_source(path: str, name: str | None = None) -> BinaryIO:
     """Open an input file for reading, decompressed if its ending says that it is compressed.
 
     Args:
-        path: a local path, an fsspec URL, or one that `mapreduce.records.inputs.partial_files.pieces_path`
-            has made.
-        name: what messages call it; default: the path.
+        path: It is a local path, an fsspec URL, or a result of `partial_files.pieces_path`.
+        name: Messages call the file by this name, or by its path if there is none.
 
     Returns:
         A binary file.  It can seek unless it is compressed (then `tell` counts uncompressed bytes).
@@ -67,7 +66,7 @@ def open_stored(path: str, name: str) -> BinaryIO:
     """Open a file for its bytes as they are stored, compressed or not.
 
     Args:
-        path, name: as of `open_source`.
+        path, name: They mean the same as in `open_source`.
 
     Raises:
         InputError, EnvironmentFailed: it cannot be opened.
@@ -89,9 +88,9 @@ class TextFile(NamedTuple):
     """A file opened by `open_text`.  Use it as a context manager.
 
     Attributes:
-        file: unpacked, at its start.
-        codec: what the first bytes say that it is encoded in, or None.
-        is_packed: whether it had to be unpacked; then it cannot seek.
+        file: It yields decompressed bytes, and is positioned at its start.
+        codec: The first bytes indicate this encoding. It is None if they indicate none.
+        is_packed: The stored file is compressed, so `file` cannot seek.
     """
 
     file: BinaryIO
@@ -111,10 +110,10 @@ def open_text(
     """Open a file of text, unpacked and looked at, whatever it is called.
 
     Args:
-        path, name: as of `open_source`.
-        declared: the reader's own codec.
-        binary: the signature of a binary format that the reader takes too.
-        separator: what ends the reader's records, if not line ends.
+        path, name: They mean the same as in `open_source`.
+        declared: The reader is set to this encoding.
+        binary: A file with this signature is accepted too, since the reader knows that binary format.
+        separator: If given, it ends the reader's records instead of a line end.
 
     Raises:
         InputError: it cannot be opened, or its first bytes say that it is no text; the message names its form

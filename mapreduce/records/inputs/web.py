@@ -64,10 +64,10 @@ class WebInfo(NamedTuple):
     """What a server says of a file.
 
     Attributes:
-        size_bytes: its length as it is sent; None: unknown.
-        has_ranges: it can be read from any position.
-        media_type: as `Content-Type`, without parameters.
-        version: changes when the file does.
+        size_bytes: It counts the bytes as they are sent. It is None if unknown.
+        has_ranges: The file can be read from any position.
+        media_type: It is the `Content-Type` without its parameters.
+        version: It changes whenever the file does.
     """
 
     size_bytes: int | None
@@ -143,10 +143,10 @@ class WebFile(PositionedFile):
     """A file on a web server.
 
     Args:
-        url: its address; a name and a password in it are sent as basic authentication.
-        name: for messages.
-        split: the task's share of the file; None: all of it, in any version.
-        confirms_end: check an end that may be a lost connection even if no damage is found.
+        url: A user name and password in it are sent as basic authentication.
+        name: Messages call the file by this name.
+        split: The task reads this range of the file. None means the whole file, in any version.
+        confirms_end: An end that may be a lost connection is checked even if the reader finds no damage.
 
     Raises:
         OSError, http.client.HTTPException: the request has failed, also after retries.

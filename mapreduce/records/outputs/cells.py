@@ -1,7 +1,7 @@
 """Two formats of lines for other programs: `lines`, and `csv`.
 
     lines    key<TAB>value as in `text`, but the value alone if the key is None, and the other way round
-    csv      key,value; a cell holds what `text` has in its place
+    csv      key,value; a cell holds what `text` writes for that key or value
 
 *CSV.*  RFC 4180 with lines that end in a newline alone, and without a header, so that parts can be put one
 behind the other.  A cell is quoted if it holds the delimiter, a quote, a line break, or white space at an
@@ -54,8 +54,7 @@ def lines_of(pairs: list[Pair], text_of: Callable[[Any], str]) -> str:
     """Return pairs as `lines`.
 
     Args:
-        pairs: (key, value).
-        text_of: returns what stands for a value in a line of text.
+        text_of: It formats a key or a value for a line of text.
     """
     if {type(key) for key, _ in pairs} == {_NONE} and {type(value) for _, value in pairs} == {str}:
         return "\n".join([value for _, value in pairs]) + "\n"

@@ -39,11 +39,10 @@ def destination_of(
     """Return the destination for an output.
 
     Args:
-        path: a directory, or an fsspec URL.
-        style: describes the output's files.
-        overwrite: an earlier output may be there, and is replaced.
-        temp_dir: where parts wait before they go to a URL.
-        workers: rewrite the parts that are staged at a URL, if these differ in columns or types.
+        path: It is a directory or an fsspec URL.
+        overwrite: An earlier output at the path is replaced.
+        temp_dir: Parts are stored here until they are uploaded to a URL.
+        workers: They rewrite the parts that are staged at a URL, if these differ in columns or types.
         inputs: The job reads these; see `mapreduce.records.outputs.repeats`.
 
     Raises:

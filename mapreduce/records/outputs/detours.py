@@ -25,10 +25,10 @@ def detour_line(what: str, why: str, url: str, sent: Collection[str]) -> str:
     """Return the warning, with what avoids the detour. It holds no variable's value.
 
     Args:
-        what: the data, with its size.
-        why: who cannot use the store, and the store's error.
-        url: in that store.
-        sent: the job's option `env`.
+        what: It names the data and its size.
+        why: It says which machines cannot use the store, and quotes the store's error.
+        url: Any URL in that store will do.
+        sent: The job's option `env` sends these variables.
     """
     names = {text.partition("=")[0] for text in sent}
     return f"warning: {what} passes through this machine: {why.rstrip('.')}; {_remedy(url, names)}"

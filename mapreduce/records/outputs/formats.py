@@ -58,8 +58,7 @@ def encoded(out_format: str, pairs: Iterable[Pair]) -> Iterator[bytes]:
     """Encode pairs.
 
     Args:
-        out_format: one of FORMATS, "lines" or "csv".
-        pairs: any number of (key, value).
+        out_format: It is one of `FORMATS`, "lines" or "csv".
 
     Yields:
         Bytes of whole pairs, about 64 KiB at a time.

@@ -16,7 +16,7 @@ command works again after Ctrl-C.
 1  write a file into the staging folder                  the next run removes that folder
 2  once: write `_temporary`, remove `_SUCCESS`           the old results are whole, and still listed
 3  append the file's name to `_temporary`                the next run ignores a name without a file
-4  rename the file into its place                        it is whole and listed
+4  rename the file to its final name                     it is whole and listed
 5  at the end: remove the old results that are left      as after 3
 6  rename `_temporary` to `_SUCCESS`                     the output is complete
 =  ====================================================  ==============================================
@@ -60,15 +60,15 @@ class GrowingDirectory:
     """The directory. A `with` statement creates and locks it, or raises `OutputError`.
 
     Args:
-        path: it need not exist.
-        replaces: it may hold earlier results, and new files replace those in their way.
-        appends: it may hold any files.
-        inputs: the real paths of files that the run reads, which are never replaced.
+        path: It need not exist yet.
+        replaces: The directory may hold earlier results, and new files replace those in their way.
+        appends: The directory may already hold any files.
+        inputs: The run reads the files at these real paths, so they are never replaced.
 
     Attributes:
-        old: the names of earlier results that are still there.
-        provisional: those of them, at the start, that were in no complete output.
-        new: the names of this run's results.
+        old: It names the earlier results that are still there.
+        provisional: It names the earlier results, as found at the start, that were in no complete output.
+        new: It names this run's results.
     """
 
     def __init__(

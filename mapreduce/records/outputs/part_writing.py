@@ -1,4 +1,4 @@
-"""Writing a part: its pairs in the job's style, to the file of one attempt.
+"""Writes a *part*, the output file of one task, in the job's format and compression.
 
 Compressed bytes depend on the pairs alone: headers have no name and no time, and libraries are fed pieces
 that depend on the pairs.  A part of no pairs is one empty stream, as other programs refuse a file of no
@@ -32,9 +32,7 @@ def write_part(out_format: str, file: BinaryIO, pairs: Iterable[tuple[Any, Any]]
     """Write pairs to a file and flush it.
 
     Args:
-        out_format: a style's word, see `mapreduce.records.outputs.styles`.
-        file: open for writing.
-        pairs: (key, value).
+        out_format: It is a style as one word, such as "csv+gzip"; see `mapreduce.records.outputs.styles`.
 
     Returns:
         How many bytes were written.

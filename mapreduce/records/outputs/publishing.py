@@ -162,15 +162,15 @@ class OutputDirectory(NumberedParts):
     or `abort`.
 
     Args:
-        path: the directory; it need not exist.
-        ending: ends the name of each part.
+        path: It need not exist yet.
+        ending: It is appended to each part's name.
     """
 
     def __init__(self, path: str | os.PathLike[str], *, ending: str = "") -> None:
         self.path = self._directory = os.fspath(path)  # a subclass writes elsewhere first
         self._ending = ending
         self._committed: dict[int, int] = {}
-        self._renamed: set[str] = set()  # files that are in their place, or may be
+        self._renamed: set[str] = set()  # files that have their final name, or may have
         self._folders: set[str] = set()
         self._made: list[str] = []  # directories, outermost first
         self._prepared = False
@@ -310,7 +310,7 @@ class OutputDirectory(NumberedParts):
         """Remove what attempts have left and say that all parts are there.
 
         Args:
-            listing: what `_SUCCESS` is to hold.
+            listing: It becomes the content of `_SUCCESS`.
 
         Raises:
             EnvironmentFailed: the disk is full, or fails.

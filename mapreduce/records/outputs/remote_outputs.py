@@ -133,11 +133,11 @@ class RemoteOutput(NumberedParts):
     """Where a job's parts go; methods as of `mapreduce.records.outputs.publishing.OutputDirectory`.
 
     Args:
-        storage: the files below the output's name.
-        ending: ends the name of each part.
-        overwrite: an earlier output may be there, and is replaced.
-        temp_dir: where local parts wait until they are sent; default: the system's temporary directory.
-        always_stages: never upload to the final names.
+        storage: It gives access to the files below the output's name.
+        ending: It is appended to each part's name.
+        overwrite: An earlier output at the destination is replaced.
+        temp_dir: Local parts are stored here until they are sent. None means the system's default.
+        always_stages: Files are never uploaded directly to their final names.
         inputs: The job reads these, and stops if an interrupted run has already replaced one.
     """
 

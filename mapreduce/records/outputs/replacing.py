@@ -62,8 +62,7 @@ class ReplacedDirectory(OutputDirectory):
     """An output directory that may be there already. Files go to a hidden one until all are there.
 
     Args:
-        path: the directory.
-        ending: ends the name of each part.
+        ending: It is appended to each part's name.
         inputs: The job reads these, and stops if an interrupted run has already replaced one.
     """
 
@@ -131,7 +130,7 @@ class ReplacedDirectory(OutputDirectory):
             self._directory = outside
 
     def finish(self, listing: bytes = b"") -> None:
-        """Put the new output in the old one's place.
+        """Replace the old output with the new one.
 
         Raises:
             OutputError: somebody has put another file there meanwhile.
@@ -184,7 +183,7 @@ class WaitingRoom:
     """A hidden directory from which files can be renamed into an output that need not exist yet.
 
     Args:
-        place: the real path of the output.
+        place: It is the output's path, with links resolved.
 
     Raises:
         OSError: none can be made on the output's file system.

@@ -43,10 +43,11 @@ class Staging(NamedTuple):
     """Where other machines may put an output's parts.
 
     Attributes:
-        output: an absolute directory, a URL, or "ring:NAME".
-        folder: below it.
-        token: the content of the folder's file `PROBE`. A writer that reads it sees the publisher's storage.
-        style: describes the parts, if the publisher needs their layouts.
+        output: It is an absolute directory, a URL, or "ring:NAME".
+        folder: It names the staging folder, relative to `output`.
+        token: The folder's file `PROBE` holds this text. A writer that finds it there sees the same storage
+            as the publisher.
+        style: It gives the parts' style if the publisher needs their layouts.
     """
 
     output: str
@@ -80,8 +81,8 @@ class Storage(Protocol):
     """The files below one output's URL or ring name. Names are relative, with "/" behind a folder.
 
     Attributes:
-        address: the URL, or "ring:NAME".
-        shown: the same for messages.
+        address: It is the output's URL, or "ring:NAME".
+        shown: Messages show the address in this form.
     """
 
     address: str

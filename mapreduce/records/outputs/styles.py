@@ -1,10 +1,10 @@
-"""In which form a job's parts are: a format, a compression, and whether each key has a file of its own.
+"""The *style* of a job's output: its format, its compression, and how it is divided into files.
 
 A style travels as one word with its job, "csv+gzip": each attempt writes its part in that form, wherever it
 runs, so a result has the same bytes from one machine and from a ring.
 
-Of `by-key` the attempts write plain runs of pairs (`mapreduce.records.shuffle.run_format`); who publishes the
-result divides them (`mapreduce.records.outputs.by_key`). For `in-folders`, see
+Of `by-key` the attempts write plain runs of pairs (`mapreduce.records.shuffle.run_format`); the publisher
+divides them (`mapreduce.records.outputs.by_key`). For `in-folders`, see
 `mapreduce.records.columns.partitioned`."""
 
 from __future__ import annotations
@@ -75,9 +75,9 @@ class Style(NamedTuple):
     """The form of a job's parts; `str()` of it is how it travels.
 
     Attributes:
-        format: one of OUT_FORMATS, or the word of a `Dialect`.
-        compress: "gzip", "zstd", or "" for plain bytes.
-        by_key: each key has a file of its own.
+        format: It is one of `OUT_FORMATS`, or the word of a `Dialect`.
+        compress: It is "gzip", "zstd", or "" for no compression.
+        by_key: Each key gets its own file.
         in_folders: Each row comes with the name of its folder, as its key or in the `FOLDER_COLUMN`.
     """
 
@@ -118,8 +118,8 @@ def style_of(word: str, compress: str | None = None, by_key: bool = False) -> St
     """Return the style that a word and options name.
 
     Args:
-        word: a format, or a whole style as `str(Style(…))`.
-        compress, by_key: laid over it.
+        word: It names a format, or a whole style as `str(Style(…))` does.
+        compress, by_key: If set, they override what the word says.
 
     Raises:
         UsageError: there is no such format, or no such compression.

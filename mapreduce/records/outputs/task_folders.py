@@ -89,11 +89,10 @@ class TaskFolderOutput(UrlDirectory):
     """An output whose staging folder is a job's open task folder.
 
     Args:
-        staging: that folder.
-        note_files: takes the name and digest of each file, by its `attempt_path`, before they are published.
+        note_files: Before the files are published, it is called with {`attempt_path`: (name, digest)}.
 
     Attributes:
-        is_published: this object has completed the job's output, perhaps from a killed client's journal.
+        is_published: This object has completed the job's output, perhaps from a killed client's journal.
     """
 
     def __init__(

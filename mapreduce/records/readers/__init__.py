@@ -91,11 +91,12 @@ class Text:
     removed.
 
     Attributes:
-        encoding: the name of a Python codec, such as "cp1252".
-        errors: what to do with bytes that cannot be decoded. "strict" raises an error that gives their
-            position. "replace", "ignore", "backslashreplace" and "surrogateescape" work as in `bytes.decode`.
-        max_record_bytes: a longer line is an error.
-        delimiter: what ends a record instead of a line end, such as "\\n\\n" for paragraphs.  The records are
+        encoding: It names a Python codec, such as "cp1252".
+        errors: It decides what happens to bytes that cannot be decoded. "strict" raises an error that gives
+            their position. "replace", "ignore", "backslashreplace" and "surrogateescape" work as in
+            `bytes.decode`.
+        max_record_bytes: A longer line is an error.
+        delimiter: It ends a record instead of a line end, such as "\\n\\n" for paragraphs. The records are
             those of `text.split(delimiter)`, without an empty last one; line ends stay as they are.
     """
 
@@ -213,8 +214,7 @@ def reader(
             yield from mailbox_of(file)
 
     Args:
-        function: takes the file, yields records.
-        pairs: True: the records are (key, value) pairs, and the mapper takes two arguments.
+        pairs: If True, the records are (key, value) pairs, and the mapper takes two arguments.
     """
     from mapreduce.records.readers.binary import FunctionReader
 

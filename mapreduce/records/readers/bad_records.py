@@ -37,11 +37,10 @@ class BadRecords:
     """What one attempt leaves out.
 
     Args:
-        work_dir: belongs to the job.
-        name: names the attempt, as in "main.map-00012.1".
+        name: It names the attempt, as in "main.map-00012.1".
 
     Attributes:
-        lines: the first of them, each its location, a tab, and the reason.
+        lines: They list the first skipped records. Each holds a location, a tab, and the reason.
     """
 
     def __init__(self, work_dir: str, name: str) -> None:
@@ -105,9 +104,8 @@ def listing(work_dir: str, path: str | os.PathLike[str] | None) -> Iterator[None
     """Have the tasks within the block write what they leave out; behind it write the list, also of a failure.
 
     Args:
-        work_dir: belongs to the job.
-        path: names the list, or is None for no list. Each line holds a record's location, a tab, and the
-            reason.
+        path: The list is written to this file; None turns it off. Each line holds a record's location, a tab,
+            and the reason.
 
     Raises:
         OutputError: the list cannot be written; told before any work.

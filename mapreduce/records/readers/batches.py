@@ -34,8 +34,8 @@ class Batch(ABC):
     """Some consecutive records of one split.
 
     Attributes:
-        name: the input they come from, as the user knows it.
-        size_bytes: how much of the input they take, uncompressed.
+        name: The user knows the records' input by this name.
+        size_bytes: The records take this many uncompressed bytes of the input.
     """
 
     __slots__ = ("name", "size_bytes")
@@ -68,7 +68,7 @@ class Batch(ABC):
         return JobDefinitionError(f"{shown(self.name)}: this reader gives no {kind}; {remedy}")
 
     def each(self) -> Iterator[Any]:
-        """Yield every record, or in its place the `InputError` that says why it is none."""
+        """Yield every record, or for a bad one the `InputError` that says what is wrong."""
         yield from self.records
 
     @abstractmethod
@@ -103,9 +103,8 @@ class ListBatch(Batch):
     """Records that exist already.
 
     Args:
-        name: the input's name.
-        records: as `each` yields them: an `InputError` stands in the place of a bad record.
-        locate: says where a record stands, given its index.
+        records: An `InputError` replaces each bad record, as in `each`.
+        locate: It returns a record's location for messages, given its index.
     """
 
     __slots__ = ("_locate", "_records")
@@ -155,8 +154,8 @@ def place(name: str, path: str, offset: int) -> str:
     """Name the line at a byte offset: "a.txt, line 12 (byte 345)", or without its number if that is far.
 
     Args:
-        name, path: of the input, as the user knows it and as it is opened.
-        offset: first byte of the line, in uncompressed bytes.
+        name, path: The input is shown as `name`, and opened at `path`.
+        offset: The line begins here, counted in uncompressed bytes.
     """
     limit = COUNTED_BYTES if codec_of(path) is None else COUNTED_COMPRESSED_BYTES
     if not is_url(path) and offset <= limit:

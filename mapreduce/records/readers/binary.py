@@ -39,9 +39,9 @@ class WholeFile(FromStart):
     A string's line ends are all "\\n" and a byte order mark is taken off, as `open` and "utf-8-sig" do.
 
     Attributes:
-        encoding: None for bytes.
-        errors: as in `Text`.
-        max_record_bytes: a longer file is an error.
+        encoding: With None, the record is bytes.
+        errors: It works as in `Text`.
+        max_record_bytes: A longer file is an error.
     """
 
     encoding: str | None = None
@@ -135,7 +135,7 @@ class FixedLength:
     """Records of bytes, all of one length.
 
     Attributes:
-        length: of a record, in bytes.
+        length: Each record has this many bytes.
     """
 
     length: int

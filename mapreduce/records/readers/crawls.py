@@ -41,7 +41,7 @@ class Warc(FromStart):
     A file is read by one task.
 
     Attributes:
-        max_record_bytes: a record with more content is an error.
+        max_record_bytes: A record with more content is an error.
     """
 
     max_record_bytes: int = MAX_RECORD_BYTES

@@ -32,11 +32,11 @@ class TextBatch(Batch):
     """Whole lines that exist as text only, because their codec does not tell lines apart in bytes.
 
     Attributes:
-        lenient_text: the lines, each ended by "\\n"; BAD_MARK where bytes were bad.
-        first_line: the number of the first line in its file, from 1.
-        problems: what to say of each BAD_MARK, in order.
-        raw_codec: what a mapper of bytes expects.
-        original: the text with the file's own line ends.
+        lenient_text: It holds the lines, each ended by "\\n". `BAD_MARK` replaces undecodable bytes.
+        first_line: The batch begins at this line of its file, counted from 1.
+        problems: There is one message for each `BAD_MARK`, in order.
+        raw_codec: A mapper that takes bytes gets them in this encoding.
+        original: It holds the same text with the file's own line ends.
     """
 
     name: str

@@ -48,7 +48,7 @@ class Json(FromStart):
     file is read by one task.
 
     Attributes:
-        encoding, errors, max_record_bytes: as in `Text`; a longer value is an error.
+        encoding, errors, max_record_bytes: They work as in `Text`. The limit applies to each value.
     """
 
     encoding: str = "utf-8"
@@ -157,12 +157,11 @@ class _Documents:
     """Takes values from a text that comes piece by piece.
 
     Args:
-        name: names the file in messages.
-        pieces: make up the file's text.
-        max_characters: a longer value is an error.
+        name: Messages call the file by this name.
+        max_characters: A longer value is an error.
 
     Attributes:
-        position: how many characters have been used.
+        position: This many characters have been consumed.
     """
 
     def __init__(self, name: str, pieces: Iterator[str], max_characters: int) -> None:

@@ -27,12 +27,10 @@ class FirstRecords:
     """Reads the first records of a task's splits.
 
     Args:
-        reader: what reads them.
-        limit: how many.
-        kind: as of `mapreduce.job.batch_kind` of the step's mapper.
+        kind: It is the `mapreduce.job.batch_kind` of the step's mapper.
 
     Attributes:
-        taken: how many were read.
+        taken: This many records have been read so far.
     """
 
     def __init__(self, reader: Any, limit: int, kind: str | None) -> None:

@@ -1,4 +1,4 @@
-"""What undecodable text may be encoded in: advice for people, never a decision.
+"""Suggests encodings for undecodable text in error messages. No reader acts on the guess.
 
 Bytes fit many encodings, and only a reader of the language knows which one is right.  So the advice shows how
 the passage reads in the likeliest ones.  Those are found by what text looks like: letters of one case stand
@@ -40,9 +40,8 @@ def advice(data: bytes, at: int, codec: str) -> str:
     """Say what to do about bytes that are not valid in a codec.
 
     Args:
-        data: the line, or more of the file around it.
-        at: where in the data the first bad byte stands.
-        codec: in which it was read.
+        data: It holds the bad line, and perhaps more of the file around it.
+        at: The first bad byte is at this index of `data`.
     """
     begin = max(0, at - SAMPLE_BYTES // 2)
     sample = data[begin : begin + SAMPLE_BYTES]

@@ -1,4 +1,4 @@
-"""The beginning of a table: what stands above the header, the header, and whether it can be one.
+"""Finds the header and the first row of data in a CSV file, for the `Csv` reader.
 
 Every split of a file comes to the same answer, as it depends on the first lines alone.  Where these can be
 read in two ways, such as a title that looks like a header, the file is refused with the argument for each of
@@ -39,13 +39,12 @@ class Beginning:
     """What is known of a table when its first lines have been seen.
 
     Attributes:
-        lines: how many of them stand before the first row of data.
-        empty_rows: how many of these were rows without any field.
-        delimiter: separates the fields.
-        columns: their names; None where rows are lists.
-        unnamed: how many columns at the end have no name in the file.
-        header: the row that names them.
-        is_spaced: a blank stands behind every delimiter, which belongs to the fields as the reader is set.
+        lines: This many lines precede the first row of data.
+        empty_rows: This many of those lines are rows without any field.
+        columns: It is None if rows are read as lists.
+        unnamed: This many columns at the end have no name in the file.
+        header: It holds the header's fields as they were given, before any column is renamed.
+        is_spaced: A space follows every delimiter, and the reader's settings make it part of the field.
     """
 
     lines: int
@@ -94,9 +93,8 @@ def beginning_of(dialect: Csv, lines: Sequence[str], at_end: bool) -> Beginning 
     """Read the beginning of a table.
 
     Args:
-        dialect: the reader.
-        lines: the file's first lines, each ended by a newline character.
-        at_end: they are all of the file.
+        lines: These are the file's first lines, each ended by a newline character.
+        at_end: The file has no further lines.
 
     Returns:
         What was found; None if more lines are needed.
@@ -169,10 +167,9 @@ def _check(row: Row, at: int, written: str, behind: Sequence[str], delimiter: st
     """Refuse a header that is likely none, or of another form than the reader was told.
 
     Args:
-        row: the header, in line number `at`.
-        written: how it stands in the file.
-        behind: the next lines.
-        delimiter, dialect: as of `strict_rows`.
+        row: It holds the header's fields, from the line with the index `at`.
+        written: It is the header's text in the file.
+        behind: These lines follow the header.
 
     Returns:
         Whether a blank stands behind every delimiter.

@@ -149,9 +149,9 @@ class NumbersInText:
     """A column that is text, although most of its fields are numbers whose order as text is another.
 
     Attributes:
-        cause: a field that has made it text.
-        are_plain: all fields are numbers or gaps as they stand; `cause` is a code.
-        decimal, thousands: the reader's.
+        cause: This field is one that made the column text.
+        are_plain: All fields are numbers or gaps without any conversion, and `cause` is a code like "007".
+        decimal, thousands: The reader uses these separators in numbers.
     """
 
     cause: str

@@ -87,10 +87,9 @@ def live_files(
     """Return the sources without those that are not in the current version of their table.
 
     Args:
-        sources: files that are read as Parquet.
-        named: the inputs as the user gave them.
-        remarks: come from the listing. The one about a table's log is removed if the log was used.
-        warn: takes a line for the user.
+        sources: The job reads these files as Parquet.
+        named: These are the inputs as the user wrote them.
+        remarks: They come from the listing. The one about a table's log is removed if the log was used.
         typed: These columns are in the `folder_types` of a reader.
 
     Raises:

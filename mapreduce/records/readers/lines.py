@@ -110,10 +110,10 @@ def line_chunks(
     """Cut a split into chunks of whole lines.
 
     Args:
-        file: opened at its start; it must be able to seek if `split.start` > 0.
-        split: `end` may be -1: to the end of the file.
-        batch_bytes: how many bytes a chunk has, about; a longer line makes a longer chunk.
-        max_record_bytes: a line's end must be within so many bytes of its start.
+        file: It must be positioned at its start, and able to seek if `split.start` > 0.
+        split: An `end` of -1 means the end of the file.
+        batch_bytes: A chunk has about this size, unless a single line is longer.
+        max_record_bytes: A line must end within this many bytes of its start.
 
     Yields:
         (offset, data, stop): the lines are `data[:stop]` and begin at byte `offset` of the file.
@@ -230,10 +230,8 @@ class LineBatch(Batch):
     """Whole lines, still as bytes; in a codec of which `is_linewise` is true.
 
     Args:
-        split: where they come from.
-        offset: where `data` begins in the file.
-        data: the lines are data[:stop].
-        codec, errors: how to decode them.
+        offset: In the file, `data` begins at this byte.
+        data: Only `data[:stop]` belongs to the batch.
     """
 
     __slots__ = ("_codec", "_data", "_errors", "_offset", "_split", "_stop")
@@ -364,9 +362,7 @@ def not_decodable(codec: str, error: UnicodeDecodeError, data: bytes = b"", star
     """Say what is wrong with undecodable bytes and what to do, to follow a location.
 
     Args:
-        codec: in which they are not valid.
-        error: was raised by the decoder.
-        data, start: more of the file, and where in it stands what the decoder was given.
+        data, start: If given, `data` holds more of the file, and the decoder's input begins at `start` in it.
     """
     from mapreduce.records.readers.guessing import advice
 

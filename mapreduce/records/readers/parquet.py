@@ -28,22 +28,23 @@ class Parquet:
     add columns behind those of the file.
 
     Attributes:
-        columns: which to read, in this order; None for all.
-        folder_types: {column in folder names: its type}; by default int, date or str, as each value looks.
-        where: conditions that a row must all meet, such as `[("day", ">=", date(2026, 1, 1))]`. Row groups
+        columns: Only these columns are read, in this order. None reads all.
+        folder_types: It maps columns in folder names to their types. By default, each value becomes an int, a
+            date or a str, depending on how it looks.
+        where: A row must meet all these conditions, such as `[("day", ">=", date(2026, 1, 1))]`. Row groups
             whose statistics rule them out are not read. The operators are ==, !=, <, <=, >, >= and "in". Null
             meets no condition, nor do the rows of a file that lacks the column.
-        trust_folders: for a dataset on a server. True: a file is not opened if `where` rules out its folder,
-            and the sampled files do not store that column. If the file stores other values in it, those rows
-            are missed. By default every footer is read, with a warning if True would save many requests;
-            False gives no warning.
-        optional_columns: set by datasets if the files have different columns: those that are read, in the
-            order for all rows, as an Arrow schema. They are null in the files that lack them.
-        sampled_schemas: set by datasets for files on servers: the first and last name of neighbouring files
-            whose sampled footers agree, and their Arrow schema. Such a file is not opened if its folders rule
-            it out.
-        opens_cut_files: a file with several splits is opened all the same. Each split in which a row group
-            begins gives an empty table, and that may become a part.
+        trust_folders: It applies to a dataset on a server. With True, a file is not opened if `where` rules
+            out its folder, and the sampled files do not store that column. If the file stores other values in
+            it, those rows are missed. By default every footer is read, with a warning if True would save many
+            requests; False gives no warning.
+        optional_columns: Datasets set this if the files have different columns. It is an Arrow schema of the
+            columns to read, in the order for all rows. They are null in the files that lack them.
+        sampled_schemas: Datasets set this for files on servers. Each entry holds the first and last name of
+            neighbouring files whose sampled footers agree, and their Arrow schema. Such a file is not opened
+            if its folders rule it out.
+        opens_cut_files: A file with several splits is opened even if its folders rule it out. Each split in
+            which a row group begins gives an empty table, and that may become a part.
     """
 
     columns: Sequence[str] | None = None

@@ -51,8 +51,9 @@ class JsonLines:
     For arrays and documents that span several lines, use `Json`.
 
     Attributes:
-        encoding, errors, max_record_bytes: as in `Text`.
-        columns, types, nulls: as in `Csv`. Each line must then be an object; a missing field is None.
+        encoding, errors, max_record_bytes: They work as in `Text`.
+        columns, types, nulls: They work as in `Csv`. Each line must then be an object; a missing field is
+            None.
     """
 
     encoding: str = "utf-8"
@@ -130,10 +131,10 @@ class Pairs:
     strings, and a value is parsed as JSON if possible, so both 1 and "1" are read as 1.
 
     Attributes:
-        format: "text", "jsonl" or "msgpack".  None: as the file's ending says (.txt and .tsv, .jsonl,
-            .msgpack), or else as its first bytes do: 0x92 begins a msgpack pair; a line that begins with
+        format: It is "text", "jsonl" or "msgpack". With None, the file's ending decides (.txt and .tsv,
+            .jsonl, .msgpack), or else its first bytes do: 0x92 begins a msgpack pair; a line that begins with
             "[" and holds no tab is JSON; all else is text.
-        max_record_bytes: a longer pair is an error.
+        max_record_bytes: A longer pair is an error.
     """
 
     format: str | None = None
@@ -193,9 +194,9 @@ class Notation:
     """How lines become records.
 
     Attributes:
-        parse_all: returns the records of lines, or None if one of them is bad.
-        parse: returns a line's record; raises ValueError saying what is wrong.
-        blanks: a line of these characters alone is no record, and they mean nothing around one.
+        parse_all: It parses many lines at once, and returns None if any is bad.
+        parse: It parses one line, or raises a ValueError that says what is wrong.
+        blanks: These characters are ignored around a record. A line with nothing else is skipped.
     """
 
     parse_all: Callable[[list[str]], list[Any] | None]

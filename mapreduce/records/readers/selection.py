@@ -108,7 +108,7 @@ class SelectedBatch(DerivedBatch[Batch]):
     """The records of a batch with only the reader's `columns`, converted to its `types`.
 
     Attributes:
-        columns: the names in each record; None if records may differ.
+        columns: Every record has these columns. It is None if records may differ.
     """
 
     def __init__(self, batch: Batch, reader: Any) -> None:

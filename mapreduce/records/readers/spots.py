@@ -38,10 +38,10 @@ class SpotReader:
     """Collects the spots of one split.
 
     Attributes:
-        rows_of: returns a batch's records as a list or as a table.
-        chance: decides all positions.
-        most_rows: a spot holds no more.
-        decoded_bytes, decoded_rows: these measure the batches from which rows were taken.
+        rows_of: It returns a batch's records as a list or as a table.
+        chance: All random positions are drawn from it.
+        most_rows: A spot holds at most this many rows.
+        decoded_bytes, decoded_rows: They sum up the batches from which rows were taken.
     """
 
     rows_of: Callable[[Batch], Any]

@@ -1,4 +1,4 @@
-"""From the text of a table to rows: parsing that no quote can lead astray, and records of what it gives.
+"""Parses CSV text into rows and records for the `Csv` reader, and recovers from stray quotes.
 
 Theory of operation
 -------------------
@@ -91,11 +91,11 @@ class Chunk:
     """Some lines of a file.
 
     Attributes:
-        preface: lines that stand before the data.
-        text: lines of data, each ended by a newline character.
-        bad: what is wrong with those that could not be decoded.
-        size_bytes: how much of the file they take.
-        lines: say where those of the text stand.
+        preface: These lines precede the data, as a title or a header does.
+        text: It holds the lines of data, each ended by a newline character.
+        bad: It maps the index of each undecodable line to its error.
+        size_bytes: The lines take this many bytes of the file.
+        lines: It locates the lines of `text` in the file, for messages.
     """
 
     preface: str
@@ -110,10 +110,10 @@ class Parsed:
     """The rows of some lines.
 
     Attributes:
-        rows: one for each row of the text; empty for blank lines and for bad ones.
-        starts: the line in which each begins; None: as parsing them again tells.
-        bad: what is wrong with lines.
-        lines: how many lines these are.
+        rows: There is one for each row of the text. Those of blank and bad lines are empty.
+        starts: Each row begins in the line with this index. If it is None, parsing again finds them.
+        bad: It maps the index of each bad line to its problem.
+        lines: The rows cover this many lines.
     """
 
     rows: list[Fields]
@@ -157,8 +157,9 @@ class Parser:
         """Parse text whose rows may go on in the next line.
 
         Args:
-            text: whole lines.
-            is_last: nothing follows that could close a quote.  Else the last row is left out if one is open.
+            text: It consists of whole lines.
+            is_last: No text follows that could close a quote. If False, a last row with an open quote is left
+                out.
         """
         single = None if self._has_long_rows else self._single_lines(text)
         if single is not None:

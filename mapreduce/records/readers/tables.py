@@ -65,32 +65,32 @@ class Csv:
     delimiter.
 
     Attributes:
-        delimiter: one character.
-        quotechar: the character that quotes a field. With None, quotes are ordinary characters.
+        delimiter: This single character separates the fields.
+        quotechar: This character quotes a field. With None, quotes are ordinary characters.
         header: True if each file begins with the names of the columns. For files without a header, give a
             tuple of names, or False to get each row as a list.
-        encoding, errors, max_record_bytes: as in `Text`.
-        multiline: set it to False if no quoted field contains a line break. Several tasks can then share a
+        encoding, errors, max_record_bytes: They work as in `Text`.
+        multiline: Set it to False if no quoted field contains a line break. Several tasks can then share a
             large file.
-        skip_lines: how many lines to skip at the start of each file, before any header.
-        footer_lines: how many lines to skip at the end of each file, not counting blank ones.
-        escapechar: makes the next character literal. Files from MySQL need a backslash.
+        skip_lines: This many lines are skipped at the start of each file, before any header.
+        footer_lines: This many lines are skipped at the end of each file, not counting blank ones.
+        escapechar: It makes the next character literal. Files from MySQL need a backslash.
         escape_only_in_quotes: True for files of Spark: `escapechar` counts only inside quotes, before a quote
             or itself. So `c:\x` keeps its backslash.
         skipinitialspace: True ignores spaces after a delimiter.
-        decimal, thousands: the separators in numbers. With decimal="," and thousands=".", the field "1.234,5"
-            is read as "1234.5".
+        decimal, thousands: Numbers are written with these separators. With decimal="," and thousands=".", the
+            field "1.234,5" is read as "1234.5".
         number_repeated: True renames a second column `a` to `a_2`. Otherwise a repeated name is an error.
         empty_rows: True keeps rows whose fields are all empty, such as ",,".
         fill_short_rows: True pads a row that has too few fields with empty ones. Otherwise it is a bad
             record. A row of several lines is never padded, since a stray quote may have caused it.
-        columns: the columns to read, in this order. Default: all.
-        types: {column: str, int, float, Decimal, bool, date or datetime}. An empty field is None, except
-            as str.
-        nulls: fields that stand for None in any column, such as "NA" or "\N".
-        all_columns: every column that any of the files has. If `columns` or `types` names one that a file
-            lacks, it is None in that file's rows.
-        inferred: set by `read_csv`: the columns whose types come from a sample.
+        columns: Only these columns are read, in this order. None reads all.
+        types: It maps columns to str, int, float, Decimal, bool, date or datetime. An empty field is None,
+            except as str.
+        nulls: These fields stand for None in any column, such as "NA" or "\N".
+        all_columns: It lists every column that any of the files has. If `columns` or `types` names one that a
+            file lacks, it is None in that file's rows.
+        inferred: The types of these columns come from a sample. `read_csv` sets it.
     """
 
     delimiter: str = ","

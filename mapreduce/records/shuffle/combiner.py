@@ -1,8 +1,8 @@
-"""A job's combiner, over what a map task has grouped: fewer values under the same keys.
+"""Runs a job's combiner over a map task's grouped pairs, so that fewer values are shuffled.
 
 A combiner is called for the keys that have several values; the others' one value stands for itself.  What it
-gives must stay under the key it was called with.  Most combiners give one pair a key, and for these no list a
-key is made.
+gives must stay under the key it was called with.  Most combiners give one pair per key, and then no list is
+made for each key.
 """
 
 from __future__ import annotations
@@ -41,9 +41,8 @@ def recombined(
     """Combine once more what was combined in parts: the groups of merged spills, one key at a time.
 
     Args:
-        groups: (key, its values), in key order.
-        combine: runs the job's combiner.
-        value_order: sorts each key's values afterwards, or None.
+        groups: Each is (key, its values), and they come in key order.
+        value_order: If given, it sorts each key's values after they are combined.
 
     Yields:
         (key, its values); none for a key of which the combiner leaves nothing.

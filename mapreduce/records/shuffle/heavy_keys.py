@@ -36,9 +36,9 @@ class HeavyKeys:
     """The heavy keys of one map task.
 
     Attributes:
-        pairs: how many the mapper gave.
-        describe: makes the text of one of the engine's keys.
-        mapper_counts: the mapper calls `count` or `add` itself, so `observe` ignores its output.
+        pairs: The mapper has yielded this many pairs.
+        describe: It turns a key, as the engine sees it, into text for the report.
+        mapper_counts: The mapper calls `count` or `add` itself, so `observe` ignores its output.
     """
 
     def __init__(self) -> None:

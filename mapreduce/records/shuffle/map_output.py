@@ -76,19 +76,18 @@ class MapOutput:
     """Collects a map task's pairs and writes them as one run for each partition.
 
     Args:
-        partitions: how many.
-        splitter: cuts keys into partitions.
+        splitter: It assigns keys to partitions.
         grouped: False piles pairs up without grouping them, for a step that only sorts.
-        combine: runs the job's combiner over keys and their values; None without one.
-        value_order: sorts each key's values by it; None keeps the order they came in.
-        files, output, most_spills: where spills go; see `Spills`.
-        label: names the runs.
-        spill_bytes: estimated bytes in memory that make the task spill.
-        memory_is_short: asked after every chunk; True makes the task spill whatever the estimate says.
-        fan_in: how many spills are merged at once; each holds a decoded block in memory.
-        sample_pairs: see `GroupsOrPile`.
-        observe: gets the `KeyCounts` of the mapper's pairs, each pair once, before any combiner.
-        early_pairs: encode piled pairs once there are so many for each partition; None: only at the end.
+        combine: It runs the job's combiner over keys and their values. It is None if the job has none.
+        value_order: Each key's values are sorted by it. None keeps their order of arrival.
+        files, output, most_spills: They decide where spills are written; see `Spills`.
+        label: It names the runs in their headers.
+        spill_bytes: The task spills when the estimated memory of its pairs exceeds this.
+        memory_is_short: It is called after every chunk. True forces a spill, whatever the estimate says.
+        fan_in: This many spills are merged at once. Each holds a decoded block in memory.
+        sample_pairs: After this many pairs, `GroupsOrPile` decides whether grouping pays.
+        observe: It is called with the `KeyCounts` of the mapper's pairs, each pair once, before any combiner.
+        early_pairs: Piled pairs are encoded once there are this many per partition, or with None at the end.
         sorts_large_runs: False allows unsorted runs of any size, whose blocks depend on the spills.
     """
 

@@ -44,10 +44,10 @@ def merge_runs(
     """Merge runs block by block.
 
     Args:
-        runs: in map task order.
-        files: opens them, and holds intermediate runs where there are more than `fan_in`.
-        value_order: how each key's values are sorted, or None.
-        fan_in: how many runs are open at once; fewer if their blocks are unusually large.
+        runs: They must be in the order of their map tasks.
+        files: It opens the runs, and stores intermediate ones if there are more than `fan_in`.
+        value_order: If given, each key's values are sorted by it.
+        fan_in: This many runs are open at once, or fewer if their blocks are unusually large.
 
     Yields:
         (key, its values): the values are an iterator that is good until the next group is asked for.

@@ -34,8 +34,8 @@ class OpenRuns:
     """Unsorted runs that grow by blocks.
 
     Attributes:
-        size_bytes: the length of all runs, without compression.
-        largest_bytes: the length of the longest.
+        size_bytes: All runs together are this long, without compression.
+        largest_bytes: The longest run is this long.
     """
 
     def __init__(self, partitions: int, splitter: Splitter, label: str) -> None:

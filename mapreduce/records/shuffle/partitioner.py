@@ -1,9 +1,9 @@
-"""To which partition a key belongs, and how rows are laid into partitions.
+"""Assigns each key of a map task's output to a partition, and so to a reduce task.
 
-By the hash of the encoded key; by a job's own partitioner, whose results are checked; or, for a total
-order over all parts, between *border* keys that are drawn from a sample of the input (as in O'Malley,
-*TeraByte Sort on Apache Hadoop*, 2008).  Whole columns are cut at a time: a call a key would cost as much as
-the grouping.
+By default, the hash of the encoded key decides. A job may have its own partitioner, whose results are
+checked. For a total order over all parts, *border* keys are drawn from a sample of the input (as in O'Malley,
+*TeraByte Sort on Apache Hadoop*, 2008). Whole columns are cut at a time: one call per key would cost as much
+as the grouping.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ class Splitter(NamedTuple):
     """Cuts rows into partitions.
 
     Attributes:
-        cut: takes keys, rows and whether the keys are distinct; gives each partition's rows.
-        sorts: each partition comes out in key order; else in the order given.
-        borders, isolates: the arguments of `split_by_borders`, if that has made it.
-        hashes: "keys" if it cuts as `split_by_hash` does. "rows" if it does so for tuples, except that a
-            tuple of one item goes where that item would.
+        cut: It takes keys, rows and whether the keys are distinct, and returns each partition's rows.
+        sorts: Each partition comes out in key order. Otherwise the rows keep their order.
+        borders, isolates: If `split_by_borders` made this splitter, these were its arguments.
+        hashes: It is "keys" if `cut` works like `split_by_hash`. It is "rows" if it does so for tuples,
+            except that a tuple of one item goes where that item would.
     """
 
     cut: Callable[[list[Any], list[Any], bool], list[Part]]
@@ -117,8 +117,8 @@ def borders_of(sample: list[Any], partitions: int) -> list[Any]:
     """Return the keys that cut a sample of keys into parts of about equal size.
 
     Args:
-        sample: sampled keys, with repetitions; of a spread sample, lists of [key, weight]. No key is a list.
-        partitions: how many parts.
+        sample: It holds keys, with repetitions. A spread sample holds lists of [key, weight] instead, which
+            is unambiguous because no key is a list.
 
     Returns:
         At most `partitions - 1` distinct keys in key order.

@@ -1,4 +1,4 @@
-"""Grouping while it pays: pairs under their keys, or only piled up where hardly any key comes again.
+"""Decides whether a map task groups its pairs by key, or only *piles* them: appends them to lists.
 
 Between a map task and a reduce task pairs are grouped so that a key is written once for all its values.  The
 reduce task groups anyway, so where nearly every key has one value, as in a join, the map task's dict and its
@@ -32,7 +32,7 @@ class GroupsOrPile:
     """Collects pairs for a step without a combiner or an order of values.
 
     Args:
-        sample_pairs: so many are grouped before it is decided.
+        sample_pairs: This many pairs are grouped first, to decide whether grouping pays.
     """
 
     def __init__(self, sample_pairs: int = SAMPLE_PAIRS) -> None:

@@ -78,11 +78,11 @@ class RunWriter:
     """Writes one run to a binary file, from its current position on.
 
     Args:
-        file: where to write; not closed here.
-        label: what the run is, for people and for checks: "job/task/attempt/partition".
-        compressor: is offered every block. `bytes_written` then lags until `finish`.
-        is_digested: `stored_digest` is wanted.
-        are_small: the caller has weighed all keys and values, and none is large.
+        file: The caller closes it.
+        label: It names the run for people and for checks, as "job/task/attempt/partition".
+        compressor: Every block is offered to it. `bytes_written` then lags until `finish`.
+        is_digested: The writer computes `stored_digest`.
+        are_small: The caller has weighed all keys and values, and none is large.
     """
 
     def __init__(
@@ -290,12 +290,12 @@ def read_blocks(file: BinaryIO, offset: int, length: int, *, whole: bool = True)
     """Read a run's blocks, verified.
 
     Args:
-        file: a seekable binary file; its position is moved only within one block's reading, so several
-            readers may share it.
-        offset: the run's first byte in the file, or a block's with `whole=False`.
-        length: how many bytes to read.
-        whole: expect header and footer and check the digest over all blocks; False reads the blocks
-            that are in the range.
+        file: It must be seekable. Its position matters only while one block is read, so several readers may
+            share it.
+        offset: The run begins at this byte of the file. With `whole=False`, a block begins there.
+        length: This many bytes are read.
+        whole: The range must have a header and a footer, and the digest over all blocks is checked. False
+            reads just the blocks in the range.
 
     Yields:
         (keys, counts or None, values), see the module's docstring.

@@ -47,12 +47,11 @@ class RunRange(NamedTuple):
     """Where a run is stored: one partition's share of a map task's file.
 
     Attributes:
-        path: the file.
-        offset, length: the run's bytes in it.
-        keys, values: how many it holds, to judge what it takes in memory.
-        is_sorted: its keys are in key order, and each key's values in the job's value order if it has one.
-        saved_bytes: how much longer it would be without compression.
-        digest: see `RunWriter.stored_digest`.
+        offset, length: The run takes this byte range of the file.
+        keys, values: These counts let a reader estimate how much memory the run needs.
+        is_sorted: The keys are in key order, and each key's values in the job's value order if it has one.
+        saved_bytes: Without compression, the run would be this much longer.
+        digest: Peers verify copies by it; see `RunWriter.stored_digest`.
     """
 
     path: str
@@ -87,13 +86,14 @@ class Spills:
     """The runs that a map task writes before its end.
 
     Args:
-        files: where they go, to be copied into the last run of each partition at the end.
-        output: gives the task's output file, if a partition may have several runs in it. Then they go there.
-        most: so many runs of a partition at the most; later ones are copied.
+        files: It creates files for spills, which are copied into each partition's last run at the end.
+        output: It returns the task's output file, and spills go straight there. It is None unless that file
+            may hold several runs of a partition.
+        most: At most this many runs of a partition go straight to the output. Later ones are copied.
 
     Attributes:
-        runs: holds each spill's run of each partition.
-        in_output: how many of these, from the first on, are stored in the output file.
+        runs: It is indexed by spill, then by partition.
+        in_output: This many spills, counted from the first, are stored in the output file.
     """
 
     def __init__(
@@ -180,11 +180,10 @@ def write_rows(
     """Write rows as one run, from the file's position on.
 
     Args:
-        file: where to write, and `path` its name.
-        label: names the run.
-        rows: in the order in which they are to stand.
-        is_sorted: what the range says of their order.
-        are_small: see `RunWriter`.
+        path: It is the path of `file`.
+        label: It names the run in its header.
+        is_sorted: It is only recorded in the result. The rows are written in the order given.
+        are_small: The caller has weighed all keys and values, and none is large.
     """
     writer = shuffle_writer(file, label, are_small=are_small)
     (writer.write_pairs if rows.is_single else writer.write_groups)(rows.keys, rows.rows)
@@ -198,9 +197,9 @@ def write_merged(
     """Write a stream of groups as one run, holding no more than about a block of it.
 
     Args:
-        groups: (key, its values), in key order.
-        file: where to write, and `path` its name.
-        label: names the run.
+        groups: Each is (key, its values), and they come in key order.
+        path: It is the path of `file`.
+        label: It names the run in its header.
 
     Returns:
         Where it is stored; None when there was no group.

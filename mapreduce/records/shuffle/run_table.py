@@ -25,8 +25,8 @@ class RunTable(Sequence[tuple[int, RunRange]]):
     """(partition, run) for each run, by partition; all runs are stored in one file. See `Spills` for several.
 
     Attributes:
-        path: the file.
-        partitions, offsets, lengths, keys, values, is_sorted, saved_bytes, digests: see `RunRange`.
+        offsets, lengths, keys, values, is_sorted, saved_bytes, digests: Each is a column of `RunRange`
+            fields.
 
     Raises:
         ValueError: these are no columns of runs.

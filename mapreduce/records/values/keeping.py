@@ -1,7 +1,7 @@
 """Values as they were when they were yielded, whatever user code does with its objects afterwards.
 
 Numbers, strings and everything else that never changes are kept as they are, and so are tuples of them: loops
-over pairs look for these in place, by `ATOMS`.  Any other value is copied at once.  A copy is what the value
+over pairs look for these inline, by `ATOMS`.  Any other value is copied at once.  A copy is what the value
 would be on the other side of the shuffle (`mapreduce.records.values.kinds`).
 """
 

@@ -7,7 +7,7 @@ for all: `Colour.RED` of a `class Colour(str, Enum)` is `"red"`, a namedtuple is
 Decimals of one value and two datetimes of one instant.  But the types of numbers stay apart: `1`, `1.0`,
 `True` and `Decimal(1)` are four keys, and `0.0` and `-0.0` are two.
 
-*Order.*  By type rank (None, bool, int, float, str, bytes, tuple, then those in `_places`), then by value;
+*Order.*  By type rank (None, bool, int, float, str, bytes, tuple, then `special_keys`), then by value;
 tuples element by element.  Columns of one type, which is nearly all, are sorted by C comparisons without a
 key function.  `order_key` is equal for equal keys only, so it tells them apart, too.
 
@@ -238,9 +238,9 @@ def in_key_order(keys: list[Any], rows: list[Any], *, distinct: bool) -> tuple[l
     """Sort keys and take the rows beside them along; rows of equal keys keep their order.
 
     Args:
-        keys: may be sorted in place.
-        rows: anything, one a key; may be reordered in place, too.
-        distinct: no key stands twice, which is faster to sort.
+        keys: This list may be sorted in place.
+        rows: It holds one item of any type for each key, and may be reordered in place too.
+        distinct: No key occurs twice, which allows a faster sort.
     """
     if compiled.core and compiled.core.sort(keys, rows):
         return keys, rows
@@ -263,8 +263,7 @@ def cuts_at(borders: Sequence[Any], keys: Sequence[Any]) -> list[int]:
     """Return where keys have to be cut so that behind each cut they are greater than its border.
 
     Args:
-        borders: in key order.
-        keys: in key order, too.
+        borders, keys: Both must be in key order.
     """
     # What stands between two keys of one type has that type; tuples have shapes besides.
     kinds = set(map(type, (*keys[:1], *keys[-1:], *borders)))

@@ -66,9 +66,9 @@ class Kind(NamedTuple):
     """How the values of a type travel.
 
     Attributes:
-        code: identifies the msgpack extension; 0: `apart` gives the plain value that travels instead.
-        apart: makes content of a value.
-        is_atom: its values never change, and come back as they are.
+        code: It identifies the msgpack extension. With 0, `apart` returns a plain value that is sent instead.
+        apart: It turns a value into its content.
+        is_atom: The type's values are immutable, and are decoded unchanged.
     """
 
     name: str

@@ -32,8 +32,8 @@ class Chunk(Protocol):
     """The next items of an iterator, read lazily and once.
 
     Attributes:
-        count: how many have passed.
-        large_bytes: the weight of the large ones among them.
+        count: This many items have been read so far.
+        large_bytes: The large items among them weigh this much.
     """
 
     count: int

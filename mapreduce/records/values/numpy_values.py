@@ -1,7 +1,7 @@
 """numpy's scalars and arrays as values: bytes with their data type.
 
 numpy is optional, and imported here in tasks only.  A program that reads a result gets Python's own numbers,
-and lists in the place of arrays unless it has imported numpy.
+and lists instead of arrays unless it has imported numpy.
 """
 
 from __future__ import annotations

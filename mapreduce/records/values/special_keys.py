@@ -31,8 +31,8 @@ def place_of(key: Any, order_of: Callable[[Any], Any]) -> tuple[Any, ...]:
     """Return the rank of a key and its position within that.
 
     Args:
-        key: as `mapreduce.records.values.keys.normal_key` gives it.
-        order_of: gives the order of what an enum's member holds, or raises BadKey.
+        key: It comes from `mapreduce.records.values.keys.normal_key`.
+        order_of: It returns the sort key for the value of an enum's member, or raises `BadKey`.
     """
     match kind_of(type(key)).name:
         case "Decimal":

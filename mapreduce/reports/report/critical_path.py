@@ -1,4 +1,4 @@
-"""Where the time of a job of several steps went, by its graph of steps."""
+"""Finds the longest chain of dependent steps in a job, for its report."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def critical_path(steps: Sequence[Mapping[str, Any]]) -> list[Any]:
     """Return the chain of steps that takes longest: no order of the others makes the job shorter than it.
 
     Args:
-        steps: `steps` of a job's report: each has its "name", those that it reads as "after", and "seconds".
+        steps: They come from a job's report. Each has a "name", "seconds", and in "after" the steps it reads.
     """
     # The time of a step stands on the edges that lead to it; so the first ones need something before them.
     graph = nx.DiGraph()

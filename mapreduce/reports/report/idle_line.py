@@ -75,7 +75,7 @@ class IdleLine:
         """Draw the line, if the terminal is free.
 
         Args:
-            is_wait: the text says why nothing moves, so it also goes below a bar that stands still.
+            is_wait: The text explains a wait, so it is also shown below a bar that has stopped moving.
         """
         with self._lock, suppress(OSError, termios.error):
             has_own_line = self._is_mid_line and not is_wait

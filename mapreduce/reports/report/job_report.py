@@ -107,9 +107,7 @@ def write_report(path: FilePath, content: Mapping[str, Any] | JobTrace, *, has_f
     """Write a report as JSON, or a trace as a page. Readers see all of it or the previous file.
 
     Args:
-        path: the file.
-        content: the report or the trace.
-        has_failed: the job's own error follows, so an error here is only a warning.
+        has_failed: The job's own error follows, so a failure to write is only a warning.
 
     Raises:
         EnvironmentFailed: the disk is full, or the directory has gone since it was checked.
@@ -202,11 +200,11 @@ def summary(
     """Return what a finished job says of itself: a line, and its counters if it has any.
 
     Args:
-        label: what to call the job.
-        report: as `--report` writes it.
-        output: the directory of its parts.
-        limit: it has read no more records than that.
-        note: what else there is to say, as one line.
+        label: The summary calls the job by this name.
+        report: It is the dict that `--report` writes.
+        output: The job's parts are in this directory.
+        limit: The job was limited to this many records.
+        note: It is added as a line of its own.
     """
     read = size_text(report["input_bytes"]) if limit is None else f"at most {limit:,} records"
     stages = [kind for kind in ("map", "reduce") if report[f"{kind}_tasks"]]

@@ -46,9 +46,9 @@ def document(
     """Return a page.
 
     Args:
-        scripts: run after the shared ones, in one scope with them.
-        without_scripts: lines for viewers that run no scripts.
-        data: JSON without "<". A page without data may fetch it from its own server.
+        scripts: They run after the shared scripts, in the same scope.
+        without_scripts: Viewers that run no scripts show these lines.
+        data: It is JSON without "<". A page without data may fetch it from its own server.
     """
     script = "\n".join(path.read_text(encoding="utf-8") for path in (*_SHARED_SCRIPTS, *scripts))
     style = (_ASSETS / "style.css").read_text(encoding="utf-8")

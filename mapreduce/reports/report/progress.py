@@ -44,19 +44,19 @@ class Progress:
     """The state of a running job, which is passed to the function `on_progress`.
 
     Attributes:
-        stage: "sample", "map" or "reduce".
-        step: the name of the running step.
-        done, total: how many tasks of this stage have finished, and how many it has; but see `unit`.
-        bytes_done, bytes_total: input of this stage; 0 where it is not known.
-        running: tasks that run now.
-        failed_attempts: how many attempts have failed so far, and were or will be retried.
-        records: how many records the finished tasks of this stage have read.
-        status: the last line that user code gave to `task.status`, or "".
-        unit: what `done` and `total` count.
-        stage_number, stages: which stage of how many, from 1; 0 where there are no stages.
-        job_fraction: the share of the whole job that is done, 0 to 1.
-        left_s: an estimate of the seconds until the job ends; None while there is none.
-        tasks: the attempts that have run for half a second or more.
+        stage: It is "sample", "map" or "reduce".
+        step: It names the running step.
+        done, total: They count this stage's finished tasks and all its tasks, unless `unit` says otherwise.
+        bytes_done, bytes_total: They measure this stage's input, and are 0 if unknown.
+        running: This many tasks are running now.
+        failed_attempts: This many attempts have failed so far, and were or will be retried.
+        records: The finished tasks of this stage have read this many records.
+        status: It is the last line that user code gave to `task.status`, or "".
+        unit: It names what `done` and `total` count.
+        stage_number, stages: They say which stage of how many is running, from 1. Without stages, both are 0.
+        job_fraction: This share of the whole job is done, from 0 to 1.
+        left_s: The job should end in about this many seconds. It is None while there is no estimate.
+        tasks: It lists the attempts that have run for half a second or more.
         shortfall: While the job waits, this names what its ring lacks, such as absent peers. Else it is "".
     """
 
@@ -150,9 +150,9 @@ class Reporter:
     """Shows a job's progress and messages; use it as a context manager, so that the bar is taken down.
 
     Args:
-        stream: where to write; default: stderr.
-        quiet: show only warnings; errors are not this object's business.
-        clock: gives seconds, only ever compared with each other.
+        stream: The default is stderr.
+        quiet: Only warnings are shown. Errors are reported elsewhere in any case.
+        clock: It returns seconds, of which only differences are used.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""What a finished job gives to a program, wherever it ran.
+"""`Result`, through which a program reads a finished job's output and report, wherever the job ran.
 
 Shell: builds the report page.
 """
@@ -24,9 +24,8 @@ class Result(ABC):
     on the ring.
 
     Attributes:
-        counters: the totals of `task.counters` over all tasks. If records were skipped, `bad_records` counts
-            them.
-        output: the directory or URL that `output=` named, else None.
+        counters: It sums `task.counters` over all tasks. If records were skipped, `bad_records` counts them.
+        output: It is the directory or URL that `output=` named, else None.
     """
 
     counters: dict[str, int]

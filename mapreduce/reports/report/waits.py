@@ -38,8 +38,8 @@ class Wait:
     """One reason to wait. Use it as a context manager, or call `begin` and `end`, from any threads.
 
     Args:
-        text: what is happening, such as "sending shared files". It may be assigned later.
-        is_span: it surrounds other waits, and is shown only while none of them is open.
+        text: It says what is happening, such as "sending shared files". It may be assigned later.
+        is_span: This wait surrounds others, and is shown only while none of them is open.
     """
 
     def __init__(self, text: str, *, is_span: bool = False) -> None:

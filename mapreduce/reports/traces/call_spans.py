@@ -22,16 +22,16 @@ class Span(msgspec.Struct, kw_only=True, array_like=True):
     """Calls on one peer. New fields go last.
 
     Attributes:
-        number: unique within the job.
-        first_call: its position among all calls of the pool, from 1.
-        started_at_s: by the script's monotonic clock, until the leader converts it to the ring's time.
-        calls, calls_s: how many have ended, and their time together.
-        unfinished: how many of a running batch have not.
-        busy_s, cpu_s: the time of its batches, which includes an initializer, and their processor time.
-        waiting_s: the sampled time in which they slept.
-        line: names the line of user code where they have spent most time or, in a running batch, most
-            recently.
-        ordinal: its position among the spans that have ended, from 1. A gap shows that news were lost.
+        number: It is unique within the job.
+        first_call: The span's first call has this position among all calls of the pool, from 1.
+        started_at_s: It is by the script's monotonic clock, until the leader converts it to the ring's time.
+        calls, calls_s: This many calls have ended, and together they took this long.
+        unfinished: This many calls of a running batch have not ended.
+        busy_s, cpu_s: The span's batches took this much time, including any initializer, and processor time.
+        waiting_s: By the samples of their stacks, the batches slept this long.
+        line: The calls spent most time in this line of user code. For a running batch, only recent time
+            counts.
+        ordinal: The spans that have ended are numbered from 1. A gap shows that a report was lost.
     """
 
     number: UInt = 0

@@ -28,12 +28,12 @@ class Head(_Optional):
     """A job without its attempts.
 
     Attributes:
-        summary: the fields of `mapreduce.reports.traces.trace.JobSummary`.
-        stages: (kind, step, tasks done, tasks or -1).
-        events: (time, kind, peer, text).
-        traceback: is set for a failed job, and cut to its last `MAX_TRACEBACK_CHARS` characters. It is
-            missing before 0.3.
-        running: lists a running job's attempt ids with their packed `mapreduce.reports.traces.live.Live`.
+        summary: It holds the fields of `mapreduce.reports.traces.trace.JobSummary`.
+        stages: Each is (kind, step, tasks done, tasks or -1).
+        events: Each is (time, kind, peer, text).
+        traceback: A failed job has one, cut to its last `MAX_TRACEBACK_CHARS` characters. Releases before 0.3
+            wrote none.
+        running: It lists a running job's attempt ids with their packed `mapreduce.reports.traces.live.Live`.
     """
 
     summary: dict[str, Any]

@@ -1,4 +1,4 @@
-"""The journal of a leadership or an embedded run: what became of each attempt, as bytes that only grow.
+"""The journal: an append-only log of a job's attempts, written by its leader or by an embedded run.
 
 Theory of operation
 -------------------
@@ -7,7 +7,7 @@ to a byte array, peers copy that array without decoding it, and whoever wants a 
 (`mapreduce.reports.traces.replay`).  Each row is a tag, the time, and the fields of the method that writes
 it. Readers skip unknown tags and ignore further fields.
 
-A journal has a bound.  From half of it on, inputs, heavy keys, partition sizes and places are left out.  At
+A journal has a bound.  From half of it on, inputs, heavy keys, partition sizes and holders are left out.  At
 the bound only failures and stages are still written, within a reserve.
 
 Sampled stacks have a bound of their own, `MAX_PROFILE_BYTES` for all leaderships of a job.  They are summed
@@ -89,8 +89,8 @@ class Journal:
     """Writes rows.  Attempts are named by a number that is unique in the job and grows with each retry.
 
     Attributes:
-        data: all rows so far.
-        at_s: the time of the next rows, in seconds since the epoch; the owner keeps it current.
+        data: It holds all rows so far.
+        at_s: The next rows get this time, in seconds since the epoch. The journal's owner keeps it current.
     """
 
     def __init__(self, max_bytes: int = MAX_JOURNAL_BYTES) -> None:
@@ -120,8 +120,8 @@ class Journal:
         """An attempt was given to a peer, or was found there after a takeover.
 
         Args:
-            reads: names its input.
-            home: the peer that was to claim the task; "" if there is none, or it is not known.
+            reads: It names the attempt's input.
+            home: This peer was meant to claim the task. It is "" if there is none, or it is unknown.
         """
         name = "" if self._is_half_full else input_name(reads)
         self._add((GRANTED, self.at_s, attempt, task, peer, name, home))
@@ -158,8 +158,8 @@ class Journal:
         """An attempt succeeded; the times are by its worker's monotonic clock, `pushed_at` 0 if none.
 
         Args:
-            places: the peers that have acknowledged its output. The map tasks of a stage share theirs, so a
-                row omits them if they equal those of the row before.
+            places: These peers have acknowledged its output. They are the same for the map tasks of a stage,
+                so a row omits them if they equal those of the previous row.
         """
         if self._is_half_full:
             measures = measures[: MEASURES.size]

@@ -1,4 +1,4 @@
-"""The figures of a running attempt, and how far a whole job is."""
+"""What a running attempt reports, and the estimate of a job's remaining time, for showing progress."""
 
 from __future__ import annotations
 
@@ -21,13 +21,14 @@ class Live(NamedTuple):
     """What a running attempt reports about twice a second.  New fields go last.
 
     Attributes:
-        input: the file that it reads now; "" in a reduce task.
-        records: given to the mapper so far; keys in a reduce task.
-        share_done: says how much of the input is done, from 0 to 1.
-        memory_bytes: resident now.
-        cpu_share: processor time per second since its last report; 1 is a whole core.
-        status: the last text that it gave to `task.status`.
-        advances: grows while it takes records, yields pairs, counts, or changes its status at its usual pace.
+        input: The attempt is reading this file. It is "" in a reduce task.
+        records: The mapper has received this many records so far. A reduce task counts keys.
+        share_done: This share of the input is done, from 0 to 1.
+        memory_bytes: This much memory is resident now.
+        cpu_share: It is the processor time per second since the last report; 1 is a whole core.
+        status: User code last gave this text to `task.status`.
+        advances: It grows while the attempt takes records, yields pairs, counts, or changes its status at its
+            usual pace.
         stalled_s: For this long, `advances` has not grown.
         line: Its user code was mostly here since its last report, as in "job.py:4". It is "" if unknown.
     """
@@ -96,12 +97,12 @@ def outlook(
     """Estimate the rest of a job: the running stage by its own pace, later ones by the stages so far.
 
     Args:
-        kinds: holds the kind of each stage.
-        stage: the index of the running one.
-        share: how much of that is done, 0 to 1.
-        stage_s, job_s: how long it and the job have been running.
-        running: gives for each running attempt its task, its share, and how long it has run. The stage lasts
-            at least as long as its slowest task.
+        kinds: Each stage has one, such as "map".
+        stage: The running stage has this index.
+        share: This share of the running stage is done, from 0 to 1.
+        stage_s, job_s: The stage and the job have been running this long.
+        running: Each running attempt gives (task, share done, seconds so far). The stage lasts at least as
+            long as its slowest task.
     """
     weights = [STAGE_WEIGHTS.get(kind, 1.0) for kind in kinds]
     share = min(1.0, share)

@@ -53,8 +53,8 @@ class Meter:
         """Note what a map task wrote.
 
         Args:
-            keys: (key as text, pairs, partition) of its heaviest keys.
-            sizes: holds the size of each partition, in bytes.
+            keys: Each of the task's most frequent keys is given as (key as text, pairs, partition).
+            sizes: It holds the size of each partition, in bytes.
         """
         width = partitions_per_column(len(sizes))
         columns = sizes if width == 1 else [sum(sizes[at : at + width]) for at in range(0, len(sizes), width)]

@@ -21,8 +21,8 @@ def with_holders(trace: JobTrace, held: Mapping[str, Collection[int]], unanswere
     """Fill in the attempts and stages of one job's trace, and return it.
 
     Args:
-        held: by peer, the ids of the attempts whose outputs it stores.
-        unanswered: the peers that did not say.
+        held: It maps each peer to the ids of the attempts whose outputs it stores.
+        unanswered: These peers did not say what they store.
     """
     peers = sorted(held)
     winners: defaultdict[int, list[AttemptRecord]] = defaultdict(list)

@@ -35,14 +35,14 @@ class Replay:
     """The attempts of a job, as far as the journals read so far tell of them.
 
     Args:
-        stages: lists the job's stages; their times and partitions are filled in.
+        stages: The replay fills in their times and partitions.
 
     Attributes:
-        details: by attempt id: the packed keys and partition sizes of a map attempt.
-        stacks: what was sampled, by stage.
-        spans: holds the packed spans of calls; a later leader may repeat some.
-        steps: the steps that each step reads.
-        is_cut: a journal reached its bound or cannot be read to its end.
+        details: It maps each map attempt's id to its packed keys and partition sizes.
+        stacks: It maps each stage's index to its sampled stacks.
+        spans: It holds the packed spans of calls. A later leader may repeat some.
+        steps: It maps each step to the steps that it reads.
+        is_cut: A journal reached its size limit, or cannot be read to its end.
     """
 
     def __init__(self, stages: Sequence[StageTrace]) -> None:

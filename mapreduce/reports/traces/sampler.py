@@ -91,8 +91,8 @@ class Sampler:
     """Watches the thread that makes it.
 
     Attributes:
-        stacks: sampled, and not yet taken by a report.
-        is_running: False if the system has refused a thread.
+        stacks: It holds the samples that no report has taken yet.
+        is_running: It is False if the system has refused a thread.
     """
 
     def __init__(self) -> None:

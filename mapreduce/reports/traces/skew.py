@@ -25,9 +25,8 @@ def find_skew(keys: Sequence[HeavyKey], size_bytes: Sequence[int], partitions: i
     """Return the skew of a shuffle, if it has any.
 
     Args:
-        keys: the heaviest first.
-        size_bytes: holds the size of each partition; empty if that is not known.
-        partitions: how many there are.
+        keys: The most frequent key comes first.
+        size_bytes: It holds the size of each partition, or is empty if those are unknown.
     """
     largest = max(size_bytes, default=0)
     total = sum(size_bytes)

@@ -49,7 +49,7 @@ def reader_of_this_thread(state_file: int) -> NativeReader | PythonReader:
     """Return the best reader for the calling thread; another thread must call its `run`.
 
     Args:
-        state_file: a descriptor of the thread's `stat` file in /proc, or -1.
+        state_file: It is a descriptor of the thread's `stat` file in /proc, or -1.
     """
     watch = _native.watch(state_file) if _native and state_file >= 0 else None  # a sandbox may forbid it
     return PythonReader() if watch is None else NativeReader(watch)

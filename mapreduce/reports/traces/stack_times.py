@@ -1,8 +1,8 @@
-"""Time by stack: what tasks sample, peers pass on, and journals keep.
+"""Sums sampled time by call stack, for a job's profile.
 
-All of them hold a `StackTimes` and hand it on in packed form, which has a size limit.  To fit, the lightest
-stacks lose their callers first, so that hot lines keep their time; then they lose their line too.  The time
-of each part is never lost.
+Tasks, peers and journals each hold a `StackTimes` and hand it on in packed form, which has a size limit. To
+fit, the lightest stacks lose their callers first, so that hot lines keep their time; then they lose their
+line too. The total of each *part* of the work, such as "user" or "reading", is never lost.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class StackTimes:
     """Seconds by stack, for at most `MAX_STACKS` stacks.
 
     Attributes:
-        times: for each stack [seconds of computing, seconds of waiting].
+        times: It maps each stack to [seconds of computing, seconds of waiting].
     """
 
     def __init__(self) -> None:

@@ -38,37 +38,40 @@ class AttemptRecord(Struct, kw_only=True):
     """One attempt of a task, or some calls of a pool: then its records are calls, and `status` is a line.
 
     Attributes:
-        task: its name within its step, such as "map-00012".
-        attempt: which try of the task, from 1.
-        peer: where it ran; in an embedded run "worker-1" and so on.
-        stage: index into `JobTrace.stages`.
-        index: number of the task in its stage; of a reduce task, its partition.
-        granted_at_s: it was assigned to the peer.
-        started_at_s: a child process began it; an estimate until the attempt has finished.
-        read_at_s: its last input was read.  Reading and mapping overlap, so the time until `mapped_at_s`
-            is mostly combining and writing; in a reduce task that fits in memory, it is the reducer.
-        mapped_at_s: user code was done and the output written.
-        pushed_at_s: all copies of the output were acknowledged.
-        ended_at_s: it reached its final state, whichever that is.
-        duration_s: from its start until its output was written, it ended, or the trace was taken.
-        records_in: records of a map task, keys of a reduce task.  A block of text or bytes counts as one.
-        records_out: pairs; of a map task, before its combiner.
-        peak_memory_bytes: the most resident memory of its process, without programs that it starts.  An
-            estimate if an earlier task in that process, or the parent process, used more.
-        failure: one line of at most 500 characters; None unless it failed or was lost.
-        attempt_id: unique within the job.
-        input: what a map task reads; while it runs, the file that it reads now.  URLs are given without
+        task: It names the task within its step, such as "map-00012".
+        attempt: The attempts of a task are numbered from 1.
+        peer: The attempt ran on this peer. An embedded run has "worker-1" and so on.
+        stage: It is an index into `JobTrace.stages`.
+        index: The task has this number in its stage. For a reduce task, that is its partition.
+        granted_at_s: The attempt was assigned to the peer at this time.
+        started_at_s: A child process began it. This is an estimate until the attempt has finished.
+        read_at_s: Its last input was read. Reading and mapping overlap, so the time until `mapped_at_s` is
+            mostly combining and writing; in a reduce task that fits in memory, it is the reducer.
+        mapped_at_s: User code had finished, and the output was written.
+        pushed_at_s: All copies of the output were acknowledged.
+        ended_at_s: The attempt reached its final state, whichever that is.
+        duration_s: It counts from the start until the output was written, the attempt ended, or the trace was
+            taken.
+        records_in: A map task counts records, and a reduce task keys. A block of text or bytes counts as one.
+        records_out: It counts pairs. A map task counts them before its combiner.
+        peak_memory_bytes: It is the peak resident memory of the process, without programs that it starts. It
+            is an estimate if an earlier task in that process, or the parent process, used more.
+        failure: It is one line of at most 500 characters, or None unless the attempt failed or was lost.
+        attempt_id: It is unique within the job.
+        input: It names a map task's input or, while the task runs, its current file. URLs are given without
             password and query.
-        cpu_share: processor time per second, 1 for a whole core; while it runs, of its last half second.
-        share_done, memory_bytes, memory_limit_bytes, status: only while it runs, from its first half second
-            on: how much of its input it has taken, its resident memory and its limit, and the last text that
-            it gave to `task.status`.  `records_in`, `bytes_in` and `cpu_s` are then the figures so far.
-        leader: the peer that led the job when the attempt ended, or leads it now; "" in an embedded run.
-        home: the peer that was to claim its task; another `peer` took it because it had room.  "" if the
-            task has no home, or that is not known.
-        is_copying: its output is complete and waits for its copies; its state is still "running".
-        copied_to: the peers that had acknowledged its output when it finished.
-        holders: the peers that store its output now.  A shuffled output is spread: each has some partitions.
+        cpu_share: It is processor time per second; 1 is a whole core. For a running attempt, it covers the
+            last half second.
+        share_done, memory_bytes, memory_limit_bytes, status: These are set only while the attempt runs, after
+            its first half second. They give the share of its input that it has taken, its resident memory and
+            its limit, and the last text that it gave to `task.status`. `records_in`, `bytes_in` and `cpu_s`
+            are then the figures so far.
+        leader: This peer led the job when the attempt ended, or leads it now. It is "" in an embedded run.
+        home: This peer was meant to claim the task. If `peer` differs, that one took the task because it had
+            room. It is "" if there is no such peer, or it is unknown.
+        is_copying: The output is complete and waits for its copies. The state is still "running".
+        copied_to: These peers had acknowledged the output when the attempt finished.
+        holders: These peers store the output now. Of a shuffled output, each has some partitions.
     """
 
     task: str
@@ -123,9 +126,9 @@ class HeavyKey(Struct, frozen=True, kw_only=True):
     """One of the most frequent keys of a map stage.
 
     Attributes:
-        key: as Python writes it, shortened.
-        pairs: about how many the mappers gave, before any combiner.
-        share: of all pairs of the stage, 0 to 1.
+        key: It is shown as Python writes it, shortened.
+        pairs: The mappers yielded about this many pairs with the key, before any combiner.
+        share: The key has this share of the stage's pairs, from 0 to 1.
     """
 
     key: str
@@ -138,8 +141,8 @@ class Skew(Struct, frozen=True, kw_only=True):
     """A partition that gets far more than the others.
 
     Attributes:
-        key: the key that causes it, None if no single key does.
-        text: all of it as one line.
+        key: This key causes the skew. It is None if no single key does.
+        text: It describes the skew in one line.
     """
 
     partition: int
@@ -151,7 +154,8 @@ class ShuffleMatrix(Struct, frozen=True, kw_only=True):
     """Bytes that a map stage shuffled: a row for each peer that mapped, a column for each partition.
 
     Attributes:
-        partitions_per_column: more than 1 where there are over 64 partitions; neighbours share a column.
+        partitions_per_column: With over 64 partitions, this many neighbours share a column. Otherwise it is
+            1.
     """
 
     peers: tuple[str, ...]
@@ -163,11 +167,12 @@ class PeerCalls(Struct, kw_only=True):
     """The calls of a pool on one peer.
 
     Attributes:
-        call_s: the median time of a call.
-        busy_s: the time of all, running ones included.
-        cpu_share, waiting_share: the parts of that time in which they computed, and slept.
-        line: of the user's code, where they spent most time.
-        times_slower, cause: than on the fastest peer, and why; None and "" unless the peer is slow.
+        call_s: The median call took this long.
+        busy_s: All calls together took this long, including the running ones.
+        cpu_share, waiting_share: The calls computed and slept for these shares of `busy_s`.
+        line: The calls spent most time in this line of user code.
+        times_slower, cause: They say how much slower calls are here than on the fastest peer, and why. They
+            are None and "" unless the peer is slow.
     """
 
     peer: str
@@ -185,16 +190,20 @@ class StageTrace(Struct, kw_only=True):
     """One stage, begun or not.
 
     Attributes:
-        kind: "sample", "map" or "reduce".
-        after: indexes of the stages that it waits for: the edges of the job's graph.
-        tasks: how many; -1 while that is not known.
-        quantiles: by field of `AttemptRecord`: duration_s, records_in, records_out, bytes_in, bytes_out,
-            peak_memory_bytes.  Empty until a task is committed.
-        heavy_keys, skew, shuffle: of a map stage that a reduce stage follows; the heaviest key first.
-        peers: of a pool, the slowest first. Its tasks are calls, and `duration_s` is that of one call.
-        claimed_at_home, claimed_elsewhere: how many committed attempts ran on their task's home, and not.
-        copying: how many attempts wait for the copies of their outputs.
-        copied_to, holders: by peer, of how many committed attempts it is one; see `AttemptRecord`.
+        kind: It is "sample", "map" or "reduce".
+        after: The stage waits for the stages with these indexes. They are the edges of the job's graph.
+        tasks: It is -1 while the number of tasks is unknown.
+        quantiles: Its keys are these fields of `AttemptRecord`: duration_s, records_in, records_out,
+            bytes_in, bytes_out, peak_memory_bytes. It is empty until a task is committed.
+        heavy_keys, skew, shuffle: They are set for a map stage that a reduce stage follows. The most frequent
+            key comes first.
+        peers: A pool's stage lists its peers, the slowest first. Its tasks are calls, and `duration_s` is
+            that of one call.
+        claimed_at_home, claimed_elsewhere: They count the committed attempts that ran on the peer in
+            `AttemptRecord.home`, and on another one.
+        copying: This many attempts wait for the copies of their outputs.
+        copied_to, holders: For each peer, they count the committed attempts that list it in the same field of
+            `AttemptRecord`.
     """
 
     index: int
@@ -227,8 +236,8 @@ class Leadership(Struct, frozen=True, kw_only=True):
     """One leader of a job; each but the first began with a takeover.
 
     Attributes:
-        last_seen_at_s: its last entry before any takeover; a killed leader died after that.
-        job: in the trace of a session, which of its jobs it led, from 1.
+        last_seen_at_s: The leader then wrote its last entry before any takeover. A killed leader died later.
+        job: In the trace of a session, it led the job with this number, from 1.
     """
 
     peer: str
@@ -242,7 +251,8 @@ class TraceEvent(Struct, frozen=True, kw_only=True):
     """A line of the job's event log.
 
     Attributes:
-        kind: "leader", "lost" (a peer died), "left", "came", "restarted", "again", "failed", "stage", ….
+        kind: Examples are "leader", "lost" (a peer died), "left", "came", "restarted", "again", "failed" and
+            "stage".
     """
 
     at_s: float
@@ -255,10 +265,10 @@ class JobSummary(Struct, frozen=True, kw_only=True):
     """A job in short: a line of the history.
 
     Attributes:
-        state: "RUNNING", "COMMITTED", "FAILED" or "CANCELLED".
-        engine: "swarm", "embedded", "dask", "ray" or "spark".
-        wall_s: from its start to its end, or to the moment when the trace was taken.
-        is_evicted: the ring needed the room, and deleted the result before anybody had fetched it.
+        state: It is "RUNNING", "COMMITTED", "FAILED" or "CANCELLED".
+        engine: It is "swarm", "embedded", "dask", "ray" or "spark".
+        wall_s: It counts from the job's start until its end, or until the trace was taken.
+        is_evicted: The ring needed the disk space, and deleted the result before anybody had fetched it.
     """
 
     job_id: str
@@ -292,8 +302,8 @@ class HotLine(Struct, frozen=True, kw_only=True):
     """A line of the user's code, with the time of the libraries that it calls.
 
     Attributes:
-        share: of all sampled time, 0 to 1.
-        waiting_s: the part of `seconds` in which it did not compute.
+        share: The line took this share of all sampled time, from 0 to 1.
+        waiting_s: For this part of `seconds`, the line did not compute.
     """
 
     file: str
@@ -308,8 +318,8 @@ class SampledStack(Struct, frozen=True, kw_only=True):
     """The time of one call stack in one stage.
 
     Attributes:
-        part: as in `Profile.parts_s`, but never "waiting": `waiting_s` is a part of `seconds`.
-        frames: indexes into `Profile.frames`, outermost first; only user code has any.
+        part: It is a key of `Profile.parts_s`, but never "waiting": `waiting_s` is included in `seconds`.
+        frames: They are indexes into `Profile.frames`, outermost first. Only user code has any.
     """
 
     stage: int
@@ -323,10 +333,10 @@ class Profile(Struct, frozen=True, kw_only=True):
     """Where a job's attempts spent their time, from samples of their stacks.
 
     Attributes:
-        sampled_s: summed over all attempts, failed and running ones included.
-        parts_s: that time divided into "user", "reading", "shuffle", "writing", "other" and "waiting".
-        lines: the hottest first.
-        frames: file, line, function, and whether that is the user's own code rather than a library.
+        sampled_s: It is summed over all attempts, including failed and running ones.
+        parts_s: It divides that time into "user", "reading", "shuffle", "writing", "other" and "waiting".
+        lines: The line that took most time comes first.
+        frames: Each is (file, line, function, whether that is the user's own code rather than a library).
     """
 
     sampled_s: float = 0.0
@@ -340,15 +350,15 @@ class JobTrace(Struct, frozen=True, kw_only=True):
     """All that was recorded of a job, running or finished.
 
     Attributes:
-        attempts: by stage, task and attempt.
-        leaders: oldest first; none in an embedded run.
-        versions: {"ringreduce": …, "python": …} of the process that ran or led it.
-        is_complete: False if records are missing: there were too many, or their peers are gone.
-        traceback: of a failed job: the frames of user code, and the last that the task printed.
-        share_done, left_s: of a running job, over all stages: how much is done, 0 to 1, and an estimate of
-            the seconds left; None where that cannot be told.
-        earlier_leaders: of a session, those of all its jobs but the last, oldest first.
-        unanswered: the peers that did not say which outputs they hold.
+        attempts: They are sorted by stage, task and attempt.
+        leaders: The oldest comes first. An embedded run has none.
+        versions: It gives the versions of "ringreduce" and "python" in the process that ran or led the job.
+        is_complete: It is False if records are missing: there were too many, or their peers are gone.
+        traceback: For a failed job, it holds the frames of user code, and what the task printed last.
+        share_done, left_s: For a running job, they give the share of all stages that is done, from 0 to 1,
+            and an estimate of the seconds left. They are None if unknown.
+        earlier_leaders: For a session, it lists the leaders of all jobs but the last, oldest first.
+        unanswered: These peers did not say which outputs they hold.
     """
 
     summary: JobSummary
