@@ -46,9 +46,9 @@ class Engine(ABC):
     """The interface of everything that runs jobs.
 
     Attributes:
-        is_local: tasks run on this machine. They see its files, and need no connection.
-        outlives_client: a job goes on after this process has ended, so a signal must cancel it.
-        max_steps: limits the steps of one job; None if there is no limit.
+        is_local: Tasks run on this machine. They see its files, and need no connection.
+        outlives_client: A job goes on after this process has ended, so a signal must cancel it.
+        max_steps: One job may have at most this many steps. None means no limit.
     """
 
     is_local: ClassVar[bool] = False
@@ -64,8 +64,8 @@ class Engine(ABC):
         """Return how many tasks can run at a time, at least 1.
 
         Args:
-            workers: the user's option of that name.
-            tell: takes a line for people, if the answer takes long.
+            workers: This is the user's option `workers`.
+            tell: It gets a line for the user if the answer takes long.
         """
 
     def slots_for_slices(self, workers: int | None) -> int:  # noqa: ARG002

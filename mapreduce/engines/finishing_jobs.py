@@ -34,8 +34,8 @@ class FinishingJobs:
     """The `Workers` of an output.
 
     Args:
-        run: takes a job, its inputs and options, and runs it where the parts were written.
-        options: come from the job that has written them.
+        run: It takes a job, its inputs and options, and runs the job where the parts were written.
+        options: They come from the job that has written the parts.
     """
 
     def __init__(self, run: Callable[..., Result], options: Mapping[str, Any]) -> None:

@@ -29,8 +29,8 @@ class Command(NamedTuple):
     """One program of a command line.
 
     Attributes:
-        arguments: with the files of its redirections.
-        overwritten: the files behind `>`.
+        arguments: They include the files of redirections.
+        overwritten: These files follow a `>`.
     """
 
     program: str
@@ -72,7 +72,7 @@ def variables_in(words: Sequence[str], *, only_needed: bool = False) -> list[str
     """Return the variables that a shell's text reads and does not set.
 
     Args:
-        only_needed: leave out each reading that has a default, as in `${JOBS:-1}`.
+        only_needed: A use that has a default, as in `${JOBS:-1}`, is left out.
     """
     text = _shell_text(words) or ""
     if "<<" not in text:  # in a here-document, `#` begins no comment

@@ -2,8 +2,8 @@
 
 Theory
 ------
-Under the stand-in, exit code 0 must mean what `python` would have given. So what becomes of a `Difference`
-depends only on when it is noticed:
+Under the stand-in (`ringreduce python`), exit code 0 must mean what `python` would have given. So what
+becomes of a `Difference` depends only on when it is noticed:
 
 =======================================  ==================================================================
 it is noticed                            then
@@ -68,12 +68,12 @@ class Difference(NamedTuple):
     """What differs, and what to do about it.
 
     Attributes:
-        advice: in words, for a program that was not started as a command, or that no option helps.
-        options: those that remove the difference.
-        kind: as in `warn`.
-        may_be_harmless: it is a guess, or the code seems to be written for both cases.
-        outlasts_fallback: running the unfinished calls here does not mend it, if others have finished
-            on the ring.
+        advice: This text is for a program that was not started as a command, or that no option helps.
+        options: These options remove the difference.
+        kind: See `warn`.
+        may_be_harmless: The difference is a guess, or the code seems to be written for both cases.
+        outlasts_fallback: Running the unfinished calls here does not mend the difference, if others have
+            finished on the ring.
     """
 
     finding: str
@@ -215,7 +215,7 @@ def fail(difference: Difference) -> None:
     if not difference.options:
         text = without_ring(difference.text)
     elif command_with(difference.options):
-        text = difference.finding  # the command takes the place of the advice
+        text = difference.finding  # the command replaces the advice
     else:
         text = difference.text
     warn(ending_with(text, difference.options), kind=difference.kind or difference.finding)

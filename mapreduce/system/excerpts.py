@@ -1,4 +1,4 @@
-"""The beginning and the end of a text that may be long: what is printed first and last tells most.
+"""Shortens a long text to its beginning and its end, since what is printed first and last tells most.
 
 Both consist of whole lines, and a notice stands between them.  Only a line that is longer than all that is
 kept is cut, with a notice of its own.
@@ -58,7 +58,7 @@ class Excerpt:
     """Takes a text piece by piece; in memory are its end and a line that has begun.
 
     Args:
-        head_bytes, tail_bytes: how much is retained of the beginning and of the end.
+        head_bytes, tail_bytes: This much is retained of the beginning and of the end.
     """
 
     def __init__(self, head_bytes: int, tail_bytes: int) -> None:

@@ -1,4 +1,4 @@
-"""Named moments at which a test may hurt the process that reaches them.
+"""Named points in the code at which a test can inject a fault.
 
 Theory
 ------

@@ -50,7 +50,7 @@ def watch() -> None:
 
 
 def write(file: io.FileIO, data: bytes) -> int:
-    """Write for another wrapper, which has taken this one's place."""
+    """Write for another wrapper, which has replaced this one."""
     return _writes[file](data) if file in _writes else io.FileIO.write(file, data)
 
 

@@ -76,8 +76,8 @@ def room_for_tasks(tasks: int | None = None, *, sharers: int = 1) -> Room:
     """Return what tasks may take of this machine.
 
     Args:
-        tasks: how many at a time; None: one for each core, but no more than have enough memory.
-        sharers: so many processes run tasks here, and each asks this.
+        tasks: This many run at a time. None means one for each core, as far as the memory suffices.
+        sharers: This many processes run tasks here, and each gets an equal share.
     """
     memory_bytes = int(available_memory_bytes() * MEMORY_SHARE) // sharers
     if tasks is None:
@@ -100,7 +100,7 @@ def usable_cores(root: str = "/") -> int:
     """Return how many cores this process may use, at least 1.
 
     Args:
-        root: where `proc` and `sys` are mounted.
+        root: This directory contains `proc` and `sys`.
     """
     count = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     if sys.version_info >= (3, 13):  # as the standard pools, which obey PYTHON_CPU_COUNT
@@ -128,7 +128,7 @@ def available_memory_bytes(root: str = "/") -> int:
     Without `/proc`, as on macOS, that is half of the physical memory; where even that is unknown, 2 GiB.
 
     Args:
-        root: where `proc` and `sys` are mounted.
+        root: This directory contains `proc` and `sys`.
     """
     known = [_left_bytes(level, *_MEMORY[version]) for version, level in _levels(root, "memory")]
     known += [int(kib) << 10 for kib in re.findall(r"(?m)^MemAvailable: *(\d+)", _read(root, "proc/meminfo"))]

@@ -44,7 +44,7 @@ class Options(NamedTuple):
     """What `ringreduce python` needs in addition.
 
     Attributes:
-        temporary_folder: a folder of the project that `TMPDIR` must name, or "".
+        temporary_folder: Unless it is "", `TMPDIR` must name this folder of the project.
     """
 
     share: tuple[str, ...] = ()
@@ -209,7 +209,7 @@ def without_ring(text: str, undoing: str = "") -> str:
     """Let a message that no option answers end with the command of plain Python.
 
     Args:
-        undoing: a command that brings back the files which the ring has changed.
+        undoing: This command restores the files that the ring has changed.
     """
     command = _line(["python", *sys.orig_argv[1:]])
     is_shown = _Run.start and len(command) <= MAX_COMMAND_CHARS

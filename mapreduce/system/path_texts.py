@@ -30,8 +30,9 @@ class Spelling(NamedTuple):
     """What is known of the code that gets the values.
 
     Attributes:
-        names: its attributes and texts; None if it is a library's, which may use any field.
-        is_own: tells whether a module is the user's.
+        names: The code mentions these attributes and texts. It is None for a library's code, which may use
+            any field.
+        is_own: It tells whether a module is the user's.
     """
 
     names: Collection[str] | None = None

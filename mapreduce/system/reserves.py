@@ -75,8 +75,8 @@ class Reserve(Generic[Thing]):
     Any thread may use it. Make it when its module is imported.
 
     Args:
-        close: ends a thing, in any thread.
-        size: how many it holds.
+        close: It ends a thing, and may be called in any thread.
+        size: The reserve holds at most this many things.
     """
 
     def __init__(self, close: Callable[[Thing], object], *, size: int, idle_s: float = IDLE_S) -> None:
@@ -92,8 +92,8 @@ class Reserve(Generic[Thing]):
         """Keep a thing for whoever asks with an equal key.
 
         Args:
-            ring: the public key of the one that it uses.
-            threads: its own, which have started.
+            ring: The thing uses the ring with this public key.
+            threads: These threads belong to the thing, and must have started.
         """
         if is_process_ending():
             self._close(thing)

@@ -36,9 +36,9 @@ def find_resources(declared: Iterable[str], *, slots: int, memory_bytes: int) ->
     """Return this machine's resources.
 
     Args:
-        declared: texts such as "gpu=2", which replace what would be found.
-        slots: tasks at a time.
-        memory_bytes: the limit of one task.
+        declared: These texts, such as "gpu=2", override what would be found.
+        slots: This many tasks run at a time.
+        memory_bytes: One task may use this much.
 
     Raises:
         ValueError: a declaration is invalid.

@@ -38,7 +38,7 @@ class ReuseLine(str):
     """A line about what one job has reused.
 
     Attributes:
-        surprise: why tasks run again, unless it is only that their input or their mapper is new.
+        surprise: It says why tasks run again, unless the only reason is a new input or mapper.
     """
 
     surprise = ""
@@ -53,7 +53,7 @@ def warn(text: str, *, kind: str = "") -> None:
     """Show a warning, once in this process, unless the session has had one of its kind.
 
     Args:
-        kind: by default, warnings are of one kind if they differ only in the peers that they name.
+        kind: By default, warnings are of one kind if they differ only in the peers that they name.
     """
     if (held := _held.get()) is not None:
         held.append((text, kind))

@@ -86,7 +86,7 @@ def link_or_move(
 
 @contextmanager
 def renamed(path: str) -> Iterator[str]:
-    """Yield the path of a temporary file, which takes the place of `path` if the block succeeds."""
+    """Yield the path of a temporary file, which replaces `path` if the block succeeds."""
     # A short name, since the target's own may already have the maximum length.
     temporary = os.path.join(os.path.dirname(path), f".{os.urandom(8).hex()}.tmp")
     try:

@@ -39,10 +39,10 @@ class WorkDirectory:
     """A private directory for one run's files, removed with everything in it.  A context manager of its path.
 
     Args:
-        parent: where it is made; None: in the system's temporary directory.
+        parent: The directory is made below this one, by default below the system's temporary directory.
 
     Attributes:
-        locks: descriptors; while any process holds them, no other run removes the directory.
+        locks: While any process holds these descriptors, no other run removes the directory.
     """
 
     def __init__(self, parent: str | os.PathLike[str] | None = None) -> None:
@@ -95,8 +95,8 @@ def _made_root(base: str) -> str:
     """Return the directory that all runs of this user share, made if it is missing.
 
     Raises:
-        FileNotFoundError: there is no such base, or a link in its place leads nowhere.
-        PermissionError: it, or the link in its place, belongs to another user.
+        FileNotFoundError: there is no such base, or a link at its path leads nowhere.
+        PermissionError: it, or the link at its path, belongs to another user.
     """
     # Absolute, because user code may change the working directory of its process.
     root = os.path.abspath(os.path.join(base, f"ringreduce-{os.getuid()}"))

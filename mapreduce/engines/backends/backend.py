@@ -57,7 +57,7 @@ def resolve(on: object) -> tuple[str, Any]:
     """Return the engine that `on` names, "dask", "ray" or "spark", and what to connect to.
 
     Args:
-        on: "dask://HOST:PORT", "ray://HOST:PORT", "ray", "spark://HOST:PORT", "spark", a Dask client or
+        on: It is "dask://HOST:PORT", "ray://HOST:PORT", "ray", "spark://HOST:PORT", "spark", a Dask client or
             cluster, the module `ray`, the result of `ray.init()`, or a Spark session or context.
 
     Raises:

@@ -101,11 +101,12 @@ class Slot:
     """Room for one call at a time; the engine takes it for a child process.
 
     Attributes:
-        pid: its number.
-        stop: stops the call with a given id.
-        name: the worker that runs or ran its call, once that is known.
-        future: belongs to the running call. It is None while orders are being collected.
-        shown, replayed: how many printed texts and log records of each execution of the call were passed on.
+        pid: The slot's number stands in for a process id.
+        stop: It stops the call with the given id.
+        name: This worker runs or ran the slot's call. It is "" until the worker is known.
+        future: It belongs to the running call, and is None while orders are being collected.
+        shown, replayed: They count, for each execution of the call, the printed texts and the log records
+            that were passed on.
     """
 
     pid: int
@@ -131,8 +132,8 @@ class ClusterExecutor:
     host. `temp_dir` is a directory or URL that all workers see.
 
     Attributes:
-        name: "dask", "ray" or "spark".
-        local_temp_dir: where the driver keeps its own temporary files.
+        name: It is "dask", "ray" or "spark".
+        local_temp_dir: The driver keeps its own temporary files here.
 
     Raises:
         UsageError: the job or the options need something that these engines lack.

@@ -24,7 +24,7 @@ class DaskBackend:
     """A connection to a Dask scheduler.
 
     Args:
-        target: an address, a cluster, or a client, which stays open.
+        target: It is an address, a cluster or a client. A given client is left open.
     """
 
     name = "Dask"

@@ -26,9 +26,9 @@ class WorkerFacts:
     """What a worker found before the job starts.
 
     Attributes:
-        memory_bytes: what all tasks on its host may use together.
-        store_problem: why it cannot use the store; empty if it can.
-        missing_inputs: local inputs of the driver that are absent or different there.
+        memory_bytes: All tasks on the worker's host may use this much together.
+        store_problem: It says why the worker cannot use the store, and is empty if it can.
+        missing_inputs: These local inputs of the driver are absent or different on the worker.
     """
 
     host: str
@@ -43,8 +43,8 @@ class OwnCode:
     """A job and the user's files that it needs; see `mapreduce.engines.backends.own_code`.
 
     Attributes:
-        parcels: the paths in the store of archives with the files that are not in `bundle`.
-        in_place: the driver's directories with modules that are not sent, because the workers see them.
+        parcels: The archives at these paths of the store hold the files that are not in `bundle`.
+        in_place: The workers see these directories of the driver, so the modules in them are not sent.
     """
 
     bundle: JobCode
@@ -57,13 +57,16 @@ class Manifest:
     """What all tasks of a run share.
 
     Attributes:
-        records_uses: tasks report what they use, so that a later run can reuse them.
-        module_path: the driver's own directories of modules, for workers that see them.
-        directory: the driver's working directory, also for workers that see it.
-        side_files: {name: (path in the store, original file name)}; with a final "/", a packed directory.
-        archives: lists the archives of the job's packages as (platform, path in the store).
-        inputs: the fingerprints of the local files that are read in place.
-        checked_hosts: those that have compared them before the job.
+        records_uses: Tasks report what they use, so that a later run can reuse them.
+        module_path: The driver has the user's modules in these directories. Workers that see them use them
+            too.
+        directory: This is the driver's working directory. Workers that see it use it too.
+        side_files: It maps each name to a path in the store and the original file name. A final "/" marks a
+            packed directory.
+        archives: Each archive of the job's packages is listed with its platform and its path in the store.
+        inputs: It has the fingerprint of each local file that workers read at the driver's path.
+        checked_hosts: These hosts have compared the `inputs` before the job. Any other does so at its first
+            call.
     """
 
     code: OwnCode
@@ -85,13 +88,15 @@ class Call:
     """One task of the other engine: orders to run in turn.
 
     Attributes:
-        store: the store's root.
-        manifest, setup: digests of the pickled `Manifest` and `StepSetup` in the store.
-        task_timeout_s: the step's own limit; None: the manifest's.
-        staging: where the orders' parts go, if they are the job's output and workers can write there.
-        stages_in_task: the task's process uploads them there, not the worker.
-        indexed_partitions: map tasks list their runs in an index of so many partitions; 0: in their reports.
-        indexes: by task, those that list a reduce order's runs.
+        store: This is the path or URL of the store's root.
+        manifest, setup: The store has the pickled `Manifest` and `StepSetup` under these digests.
+        task_timeout_s: This is the step's own limit. With None, the manifest's applies.
+        staging: The orders' parts go there. It is set if they are the job's output and workers can write
+            there.
+        stages_in_task: The task's process uploads the parts, instead of the worker.
+        indexed_partitions: Map tasks list their runs in an index of this many partitions. With 0, they list
+            them in their reports.
+        indexes: It maps each reduce task to the indexes that list its runs.
     """
 
     id: str
@@ -112,9 +117,10 @@ class Status:
     """How far one execution of a call has come.
 
     Attributes:
-        progress: the last `TaskProgress`, packed.
-        printed, dropped_texts: the last that its tasks have printed, and how many texts came before.
-        logged, logged_bytes: their first log records, and the size of all.
+        progress: It holds the last `TaskProgress`, packed.
+        printed, dropped_texts: They hold the last texts that the tasks have printed, and the number of
+            earlier ones.
+        logged, logged_bytes: They hold the tasks' first log records, and the size of all their records.
     """
 
     execution: str
@@ -131,11 +137,12 @@ class Outcome:
     """The result of a call.
 
     Attributes:
-        endings: how each of its first orders ended, and the seconds it took. The others were not started.
-        bad_records: {file name: content}, see `mapreduce.records.readers.bad_records`.
-        staged: by task, if the call has a `staging`.
-        indexed: by task, if the call has `indexed_partitions` and the task has runs.
-        ended_at: by the worker's monotonic clock.
+        endings: It says how each of the first orders ended, and how many seconds it took. The others were not
+            started.
+        bad_records: It maps file names to contents; see `mapreduce.records.readers.bad_records`.
+        staged: It maps each task to its part, if the call has a `staging`.
+        indexed: It has an entry for each task with runs, if the call has `indexed_partitions`.
+        ended_at: The time is read from the worker's monotonic clock.
     """
 
     status: Status

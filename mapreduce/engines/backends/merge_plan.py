@@ -1,4 +1,4 @@
-"""A step between map and reduce that makes few large reads of many small ones, for a store at a URL.
+"""Merges map outputs in a store at a URL, so that a shuffle takes a few large reads, not many small ones.
 
 Theory
 ------
@@ -66,9 +66,9 @@ class MergePlan:
     """The blocks of one shuffle.
 
     Attributes:
-        groups: consecutive map outputs.
-        borders: the first partition of each range, and the end of the last.
-        merged: by (group, range).
+        groups: Each group consists of consecutive map outputs.
+        borders: They are the first partition of each range, and the end of the last range.
+        merged: It holds the finished merges by the numbers of their group and range.
     """
 
     groups: list[Sequence[RunTable]]

@@ -29,11 +29,12 @@ class MergeStep:
     """The merges of one step's shuffle.
 
     Args:
-        wake: is called, from any thread, when a merge has ended.
+        wake: It is called, from any thread, when a merge has ended.
 
     Attributes:
-        running: the merges under way, with their keys in the plan.
-        indexed_partitions: the step's partitions if its runs are listed in the store, else 0.
+        running: It maps each running merge to its key in the plan.
+        indexed_partitions: It is the number of the step's partitions if its runs are listed in the store, and
+            otherwise 0.
     """
 
     def __init__(

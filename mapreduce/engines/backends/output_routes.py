@@ -32,11 +32,11 @@ __all__ = ["OutputRoute"]
 
 
 class OutputRoute:
-    """The way of one job's parts.
+    """How one job's parts reach its output.
 
     Attributes:
-        staging: where workers put them; None if they pass through the driver.
-        stages_in_task: the task's process uploads them.
+        staging: Workers put the parts there. It is None if the parts pass through the driver.
+        stages_in_task: The task's process uploads the parts, instead of the worker.
     """
 
     def __init__(

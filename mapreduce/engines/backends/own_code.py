@@ -38,9 +38,9 @@ def store_own_code(store: Store, code: Code, more: Sequence[str], ask: AskWorker
     """Put a job's own files into the store.
 
     Args:
-        code, more: the arguments of `Shipment`.
-        ask: finds out which of some local files each worker lacks.
-        work_dir: for temporary files.
+        code, more: They are passed to `Shipment`.
+        ask: It finds out which of the given local files each worker lacks.
+        work_dir: Temporary files go here.
 
     Raises:
         JobDefinitionError: a file cannot be read, or those beside the job are too many.

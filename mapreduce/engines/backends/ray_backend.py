@@ -32,7 +32,8 @@ class RayBackend:
     """A connection to a Ray cluster.
 
     Args:
-        address: "ray://HOST:PORT"; None uses this process's connection, or whatever `ray.init()` finds.
+        address: It has the form "ray://HOST:PORT". None uses this process's connection, or whatever
+            `ray.init()` finds.
     """
 
     name = "Ray"

@@ -45,8 +45,8 @@ class SparkBackend:
     """A Spark application.
 
     Args:
-        target: "spark://HOST:PORT"; a session or context, which stays open; or None for this process's
-            context, or else a new one as `spark-submit` and Spark's configuration files say.
+        target: It is "spark://HOST:PORT", or a session or context, which is left open. None uses this
+            process's context, or else makes one as `spark-submit` and Spark's configuration files say.
     """
 
     name = "Spark"

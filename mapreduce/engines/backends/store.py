@@ -46,9 +46,9 @@ class Store:
     """A directory that has the same path on all machines.
 
     Attributes:
-        poll_s: how often to look at the files that signal progress and cancellation.
-        max_status_s: a long task writes its progress ever more rarely, down to once in this time.
-        outage_s: a read or write may wait so long for a busy store.
+        poll_s: The files that signal progress and cancellation are read at this interval.
+        max_status_s: A long task writes its progress at growing intervals, up to this one.
+        outage_s: A read or write may wait this long for a busy store.
     """
 
     poll_s = max_status_s = 0.2

@@ -53,9 +53,9 @@ class ChildRunner:
     """A child process and its directory, used by one call at a time.
 
     Attributes:
-        setup: the digest of the step that `load` belongs to.
-        staging: where the tasks of `load` upload their parts.
-        needs, devices, memory_bytes: that its child was started for.
+        setup: This digest identifies the step that `load` belongs to.
+        staging: The tasks of `load` upload their parts there.
+        needs, devices, memory_bytes: The child was started with these resources.
     """
 
     pool: ChildPool
@@ -118,9 +118,9 @@ class RunState:
     """The files and idle child processes that one worker process keeps for one run.
 
     Attributes:
-        heartbeat: what the driver wrote last.
-        ended: set when the run is over or the driver is lost.
-        users: the number of running calls.
+        heartbeat: This is the latest content of the driver's heartbeat file.
+        ended: It is set when the run is over or the driver is lost.
+        users: It counts the running calls.
     """
 
     def __init__(self, call: Call) -> None:

@@ -44,8 +44,8 @@ class ArgumentReads:
     """Collects the reads of `sys.argv` within `watching`.
 
     Attributes:
-        uses: for the records of this process's tasks.
-        strings: the arguments that were read. They may name files that compiled code opens unseen.
+        uses: They go into the records of this process's tasks.
+        strings: These arguments were read. They may name files that compiled code opens unseen.
     """
 
     def __init__(self) -> None:

@@ -78,13 +78,13 @@ class KeptDirectory:
     """The store of the embedded engine. What has no name goes into a temporary directory.
 
     Args:
-        path: the directory; it is made when something is stored under a name.
-        ttl_s: what was not used for so long is removed.
+        path: The directory is made only when something is stored under a name.
+        ttl_s: Whatever was not used for this long is removed.
 
     Attributes:
-        used: the names that the session's jobs have used.
-        has_grown: something was stored under a name since the last `trim`.
-        temp_dir: where the temporary directory is made.
+        used: The session's jobs have used these names.
+        has_grown: Something was stored under a name since the last `trim`.
+        temp_dir: The temporary directory is made in this one.
     """
 
     is_remote = False
@@ -296,7 +296,7 @@ class KeptDirectory:
         """Remove what has expired, and what was used longest ago beyond a size; return the bytes of that.
 
         Args:
-            protected: paths of parts that stay.
+            protected: The parts at these paths are never removed.
         """
         self.has_grown = False
         entries = sorted(entry for name in names_in(self._root) for entry in self._entries(name))

@@ -44,11 +44,12 @@ class Fingerprint(NamedTuple):
     """What a walk has found.
 
     Attributes:
-        doubt: the first thing that it could not follow; "" if there is none.
-        names: the names and strings that were asked for, as far as the code has them.
-        absent: top-level modules that the code imports and this machine lacks.
-        ingredients: digests by what a message calls them, such as "`parse`"; `digest` follows from them.
-        paths: the first `MAX_PATHS` strings and paths in code and values that could name a file.
+        doubt: It describes the first thing that the walk could not follow, or is "".
+        names: Of the names and strings that were asked for, the code has these.
+        absent: The code imports these top-level modules, which this machine lacks.
+        ingredients: It maps labels for messages, such as "`parse`", to digests. `digest` follows from them.
+        paths: These strings and paths in code and values could name a file. Only the first `MAX_PATHS` are
+            listed.
     """
 
     digest: str = ""
@@ -63,9 +64,9 @@ def fingerprint(values: Mapping[str, Any], asked: Collection[str], *, inline: bo
     """Walk some values.
 
     Args:
-        values: by what a message calls them.
-        asked: names of attributes, strings and ringreduce's packages, of which the caller wants to know.
-        inline: tasks run in this process, so it may import what they would.
+        values: Messages call each value by its key.
+        asked: The result's `names` says which of these attributes, strings and packages of ringreduce occur.
+        inline: Tasks run in this process, so the walk may import what they would.
     """
     walk = _Walk(asked, inline)
     found = walk.run(values.items())

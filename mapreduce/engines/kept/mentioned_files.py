@@ -85,9 +85,9 @@ def named_files(strings: Collection[str], bases: list[str], *, in_code: bool = F
     """Return the existing paths that the strings name.
 
     Args:
-        strings: paths, or texts such as SQL that contain paths.
-        bases: the folders from which relative paths start; "" is the working directory.
-        in_code: the strings come from code, which may join them. So each folder found is searched too.
+        strings: They are paths, or texts such as SQL that contain paths.
+        bases: Relative paths start from these folders, where "" is the working directory.
+        in_code: The strings come from code, which may join them. So each folder found is searched too.
     """
     candidates = _candidates(strings, in_code=in_code)
     found = {text for text in candidates if text.startswith("/") and os.path.exists(text)}

@@ -80,9 +80,10 @@ class Note(NamedTuple):
     """Says that one run has completed a step.
 
     Attributes:
-        keys: identify the tasks that wrote its parts.
-        tallies, record: by group and in all, of the tasks that led up to these and were not kept.
-        place: as of a `Part`.
+        keys: They identify the tasks that wrote the step's parts.
+        tallies, record: They cover the earlier tasks that led to these parts and were not kept. There is a
+            tally for each group, and one record for all.
+        place: It says where the note is stored. Only its store understands the value.
     """
 
     keys: Sequence[str]
@@ -104,23 +105,23 @@ class PlannedStep:
     """What planning knows of a step; `mapreduce.engines.kept.reuse_planning` explains the words.
 
     Attributes:
-        keep: None if its parts are not stored.
-        kept_as: the name under which later runs find them; "" if they will not.
-        splits: are set for a first step.
-        partitions: its reduce tasks, where they do not follow from what it reads; else 0.
-        out_format: names the format of its parts; "" for runs.
-        reads: the nearest kept steps before it.
-        segment: the steps between those and itself.
-        ingredients: what has gone into its keys, by what a message calls it.
-        key: "" until all that it reads is known.
-        task_keys: "" for one that is not known; None if they are not listed.
-        reads_whole_parts: it has one task for each part before it.
-        is_numbered: its tasks know their numbers.
-        parts: by task, those that exist already.
-        is_whole: they are all, and nothing of the step runs.
-        note: is set for a whole step.
-        reused: the tally of the parts that earlier runs have made.
-        obstacle: why a part or note that was found is of no use.
+        keep: It is None if the step's parts are not stored.
+        kept_as: Later runs find the parts under this name. With "", they will not find them.
+        splits: Only a first step has them.
+        partitions: It counts the reduce tasks, and is 0 if their number follows from what the step reads.
+        out_format: The parts have this format, where "" means runs.
+        reads: These are the nearest kept steps before this one.
+        segment: These steps come between those of `reads` and this one.
+        ingredients: They have gone into the step's keys. Each is listed under its label for messages.
+        key: It is "" until all that the step reads is known.
+        task_keys: A key that is not known is "". With None, each follows from `key` and the task's number.
+        reads_whole_parts: The step has one task for each part that it reads.
+        is_numbered: The tasks know their numbers, so a task's position counts for its key.
+        parts: It maps tasks to the parts that exist already.
+        is_whole: All parts exist, so nothing of the step runs.
+        note: It is set for a whole step.
+        reused: This tally covers the parts that earlier runs have made.
+        obstacle: It says why a part or note that was found cannot be used.
     """
 
     name: str

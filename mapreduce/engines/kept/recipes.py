@@ -1,4 +1,4 @@
-"""What the tasks of a step do, apart from their input: its code, and the settings of its job.
+"""Fingerprints a step's *recipe*: its code and its job's settings. Reuse needs an equal recipe and input.
 
 Shell: looks at the user's code and side files.
 """
@@ -38,8 +38,8 @@ class Recipes:
     `ring_identity` identifies a side file that is not on this machine, or gives "".
 
     Attributes:
-        watched: the side files that have gone into them.
-        code, params: as tasks get them.
+        watched: These side files have gone into the fingerprints.
+        code, params: They have the values that tasks get.
     """
 
     def __init__(

@@ -99,19 +99,18 @@ class ReusePlan:
     """Which steps and tasks of one job run.
 
     Args:
-        job: after `mapreduce.engines.kept.marking.marked`.
-        recipes, sources, options: belong to the job.
-        store: is asked for parts.
-        done: by `Keep.id`, the steps that the session has; None: it ends with this job.
-        out_format: names the format of the last step's parts.
-        only: the one step that is wanted; default: all ends.
-        splits: returns those of a first step, if the caller has planned them.
+        job: It must have passed through `mapreduce.engines.kept.marking.marked`.
+        done: It holds the session's completed steps by `Keep.id`. It is None if the session ends with this
+            job.
+        out_format: The last step's parts have this format.
+        only: Only this step is wanted. By default, all steps that no other reads are wanted.
+        splits: It returns the splits of a first step. Pass it if they are planned already.
 
     Attributes:
-        every: all steps, in execution order.
-        steps: those that are needed.
-        inputs: the input files that have gone into keys.
-        has_unsure_tasks: the engine has seen a doubt in the record of a task that ran.
+        every: It holds all steps, in execution order.
+        steps: It holds only the steps that are needed.
+        inputs: These input files have gone into keys.
+        has_unsure_tasks: The engine has seen a doubt in the record of a task that ran.
     """
 
     def __init__(

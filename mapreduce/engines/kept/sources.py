@@ -52,14 +52,14 @@ class _Statement(NamedTuple):
     """A top-level statement.
 
     Attributes:
-        binds: the names that it defines; empty unless it is a definition.
-        sets: the names that it assigns, even if it is no definition.
-        text: its syntax tree, without docstrings and annotations.
-        names: the names, attributes and words in strings that it mentions.
-        strings: its literals.
-        passes: imported names that it uses as values. If one is a module, any of its names may be read.
-            `_THIS_MODULE` stands for its own module, and `WHOLE` for all.
-        described: its docstrings and annotations.
+        binds: The statement defines these names. There are none unless it is a definition.
+        sets: The statement assigns these names, even if it is no definition.
+        text: This is a dump of the syntax tree, without docstrings and annotations.
+        names: The statement mentions these names, attributes and words in strings.
+        strings: These are its string literals.
+        passes: It uses these imported names as values. If one is a module, any of that module's names may be
+            read. `_THIS_MODULE` stands for the statement's own module, and `WHOLE` for all.
+        described: It holds the docstrings and annotations that `text` leaves out.
     """
 
     binds: frozenset[str]
@@ -75,9 +75,9 @@ class ModuleSource:
     """One module's file. Raises `SyntaxError` or `ValueError` if it does not parse.
 
     Attributes:
-        defined: the names of its definitions.
-        imports: the dotted names of the modules and members that it imports; relative ones begin with dots.
-        tops: the top-level packages of its imports.
+        defined: The module's definitions bind these names.
+        imports: It imports the modules and members with these dotted names. Relative ones begin with dots.
+        tops: It imports from these top-level packages.
     """
 
     def __init__(self, content: bytes | str) -> None:
@@ -225,9 +225,9 @@ def counted(
     """Return the definitions that count in each module.
 
     Args:
-        sources: by the name of the module.
-        mentioned: names and strings in the step's functions.
-        whole: the modules that were asked for by a string.
+        sources: The keys are the names of the modules.
+        mentioned: The step's functions contain these names and strings.
+        whole: These modules were asked for by a string, so all of their statements count.
     """
     names = {word for text in mentioned for word in _WORD.findall(text)}
     passed = names.copy() if names & _FIND_ATTRIBUTES else set()

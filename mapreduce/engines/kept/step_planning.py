@@ -37,9 +37,9 @@ class StepPlanner:
     """Plans the steps of one job, each after those that it reads.
 
     Args:
-        job, recipes, sources, options, done, splits: see `ReusePlan`.
-        inputs: takes the input files that go into keys.
-        is_remote: the tasks run on other machines.
+        job, recipes, sources, options, done, splits: See `ReusePlan`.
+        inputs: The planner adds the input files that go into keys.
+        is_remote: The tasks run on other machines.
     """
 
     def __init__(

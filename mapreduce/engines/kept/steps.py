@@ -73,11 +73,11 @@ class KeptSteps:
     """What one session keeps; pass it to each `Job.run` as `kept=`.
 
     Args:
-        keep_in: the directory for named steps on this machine.
-        ttl_s: named steps are removed when they were not used for so long.
+        keep_in: On this machine, named steps are stored in this directory.
+        ttl_s: A named step is removed when it was not used for this long.
 
     Attributes:
-        stores: holds this machine's store, and that of the ring once a job has run there.
+        stores: It holds this machine's store, and the ring's once a job has run there.
     """
 
     def __init__(
@@ -203,13 +203,13 @@ class KeptJob:
     """One run of a job that keeps or reads steps: what both engines do before and after it.
 
     Args:
-        job: after `mapreduce.engines.kept.marking.marked`.
-        code: the same for other processes; None if tasks run in this one.
-        inputs, options: as they were given.
-        ring_identity: see `Recipes`.
+        job: It must have passed through `mapreduce.engines.kept.marking.marked`.
+        code: This is the job packed for other processes, or None if tasks run in this one.
+        inputs, options: They are as the user gave them.
+        ring_identity: See `Recipes`.
 
     Attributes:
-        is_alone: no session has passed `kept=`, so nothing outlives the job without a name.
+        is_alone: No session has passed `kept=`, so only named steps outlive the job.
     """
 
     def __init__(

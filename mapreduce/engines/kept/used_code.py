@@ -47,10 +47,10 @@ class StepCode:
     """What the functions of one step refer to.
 
     Attributes:
-        unread_values: the step's functions and settings, until their strings have been collected.
-        names: the definitions and words that they mention.
-        modules: the modules that they reach.
-        strings: all that may name a file.
+        unread_values: It holds the step's functions and settings until their strings have been collected.
+        names: The functions mention these definitions and words.
+        modules: The functions reach these modules.
+        strings: Each of these may name a file.
     """
 
     unread_values: dict[str, Any] = field(default_factory=dict)
@@ -111,12 +111,12 @@ class UsedModules:
     """The user's modules on which one job depends.
 
     Attributes:
-        compiled: by path, the source that Python has compiled.
-        asked_for: modules that were imported by a string.
-        sought: modules that the user's code has looked for, with or without success.
-        unpickled: the names of definitions that pickles have referred to.
-        uses: as of the last `update`.
-        reads_status: the code mentions the times or modes of files.
+        compiled: It maps each path to the source that Python has compiled.
+        asked_for: These modules were imported by a string.
+        sought: The user's code has looked for these modules, with or without success.
+        unpickled: Pickles have referred to the definitions with these names.
+        uses: The last `update` has found these.
+        reads_status: The code mentions the times or modes of files.
     """
 
     compiled: dict[str, bytes | str] = field(default_factory=dict)

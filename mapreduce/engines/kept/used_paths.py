@@ -48,9 +48,10 @@ class JobContext:
     """Where and since when the current job runs.
 
     Attributes:
-        home: the working directory when recording began.
-        code: None if tasks run in the program's own process.
-        engine_paths: the task's inputs, side files and outputs, each with a final slash. Keys cover these.
+        home: This was the working directory when recording began.
+        code: It is None if tasks run in the program's own process.
+        engine_paths: They name the task's inputs, side files and outputs, each with a final slash. Keys cover
+            these.
     """
 
     home: str
@@ -107,7 +108,7 @@ class _File:
 
     Attributes:
         is_read: Python has opened it, so it is an input.
-        is_unsettled: it was being written, so only its state can show a change.
+        is_unsettled: The file was being written, so only its state can show a change.
     """
 
     use: Use
@@ -173,10 +174,10 @@ class UsedPaths:
     """The paths on which tasks depend.
 
     Attributes:
-        of_process: these count for every later task too.
-        of_items: these count for the current task only, because its items name them.
-        item_paths: the paths that these items name.
-        quoted_names: file names found in the queries and configuration files that were read.
+        of_process: These files count for every later task too.
+        of_items: These files count for the current task only, because its items name them.
+        item_paths: The current task's items name these paths.
+        quoted_names: These file names occur in the queries and configuration files that were read.
     """
 
     def __init__(self, job: JobContext, doubt: Callable[[str], None]) -> None:

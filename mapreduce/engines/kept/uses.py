@@ -74,11 +74,12 @@ class Use(NamedTuple):
     """One thing that a task has used.
 
     Attributes:
-        name: a path as the task gave it, or "" for a file that was sent with the job; a module's file below
-            its entry of the module path; the name of a variable or a distribution; the text of a doubt.
-        detail: of an absolute or a sent path: the same from the job's directory. Of a module: the
-            definitions that count (`mapreduce.engines.kept.sources`).
-        stamp: is set only for a thing that is stored on a peer.
+        name: For a file, it is the path as the task gave it, or "" if the file was sent with the job. For a
+            module, it is the file below its entry of the module path. Otherwise it is the name of a variable
+            or a distribution, or the text of a doubt.
+        detail: For an absolute or a sent path, it is the path relative to the job's directory. For a module,
+            it lists the definitions that count (`mapreduce.engines.kept.sources`).
+        stamp: It is set only for a thing that is stored on a peer.
     """
 
     kind: str

@@ -25,10 +25,10 @@ class WrittenPaths:
     """The absolute paths that this process has written.
 
     Attributes:
-        replaced: for each path, whether all of its earlier content is gone.
-        missed: paths that the process found absent. It may write them only for that reason, as with a cache.
-        listed: folders that it has listed.
-        removed_names: base names of what it has removed; `rmtree` reports no full paths.
+        replaced: It says for each path whether all of its earlier content is gone.
+        missed: The process found these paths absent. It may write them only for that reason, as with a cache.
+        listed: The process has listed these folders.
+        removed_names: The process has removed paths with these base names. `rmtree` reports no full paths.
     """
 
     replaced: dict[str, bool] = field(default_factory=dict)

@@ -1,4 +1,4 @@
-"""Gives the parts of a job in their order while the job runs in a thread.
+"""Hands a job's output parts to a reader, in order, while the job runs in a thread.
 
 The job does not wait for the reader: its parts are on disk. A reader that stops early cancels the job.
 
@@ -34,11 +34,11 @@ class FlowingJob:
     """A running job. The constructor returns when its first part is there, or raises what the job raises.
 
     Args:
-        run: runs the job with the given options, and returns its result.
-        on_close: is called at the end of `close`.
+        run: It runs the job with the given options, and returns the result.
+        on_close: It is called at the end of `close`.
 
     Attributes:
-        future: delivers that result.
+        future: It delivers the job's result.
     """
 
     def __init__(self, run: Callable[..., Result], on_close: Callable[[], None] = lambda: None) -> None:

@@ -4,7 +4,7 @@ For each step, in order: splits -> (sample) -> map tasks -> runs -> reduce tasks
 step are the splits of the steps that read it.
 
 Only renames made here make anything visible: an attempt writes under a name of its own, a task's first
-finished attempt wins, and `_SUCCESS` is written when every part is in its place.
+finished attempt wins, and `_SUCCESS` is written when every part has its final name.
 
 Shell: a job's run on this machine.
 """
@@ -144,10 +144,10 @@ class JobRun:
     them to skip the tasks whose parts are kept.
 
     Args:
-        options: configure the run, with `workers`, `memory_bytes` and, unless it is inline, `code` decided.
-        work: the directory for everything between input and output.
-        target: where the last step's parts go; None leaves them in `work` as runs.
-        executor: runs the tasks instead of child processes on this machine.
+        options: The caller must have set `workers`, `memory_bytes` and, unless the run is inline, `code`.
+        work: This directory takes all files between input and output.
+        target: The last step's parts go there. None leaves them in `work` as runs.
+        executor: If given, it runs the tasks instead of child processes on this machine.
     """
 
     def __init__(

@@ -47,10 +47,9 @@ class LocalResult(Result):
     """A result whose files are on this machine.
 
     Args:
-        parts: the runs that hold its pairs, or a function that fetches them.
-        work: their directory; removed with the result.
-        output: the output directory, if the parts were written to one instead.
-        trace: returns the job's trace.
+        parts: These runs hold the result's pairs. A function may be given that fetches them.
+        work: This directory holds the parts, and is removed with the result.
+        output: It is set if the parts were written to an output directory instead.
     """
 
     def __init__(

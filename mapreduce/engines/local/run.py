@@ -60,9 +60,8 @@ def run(job: Job, inputs: Sequence[str] = (), **given: Unpack[RunOptions]) -> Re
     """Run a job in child processes on this machine, or on Dask, Ray or Spark.
 
     Args:
-        job: what to run.
-        inputs: files, directories, globs, fsspec URLs, or "-" for standard input.
-        given: see `mapreduce.packing.specs.options`.
+        inputs: They are files, directories, globs, fsspec URLs, or "-" for standard input.
+        given: The options are declared in `mapreduce.packing.specs.options`.
 
     Raises:
         JobError: anything that went wrong; nothing of the output is left then.

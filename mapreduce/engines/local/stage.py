@@ -33,14 +33,15 @@ if TYPE_CHECKING:
 __all__ = ["LocalStage", "death", "final_error", "out_of_time"]
 
 MAX_PASSED = 16  # retries that a child leaves to others before it takes one
-_HERE = cast("NodeId", "here")  # the home of every task
+_HERE = cast("NodeId", "here")  # every task belongs to this one node
 
 
 class LocalStage:
     """One stage while it runs.
 
     Args:
-        limit: how many records its tasks may read, one task after another; 0: all of them, at a time.
+        limit: The tasks run one after another, and read at most this many records in all. With 0, they run in
+            parallel and read everything.
     """
 
     def __init__(self, setup: StepSetup, orders: list[Order], limit: int = 0) -> None:
@@ -181,11 +182,11 @@ def out_of_time(
     """Return the error that ends a job whose time is over.
 
     Args:
-        job, limit_s: its name, and how long it might run.
-        stage: the one that it has come to.
-        slowest: what was running, the order that was begun first; None: nothing was.
-        took_s: how long that had run.
-        printed: the last that it printed, and where its code was.
+        job, limit_s: They are the job's name and its time limit.
+        stage: The job had reached this stage.
+        slowest: Of the running orders, this one began first. It is None if nothing was running.
+        took_s: That order had run for this long.
+        printed: It holds that order's last output, and says where its code was.
     """
     where = f"step {stage.setup.step!r}"
     if slowest is None:

@@ -46,11 +46,11 @@ class WarmWorkers:
     """Keeps one executor between jobs.
 
     Args:
-        idle_s: its children end after so long without a job; None: at `close`.
+        idle_s: The children end after this long without a job. With None, they stay until `close`.
 
     Attributes:
-        stays_loaded: the jobs want the state that they leave, so equal code is not loaded again.
-        before_end: see `WarmChildPool`.
+        stays_loaded: The jobs want the state that they leave, so equal code is not loaded again.
+        before_end: It is called before children are killed, so that it can let them exit.
     """
 
     def __init__(self, idle_s: float | None = None) -> None:
@@ -89,7 +89,7 @@ class WarmWorkers:
         """Let the job that runs in this block use the workers, unless another thread's does.
 
         Args:
-            leaves_state: whether the job may have changed a module that they keep.
+            leaves_state: It tells whether the job may have changed a module that the workers keep.
         """
         if os.getpid() != self._pid or not self._in_use.acquire(blocking=False):
             yield

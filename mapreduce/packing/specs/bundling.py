@@ -84,10 +84,11 @@ def collected(
     """Return the own files that a job sends, and the top-level modules that it may import.
 
     Args:
-        code: the job.
-        more: further top-level names, each with its file or directory, and the files that it needs for sure.
-        max_files, max_bytes: for all files. Of `more`, what exceeds them stays behind, with a warning.
-        imports: modules that its tasks import, though its code does not show it.
+        more: Each entry has a further top-level name, its file or directory, and the files of it that the job
+            certainly needs.
+        max_files, max_bytes: They limit all files together. What exceeds them in `more` stays behind, with a
+            warning.
+        imports: The tasks import these modules, though the job's code does not show it.
 
     Raises:
         JobDefinitionError: a file cannot be read, the modules beside the job exceed a limit, or the job file
@@ -140,15 +141,16 @@ class _Collector:
     """Gathers own files by their names below the module path: first the sources, then the data.
 
     Args:
-        root: the job's own directory.
-        max_files, max_bytes: for all files.
-        is_excluded: takes a file's path and name.
-        held: these take the place of their files, which may have changed or be gone.
+        root: This is the job's own directory.
+        max_files, max_bytes: They limit all files together.
+        is_excluded: It is called with a file's path and name.
+        held: These sources are sent instead of their files, which may have changed or be gone.
 
     Attributes:
-        paths: where each file is.
-        looked_for: the top-level names that the job may import.
-        guessed: the files that travel only because of a word, or because later jobs may need them.
+        paths: It maps each file's name to its path on this machine.
+        looked_for: The job may import these top-level names.
+        guessed: These files travel only because a word in the pickle names them, or because later jobs may
+            need them.
     """
 
     def __init__(
@@ -347,9 +349,7 @@ def unbundle(packed: JobCode, directory: str, packages: str = "") -> Code:
     """Write a bundle's files below a directory, on the machine where the job is to run.
 
     Args:
-        packed: the bundle.
-        directory: for its files.
-        packages: where the job's packages are, or will be.
+        packages: The job's packages are in this directory, or will be.
 
     Raises:
         JobDefinitionError: the bundle is not what its digest says, or names a path outside the directory.

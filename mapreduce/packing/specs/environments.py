@@ -117,9 +117,8 @@ def opened(environment: JobEnvironment, zone_path: str, packages: str) -> Enviro
     """Return a job's environment for the children on this machine.
 
     Args:
-        environment: as it has travelled.
-        zone_path: a file for the time zone's rules, which is written if this machine has other ones.
-        packages: the directory of the job's packages.
+        zone_path: The time zone's rules are written to this file if this machine has other ones.
+        packages: The job's packages are in this directory.
 
     Raises:
         OSError: the file cannot be written.

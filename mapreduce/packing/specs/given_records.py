@@ -57,10 +57,8 @@ def from_memory(
     """Write input from memory to files.
 
     Args:
-        job: that is to read it.
-        directory: for the files.
-        options: with `lines` or `records`; one file of records holds about `split_bytes`.
-        here: the records are opened in this very process.
+        options: They must have `lines` or `records`. One file of records holds about `split_bytes`.
+        here: The records will be opened in this process, so plain pickle suffices.
 
     Returns:
         The job with a reader for them, and the files.
@@ -200,7 +198,7 @@ class Records(FromStart):
     """Reads what `from_memory` has written of records.
 
     Attributes:
-        gives_pairs: each is a (key, value), and the mapper takes two arguments.
+        gives_pairs: Each record is a (key, value), and the mapper takes two arguments.
     """
 
     gives_pairs: bool = False

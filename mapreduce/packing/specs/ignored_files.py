@@ -39,7 +39,8 @@ def announce_ignored(paths: Iterable[str], statuses: Mapping[str, PathStatus] | 
     """Warn of those files about to be sent that git ignores, unless they were named before.
 
     Args:
-        statuses: describes the files that are known to be no links, by normalised absolute paths.
+        statuses: It describes the files that are known not to be links. Its keys are normalised absolute
+            paths.
     """
     known = statuses or {}
     ignored = _ignored(_places(paths, known))

@@ -5,12 +5,14 @@ Everything else is derived from the entry:
 
 * the keyword arguments of `Job.run` and `Swarm.submit`, for type checkers and at run time (`checked`);
 * the flags of `run` and `submit`, and with them variables and settings
-(`mapreduce.interfaces.cli.job_flags`); * the reference, in the docstrings of `RunOptions` and
-`SubmitOptions`.
+  (`mapreduce.interfaces.cli.job_flags`);
+* the reference, in the docstrings of `RunOptions` and `SubmitOptions`.
 
-Each entrance fills in the defaults and passes the dict on whole. To add an option, declare it here and read
-it where it takes effect. If peers need it, give `mapreduce.packing.specs.spec.JobPlan` a field of the same
-name.
+Each *entrance*, that is each of these methods and commands, fills in the defaults and passes the dict on
+whole.
+
+To add an option, declare it here and read it where it takes effect. If peers need it, give
+`mapreduce.packing.specs.spec.JobPlan` a field of the same name.
 
 The idea of one table for all entrances is that of mrjob's `options.py`.
 """
@@ -56,15 +58,16 @@ class Option(NamedTuple):
     """What the entrances need to know of an option.
 
     Attributes:
-        kind: how its value is parsed and checked.
-        flags: on the command line, such as "-r --partitions"; "" if only Python can give the value.
-        help: one or two sentences, for `--help` and the reference.
-        default: its value when it is left out or None.
-        metavar, section: its placeholder and its heading in `--help`.
-        least, most: the range of a number. Python takes any positive number of seconds up to `most`.
-        choices: the words that the command line takes.
-        command_default: the default of the command line, where that differs.
-        refusal: how an error names a value outside the range; "{}" stands for the value.
+        kind: It decides how the value is parsed and checked.
+        flags: The command line takes these, such as "-r --partitions". With "", only Python can give the
+            value.
+        help: These one or two sentences appear in `--help` and in the reference.
+        default: It applies when the option is left out or None.
+        metavar, section: They are the option's placeholder and its heading in `--help`.
+        least, most: They bound a number. Python takes any positive number of seconds up to `most`.
+        choices: The command line takes only these words.
+        command_default: It is set if the command line has another default.
+        refusal: An error names a value outside the range by this text, in which "{}" stands for the value.
     """
 
     kind: Kind
@@ -269,8 +272,7 @@ def checked(given: Mapping[str, Any], allowed: type = RunOptions) -> RunOptions:
     """Check keyword arguments, and return them `with_defaults`.
 
     Args:
-        given: what the caller has passed.
-        allowed: the class that declares what the entrance takes.
+        allowed: This class declares the options that may be given.
 
     Raises:
         TypeError: there is no such option, or a value has another type.

@@ -50,11 +50,12 @@ class Choice(NamedTuple):
     """What a job needs on this machine.
 
     Attributes:
-        name: the same on all machines; "" if the job brings nothing beside its spec.
-        packages: the archives that make up its directory of packages; of two equal paths the first counts.
+        name: It is the same on all machines, and "" if the job brings nothing beside its spec.
+        packages: These archives make up the job's directory of packages. Of two equal paths, the first
+            counts.
         code_archives: These hold the job's own files.
-        failure: why it cannot run here; "" if it can.
-        differences: the packages that will not be the submitter's.
+        failure: It says why the job cannot run here, and is "" if it can.
+        differences: They describe the packages that will differ from the submitter's.
     """
 
     name: str = ""

@@ -76,13 +76,13 @@ class Shipment:
     """A job with all that it imports.
 
     Args:
-        code: the job, in the process that has loaded it.
-        more: modules that its tasks need for other reasons; see `needed_by_engine`.
-        with_packages: list the installed packages too.
+        code: This process must have loaded the job.
+        more: The tasks need these modules for other reasons; see `needed_by_engine`.
+        with_packages: The installed packages are listed too.
 
     Attributes:
-        code: for the spec.
-        own_paths: where its own files are on this machine.
+        code: It goes into the spec.
+        own_paths: The job's own files have these paths on this machine.
 
     Raises:
         JobDefinitionError: one of the user's files cannot be read, or those beside the job are too many.

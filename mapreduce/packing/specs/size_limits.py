@@ -38,8 +38,7 @@ def check_job(job: Job, code: JobCode, params: Mapping[str, Any]) -> None:
     """Check all that does not depend on the inputs.
 
     Args:
-        job, code: the job, and its packed form.
-        params: laid over the job's defaults.
+        params: They override the job's defaults.
 
     Raises:
         JobDefinitionError: the parameters or the pickled job exceed a limit.

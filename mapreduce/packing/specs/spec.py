@@ -102,8 +102,8 @@ class InputFile(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     """A small file that shares a map task with others.
 
     Attributes:
-        path, name, size_bytes, version: as of `InputSplit`.
-        end: its size, or -1: to the end, for streams that cannot be entered midway.
+        path, name, size_bytes, version: See `InputSplit`.
+        end: It is the file's size, or -1 for a stream that cannot be entered midway and is read to its end.
     """
 
     path: Path
@@ -122,18 +122,19 @@ class InputSplit(Struct, frozen=True, kw_only=True, array_like=True):
     """A map task's share of the job's inputs; as `mapreduce.plan.Split`, with its location on the ring.
 
     Attributes:
-        path: what to open on the peer that runs the task: a URL, a file of the ring, or an absolute path,
+        path: The peer that runs the task opens this. It is a URL, a file of the ring, or an absolute path,
             with its identity since 0.3.0 (`mapreduce.records.inputs.identities`).
-        name: the input as the user knows it.
-        start: first byte; a record belongs to the split in which it starts.
-        end: first byte behind, -1: to the end, for streams that cannot be entered midway.
-        size_bytes: how much there is to read; an estimate where `end` is -1.
-        key: the split's key on the ring; for a block of the ring's own store the block's key, so that its
-            owner already holds it.
-        files: all that the task reads, in order, where small files share it; else nothing.
-        version: identifies the file's content when the job was planned; "": unknown.
-        peers: lists the peers whose machine stores a `peers:` input. No other may read it.
-        quotas: in a spread sample, the `mapreduce.records.inputs.sample_plan.Quota` of each file.
+        name: The user knows the input by this name.
+        start: The split begins at this byte. A record belongs to the split in which it starts.
+        end: The split ends before this byte. It is -1 for a stream that cannot be entered midway and is read
+            to its end.
+        size_bytes: The task has this much to read. It is an estimate if `end` is -1.
+        key: It positions the split on the ring. A block of the ring's own store gives its key, so that the
+            split's owner already holds the data.
+        files: If small files share the task, it lists them all in order. Otherwise it is empty.
+        version: It identifies the file's content when the job was planned, and is "" if that is unknown.
+        peers: For a `peers:` input, the machine of these peers stores the file. No other may read it.
+        quotas: In a spread sample, it holds the `mapreduce.records.inputs.sample_plan.Quota` of each file.
     """
 
     path: Path
@@ -179,9 +180,10 @@ class KeptPart(Struct, frozen=True, kw_only=True, array_like=True):
     """A part that an earlier job has kept, and that stands for a task of this one.
 
     Attributes:
-        job, stage, attempt: whose output it is; with attempt 0 it is empty, and is not stored.
-        digest, size_bytes, cuts, bad_records: as in `mapreduce.engines.protocol.record.Winner`.
-        holders: at submission.
+        job, stage, attempt: They identify the attempt that wrote the part. With attempt 0, the part is empty
+            and is not stored.
+        digest, size_bytes, cuts, bad_records: See `mapreduce.engines.protocol.record.Winner`.
+        holders: These peers held the part when this job was submitted.
     """
 
     task: Index
@@ -199,11 +201,11 @@ class Reuse(Struct, frozen=True, kw_only=True, array_like=True):
     """What the tasks that a job does not run would have added to its report.
 
     Attributes:
-        tally: see `mapreduce.engines.protocol.tallies`.
-        has_names: the job has asked for reuse, so its report says how much there was.
-        input_bytes: counts the input of the whole job.
-        input_digest: covers the names and sizes of all its input files, and of its items; "" from release
-            0.3.
+        tally: See `mapreduce.engines.protocol.tallies`.
+        has_names: The job has asked for reuse, so its report says how much there was.
+        input_bytes: It counts the input of the whole job.
+        input_digest: It covers the names and sizes of all the job's input files, and of its items. Release
+            0.3 left it empty.
     """
 
     tally: Counters = field(default_factory=dict)
@@ -218,28 +220,31 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
     """One step, in numbers.
 
     Attributes:
-        name: the step's name.
-        after: indexes of the steps whose parts it reads, all smaller than its own; empty: the job's inputs.
-        map_only: nothing is shuffled; the map tasks' outputs are the step's parts.
-        partitions: number of reduce tasks asked for; 0: follows from the size of the step's input.
-        sample_keys: how many keys a `TotalOrder` looks at; 0: the step has none.
-        skip_limit: how many bad records the step may leave out in all.
-        splits: divide the job's inputs, for a step that reads them.
-        samples: which splits its sampling looks at, for a `TotalOrder` step that reads the inputs.
-        max_attempts, task_timeout_s: of this step; 0 and None: the plan's. The pickled `Step` has them too,
-            so a peer that would ignore them refuses the job.
-        needs: says what each map task needs, see `mapreduce.needs`.
-        backups: whether slow tasks get a second attempt.
-        keep: its committed parts outlive the job, however that ends.
-        reused: the parts of tasks that do not run; their splits are blank. A step without tasks has all here.
-        out_format: the style of a kept step's parts; "" for runs.
-        reads_whole_parts: it has one map task for each part before it, even for an empty one.
-        regroups: its map tasks only pass on a kept map side, and are not counted.
-        has_one_part: its reduce tasks have ranges of keys, and their files in order are the result's only
+        after: The step reads the parts of the steps with these indexes, which are all smaller than its own.
+            Without any, it reads the job's inputs.
+        map_only: Nothing is shuffled, so the map tasks' outputs are the step's parts.
+        partitions: This many reduce tasks were asked for. With 0, the number follows from the size of the
+            step's input.
+        sample_keys: A `TotalOrder` looks at this many keys. It is 0 for a step without one.
+        skip_limit: The step may leave out this many bad records in all.
+        splits: They divide the job's inputs, if the step reads those.
+        samples: A `TotalOrder` step that reads the inputs takes its sample from these splits.
+        max_attempts, task_timeout_s: They override the plan's, unless they are 0 and None. The pickled `Step`
+            has them too, so a peer that would ignore them refuses the job.
+        needs: Each map task needs these resources; see `mapreduce.needs`.
+        backups: Slow tasks get a second attempt.
+        keep: The step's committed parts outlive the job, however that ends.
+        reused: These parts stand for tasks that do not run, whose splits are blank. A step without tasks has
+            all its parts here.
+        out_format: A kept step's parts have this style, where "" means runs.
+        reads_whole_parts: The step has one map task for each part that it reads, even for an empty one.
+        regroups: The map tasks only pass on a kept map side, and are not counted.
+        has_one_part: The reduce tasks have ranges of keys, and their files in order are the result's only
             part; see `mapreduce.slices.KeyRanges`.
-        tasks_of_parts: if its map tasks are slices, so many of their files in order make each part of the
-            result; see `mapreduce.slices.Layout`.
-        spreads_sample: see `mapreduce.packing.specs.step_samples`. No job of 0.9.0 or earlier does.
+        tasks_of_parts: If the map tasks are slices, it says how many of their files, in order, make each part
+            of the result; see `mapreduce.slices.Layout`.
+        spreads_sample: See `mapreduce.packing.specs.step_samples`. It is false in all jobs of 0.9.0 or
+            earlier.
     """
 
     name: Text
@@ -284,10 +289,10 @@ class SideInput(Struct, frozen=True, kw_only=True, array_like=True):
     """A file of the ring that is a side file, or a part of one.
 
     Attributes:
-        name: the side file's.
-        path: as of `InputSplit`.
-        member: its path within the side file, if that is a directory of the ring.
-        is_archive: it is a tar file of a directory.
+        name: The job knows the side file by this name.
+        path: See `InputSplit`.
+        member: If the side file is a directory of the ring, the file has this path within it.
+        is_archive: The file is a tar archive of a directory.
     """
 
     name: Path
@@ -307,9 +312,9 @@ class RingOutput(Struct, frozen=True, kw_only=True, array_like=True):
     """Where on the ring a job's result is to be published.
 
     Attributes:
-        name: without "ring:".
-        overwrite: it may replace an earlier output.
-        follows: the version that the name had at submission; 0: none.
+        name: It lacks the prefix "ring:".
+        overwrite: The result may replace an earlier output.
+        follows: The name had this version at submission, where 0 means none.
     """
 
     name: Text
@@ -321,7 +326,7 @@ class TaskFolder(Struct, frozen=True, kw_only=True, array_like=True):
     """Where below a URL the last step's tasks upload their parts; see `records.outputs.task_folders`.
 
     Attributes:
-        is_only_copy: the ring does not store a part that has been uploaded.
+        is_only_copy: The ring does not store a part that has been uploaded.
     """
 
     url: Path
@@ -341,38 +346,38 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
     """What leaders and workers know of a job.
 
     Attributes:
-        name: the job's name, for people.
-        steps: in execution order; the last one's parts are the result.
-        replicas: R, how many peers hold each intermediate output and each part.
-        strict_replicas: refuse to begin with fewer than R peers instead of warning.
-        split_bytes: how large the splits of a part are that a later step reads.
-        out_format: the style of the last step's parts, see `mapreduce.records.outputs.styles`; "": runs, for
-            a client that iterates over pairs.
-        max_attempts: a task that failed so often fails the job.
-        task_timeout_s: an attempt that runs longer is ended; None: no limit.
-        priority: -10 to 10; each step doubles the job's share where jobs compete.
-        ttl_s: how long the result and the terminal record are retained.
-        python: "major.minor" of the interpreter that packed the job.
-        fresh: each task has a process of its own.
-        max_runtime_s: a job that runs longer, from its first stage on, fails; None: no limit.
-        environment: names the job's packages and code archives, else is "variables" if it has any, else "".
-        side_inputs: the side files that are not in the spec.
-        reuse: None unless the job keeps or reads steps.
-        output: what the retained holders of the result publish; None: nothing.
-        packs_items: splits of items are ranges of a file that they share.
-        session: jobs with the same one may share worker processes, see `mapreduce.engines.local.warm`; "":
-            none.
-        stays_loaded: such a process does not load the same code again.
-        has_rival: it replaces a job that may still run, so its tasks get no locks.
-        share: the id of the shared folder in which its tasks run, see `p2p.shares`; "": none.
-        share_generation: what that folder must have reached before a task begins.
-        reads_blobs: some of its inputs or side files are blobs, which may arrive after the job.
-        level: is the feature level of the client's code, see `membership.features`; 0 for a client of 0.5 or
-            earlier.
-        unfit: the peers that could not load the job at its submission, each with its error.
-        may_yield: once a client has fetched the result, peers may drop it when they need the room.
-        task_folder: None unless tasks upload the parts of the result.
-        awaits_reader: the result outlasts `ttl_s` until a client fetches it; see `p2p.answers.unfetched`.
+        steps: They are in execution order, and the last one's parts are the result.
+        replicas: This many peers, R, hold each intermediate output and each part.
+        strict_replicas: With fewer than R peers, the job refuses to begin instead of warning.
+        split_bytes: A later step reads a part in splits of this size.
+        out_format: The last step's parts have this style; see `mapreduce.records.outputs.styles`. With "",
+            they are runs, for a client that iterates over pairs.
+        max_attempts: A task that has failed this often fails the job.
+        task_timeout_s: An attempt that runs longer is ended. None means no limit.
+        priority: It ranges from -10 to 10. Each point doubles the job's share where jobs compete.
+        ttl_s: The result and the terminal record are retained for this long.
+        python: The job was packed by this version of Python, given as "major.minor".
+        fresh: Each task has a process of its own.
+        max_runtime_s: The job fails if it runs longer, counted from its first stage. None means no limit.
+        environment: It names the job's packages and code archives. Without those, it is "variables" if the
+            job has variables, and otherwise "".
+        side_inputs: These side files are stored on the ring, not in the spec.
+        reuse: It is None unless the job keeps or reads steps.
+        output: If it is set, the retained holders of the result publish it there.
+        packs_items: The splits of items are ranges of one shared file.
+        session: Jobs with the same value may share worker processes, unless it is ""; see
+            `mapreduce.engines.local.warm`.
+        stays_loaded: A shared worker process does not load the same code again.
+        has_rival: The job replaces one that may still run, so its tasks get no locks.
+        share: The tasks run in the shared folder with this id, unless it is ""; see `p2p.shares`.
+        share_generation: The shared folder must have reached this generation before a task begins.
+        reads_blobs: Some inputs or side files are blobs, which may arrive after the job.
+        level: The client's code has this feature level; see `membership.features`. It is 0 for a client of
+            0.5 or earlier.
+        unfit: These peers could not load the job at its submission. Each is listed with its error.
+        may_yield: Once a client has fetched the result, peers may drop it when they need the room.
+        task_folder: It is None unless tasks upload the parts of the result.
+        awaits_reader: The result outlasts `ttl_s` until a client fetches it; see `p2p.answers.unfetched`.
     """
 
     name: Text
@@ -439,13 +444,14 @@ class Package(Struct, frozen=True, kw_only=True, array_like=True):
     """An installed package of the submitter's that a job needs; see `mapreduce.packing.specs.package_choice`.
 
     Attributes:
-        release: its version, without the label of a build.
-        digest: covers the package's content.
-        needs: the listed packages that it requires. After a name follow, behind blanks, the processors
-            on which it does without.
-        is_imported, is_optional: the job imports it; or a package that the job imports may do so.
-        is_pure: one archive serves all platforms.
-        is_exact: another build of its release does not do.
+        release: This is the version without the label of a build.
+        digest: It covers the package's content.
+        needs: The package requires these listed packages. A name may be followed by the processors on which
+            it is not required, separated by blanks.
+        is_imported, is_optional: The first says that the job imports the package, and the second that one of
+            the job's packages may import it.
+        is_pure: One archive serves all platforms.
+        is_exact: Another build of the same release cannot replace it.
     """
 
     name: Text
@@ -462,18 +468,21 @@ class JobEnvironment(Struct, frozen=True, kw_only=True, array_like=True):
     """What a job needs around its code; see `mapreduce.packing.specs.environments`.
 
     Attributes:
-        variables: holds the values of `--env`, packed. They are secrets.
-        zone, zone_rules: the submitter's TZ, and the file that it names; "": the peer's own.
-        packages: the digest of the locked packages; "": there are none.
-        block, pins, system: their PEP 723 block, its lock, and `sys.platform` where it was locked,
-            with the processor if the block names `platform_machine`.
-        unserved: platforms for which the submitter cannot get them; PLATFORM/DIGEST for one of `installed`.
-        imports: the submitter's version of each module that the job imports and does not bring.
-        installed: the packages that it imports beyond its block, with their requirements.
-        parcels: the digests of the archives with those of its own files that are not in the spec.
-        places: the submitter's directory of each own top-level module that is not beside the job.
-        compiled_for: the submitter's system and processor, if the job imports compiled modules of those.
-        compat: the submitter's `RINGREDUCE_COMPAT`.
+        variables: It holds the values of `--env`, packed. They are secrets.
+        zone, zone_rules: They are the submitter's TZ and the content of the file that it names. If they are
+            empty, the peer's zone applies.
+        packages: This digest covers the locked packages, and is "" if there are none.
+        block, pins, system: They are the PEP 723 block, its lock, and the `sys.platform` on which it was
+            locked. `system` includes the processor if the block names `platform_machine`.
+        unserved: The submitter cannot get the locked packages for these platforms. An entry PLATFORM/DIGEST
+            says the same of one package in `installed`.
+        imports: It has the submitter's version of each module that the job imports and does not bring.
+        installed: It lists the packages that the job imports beyond its block, with their requirements.
+        parcels: The archives with these digests hold the job's own files that are not in the spec.
+        places: It has the submitter's directory of each own top-level module that is not beside the job.
+        compiled_for: It names the submitter's system and processor, if the job imports compiled modules from
+            `places`.
+        compat: This is the submitter's `RINGREDUCE_COMPAT`.
     """
 
     variables: Annotated[bytes, Meta(max_length=128 << 10)] = b""
@@ -499,12 +508,11 @@ class JobCode(Struct, frozen=True, kw_only=True, array_like=True):
     """A job, ready to travel to a machine that has none of the user's files; opened in child processes only.
 
     Attributes:
-        job: the pickled job.
-        files: {path below the job's directory, with "/": content}.
-        file: which of them is the job file; None: the job is carried by value or by module.
-        digest: covers all fields above, and is hexadecimal.
-        root: the files' directory on the user's machine, for error messages; "" if unknown.
-        environment: its variables, time zone and packages.
+        job: The job is pickled.
+        files: It maps paths below the job's directory, written with "/", to contents.
+        file: This key of `files` is the job file. It is None if the job is carried by value or by module.
+        digest: It covers the fields above, and what `environments.parts_of` takes from `environment`.
+        root: Error messages show the files in this directory of the user's machine. It is "" if unknown.
     """
 
     job: Annotated[bytes, Meta(max_length=MAX_CODE_BYTES)]
@@ -519,9 +527,9 @@ class JobSpec(Struct, frozen=True, kw_only=True, array_like=True):
     """A whole submission: the plan and the cargo.
 
     Attributes:
-        params: the parameters' values, as one packed column, in the order of `param_names`.
-        side_files: {name: content}, at most `MAX_SIDE_BYTES` in all.
-        items: the file that splits with the path `ITEMS` read.
+        params: One packed column holds the parameters' values, in the order of `param_names`.
+        side_files: It maps names to contents, which have at most `MAX_SIDE_BYTES` in all.
+        items: Splits with the path `ITEMS` read these bytes as their file.
     """
 
     plan: JobPlan
@@ -576,13 +584,7 @@ def _check(holds: bool, what: str) -> None:
 
 
 def too_many_runs(step: str, maps: int, partitions: int) -> str:
-    """Say why a step is too large for a ring, "" if it is not.
-
-    Args:
-        step: its name.
-        maps: how many map tasks it has.
-        partitions: how many reduce tasks.
-    """
+    """Say why a step is too large for a ring, "" if it is not."""
     if maps * partitions <= MAX_RUNS:
         return ""
     return (

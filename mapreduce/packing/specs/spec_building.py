@@ -1,4 +1,4 @@
-"""From a job and its inputs to the spec that travels to a ring.
+"""Builds the spec that a client submits to a ring, from a job and its inputs.
 
 Reads side files; readers may look into inputs to find where they can be entered.
 
@@ -69,12 +69,11 @@ def spec_of(
     """Return the spec of a job.
 
     Args:
-        job: what to run.
-        code: the same with its source files, see `mapreduce.packing.specs.bundling.bundle`.
-        sources: the input files, by paths that every peer can open, see
+        code: It holds the job with its source files; see `mapreduce.packing.specs.bundling.bundle`.
+        sources: Every peer must be able to open their paths; see
             `mapreduce.records.inputs.split_planning.expand`.
-        options: how it is to run; those that are left out have their defaults.
-        side_inputs: the side files that are stored on the ring; all others must be small files.
+        options: Those that are left out have their defaults.
+        side_inputs: These side files are stored on the ring. All others must be small files.
 
     Raises:
         UsageError: the options make no job, or one that is too large for a ring.

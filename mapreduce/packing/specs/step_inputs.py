@@ -60,7 +60,8 @@ class Items:
     """Values from memory, of which each task reads `per_task`.
 
     Attributes:
-        may_vary: the user has not chosen that number, so before a named keep the values choose the borders.
+        may_vary: The user has not chosen `per_task`, so before a named keep the values decide where tasks
+            begin.
     """
 
     values: Sequence[Any]
@@ -94,23 +95,23 @@ class OwnInputs:
     """What a step reads instead of the job's inputs.
 
     Attributes:
-        paths: files, directories, globs or URLs.
-        items: instead of paths.
-        split_bytes: replaces the job's; 0: it does not.
-        spreads: cut a small input into more tasks, as its function may be slow.
-        is_stable: a file's splits must not depend on other files, so that kept tasks can be reused.
-        batch_rows: its function wants so many rows at a time.
-        batch_files: its batches span files, and a task needs up to so many for one; 0: they do not.
-        window: run only these splits.
-        expected_splits: those for which the step's `slices` were chosen.
-        has_part_per_split: the step shuffles only to join its slices, and is cut like one without a shuffle.
-        whole_files: the user's choice; see `mapreduce.interfaces.datasets.slicing.cutting`.
-        has_stateful_function: a function may carry state, and the user has not chosen.
-        has_chosen_tasks: the user has given `whole_files`, or the size of the items' tasks.
-        follows_earlier_job: an earlier job of the same action has read the rows before these.
-        adds_folder_columns: the step's mapper gives its rows the columns that folders name.
-        is_sample: the step only looks at the files for a later job, which reports what is wrong with them.
-        is_aligned: where it `spreads`, each split fits within a default one, which a ring stores on one peer.
+        paths: They are files, directories, globs or URLs.
+        items: If they are set, the step reads them instead of paths.
+        split_bytes: It overrides the job's value, unless it is 0.
+        spreads: A small input is cut into more tasks, since the step's function may be slow.
+        is_stable: A file's splits must not depend on other files, so that kept tasks can be reused.
+        batch_rows: The step's function wants this many rows at a time.
+        batch_files: A task needs up to this many files for one batch. It is 0 if batches do not span files.
+        window: Only these splits run.
+        expected_splits: The step's `slices` were chosen for these splits.
+        has_part_per_split: The step shuffles only to join its slices, and is cut like one without a shuffle.
+        whole_files: This is the user's choice, if any; see `mapreduce.interfaces.datasets.slicing.cutting`.
+        has_stateful_function: A function may carry state, and the user has not chosen how the input is cut.
+        has_chosen_tasks: The user has given `whole_files`, or the size of the items' tasks.
+        follows_earlier_job: An earlier job of the same action has read the rows before these.
+        adds_folder_columns: The step's mapper gives its rows the columns that folders name.
+        is_sample: The step only looks at the files for a later job, which reports what is wrong with them.
+        is_aligned: With `spreads`, each split fits within a default split, which a ring stores on one peer.
     """
 
     paths: tuple[str, ...] = ()
@@ -191,13 +192,13 @@ def all_sources(
     """Return the job's sources and those of its steps, checked against their readers.
 
     Args:
-        job: the job.
-        given, named: the job's sources, and the inputs that stand for them.
-        expand: returns the files that paths stand for.
-        directory: makes a folder for temporary files.
-        remarks, warn: take what the user should know.
-        items_file: returns a file that takes all items in order, instead of their sources' paths.
-        here: the tasks run in this process.
+        given, named: They are the job's sources, and the inputs by which the user has named them.
+        expand: It returns the files that some paths stand for.
+        directory: It makes a folder for temporary files.
+        remarks, warn: They receive what the user should know.
+        items_file: If it returns a file, all items are written there in order, instead of to their sources'
+            paths.
+        here: The tasks run in this process.
 
     Raises:
         UsageError: an input is missing, does not fit its reader, or would not be read.

@@ -1,4 +1,4 @@
-"""A job's own files where its tasks run: on a peer, or on a worker of another engine.
+"""Unpacks a job's own files where its tasks run: on a peer, or on a worker of another engine.
 
 Shell: writes files.
 """
@@ -39,9 +39,8 @@ def with_users_paths(text: str, directory: str, root: str, places: Iterable[tupl
     """Replace the paths of unpacked files in a text, such as a traceback, by those that the user knows.
 
     Args:
-        text: from a task.
-        directory: where the files were unpacked.
-        root, places: `JobCode.root` and `JobEnvironment.places`.
+        directory: The files were unpacked here.
+        root, places: They come from `JobCode.root` and `JobEnvironment.places`.
     """
     prefix = os.path.join(directory, "")
     for top, place in places:

@@ -60,14 +60,14 @@ class Imports:
     """What a job imports.
 
     Args:
-        code: the job, in the process that has loaded it.
-        root: its own directory.
-        more: modules that its tasks need for other reasons.
+        code: This process must have loaded the job.
+        root: This is the job's own directory.
+        more: The tasks need these modules for other reasons.
 
     Attributes:
-        own: the locations of each of the user's top-level modules: a file, or a package's directories.
-        files: the paths of the own modules that are reached, by their path below the module path.
-        installed: each installed module that is reached, with the location of its top-level package.
+        own: It maps each of the user's top-level modules to its file, or to a package's directories.
+        files: For each own module that is reached, it maps the path below the module path to the full path.
+        installed: It pairs each installed module that is reached with the location of its top-level package.
     """
 
     def __init__(self, code: Code, root: str, more: Iterable[str] = ()) -> None:

@@ -53,9 +53,8 @@ def packed_value(value: Any, met: list[Any] | None = None, named: Mapping[int, A
     """Pickle what belongs to a job, for processes that run user code.
 
     Args:
-        value: anything.
-        met: gets the functions, classes and modules in it.
-        named: by their ids, how to pickle some objects that the other process has by itself.
+        met: The functions, classes and modules in the value are appended to this list.
+        named: It says how to pickle some objects that the other process already has. Its keys are their ids.
 
     Raises:
         Exception: it cannot be pickled; of many kinds, the user's own among them.

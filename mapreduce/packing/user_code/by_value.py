@@ -63,9 +63,8 @@ def pickled_by_value(
     """Return a pickle of a value and all functions it needs that are not defined in an installed module.
 
     Args:
-        value: anything, mostly a job.
-        job_module: the name of a module that the other process has loaded before it opens the pickle.
-        met, named: as in `mapreduce.packing.user_code.by_reference.packed_value`.
+        job_module: The other process loads the module of this name before it opens the pickle.
+        met, named: See `mapreduce.packing.user_code.by_reference.packed_value`.
 
     Raises:
         Exception: something in it cannot be pickled; of many kinds, the user's own among them.

@@ -87,10 +87,9 @@ def changed_globals(
     """Return the changed globals among what a walk has found.
 
     Args:
-        found: what the job's functions reach.
-        file: the job file that workers load, if any.
-        is_new: the job has just been loaded from its file or module.
-        job: if given, the globals that its functions write are not sent.
+        file: Workers load this job file, if there is one.
+        is_new: The job has just been loaded from its file or module.
+        job: If it is given, the globals that its functions write are not sent.
 
     Raises:
         Exception: a value cannot be examined; its class may raise anything.
@@ -184,7 +183,7 @@ def _may_hold_state(job: Job, place: GlobalName, value: Any) -> bool:
 def _differing(
     found: Reach, values: dict[GlobalName, Any], file: str | None, problems: list[str]
 ) -> list[GlobalName]:
-    """Return the places that have had another value than a new import gives them; add to `problems`."""
+    """Return the globals that have had another value than a new import gives them; add to `problems`."""
     if not values:
         return []
     from mapreduce.packing.user_code.state.imported_values import changed_since_import, forget_outdated

@@ -100,20 +100,24 @@ class Code:
     """What another process on this machine needs to have the job.
 
     Attributes:
-        job: the pickled `Job`.
-        file: absolute path of the job file, to be loaded first; None: there is none.
-        sys_path: entries to put first on the module path; the first is the job's own directory.
-        environment: what the process enters before it loads the job.
-        is_new: the job was packed just after its file or module was loaded.
-        records_uses: its tasks report what they use (`mapreduce.engines.kept.recording`).
-        driver_root: on Dask, Ray and Spark, the job's directory on the driver, which checks those reports.
-        shared_folder: with `share`, the session's working folder on this peer.
-        peers_data: with `share`, the peer's data directory, which `same_path` must not hide.
-        work_folder: without `share`, where tasks run on this peer; "": in the peer's current directory.
-        bytecode_folder: where this peer caches the compiled code of jobs; "": it is not cached.
-        origins: the submitter's directory of each top-level module that was sent; under "", the job's own.
-        extra_modules: those that later jobs may need. They are sent if they are in the job's own directory.
-        sources: the modules that workers get as they were, whatever their files hold now.
+        job: The `Job` is pickled.
+        file: The job file at this absolute path is loaded first, if there is one.
+        sys_path: These entries go in front of the module path. The first is the job's own directory.
+        environment: The process enters it before it loads the job.
+        is_new: The job was packed just after its file or module was loaded.
+        records_uses: The tasks report what they use (`mapreduce.engines.kept.recording`).
+        driver_root: On Dask, Ray and Spark, this is the job's directory on the driver, which checks those
+            reports.
+        shared_folder: With `share`, this is the session's working folder on this peer.
+        peers_data: With `share`, this is the peer's data directory, which `same_path` must not hide.
+        work_folder: Without `share`, tasks run in this folder of the peer. With "", they run in its current
+            directory.
+        bytecode_folder: The peer caches the compiled code of jobs here. With "", nothing is cached.
+        origins: It has the submitter's directory of each top-level module that was sent, and the job's own
+            directory under "".
+        extra_modules: Later jobs may need these modules. They are sent if they are in the job's own
+            directory.
+        sources: Workers get these modules as they were imported, whatever their files hold now.
     """
 
     job: bytes
@@ -145,10 +149,10 @@ class _Process:
     """What this process holds of a job, and what to undo before the next one.
 
     Attributes:
-        job_module: the name of the loaded job file's module, or "".
-        carried: the module of what came by value.
-        optimize: the level of `python -O` in the process that has packed the job.
-        covered: modules of other programs whose names the job's modules have taken.
+        job_module: It names the module of the loaded job file, or is "".
+        carried: This module holds what came by value.
+        optimize: The process that has packed the job ran at this level of `python -O`.
+        covered: The job's modules have taken the names of these modules, which are restored afterwards.
     """
 
     def __init__(self) -> None:
@@ -173,8 +177,7 @@ def load_file(path: str, more_path: tuple[str, ...] = ()) -> ModuleType:
     """Execute a job file as the module of its name, in place of any job that was loaded before.
 
     Args:
-        path: the file.
-        more_path: entries of the module path that the file may need behind its own directory.
+        more_path: These entries follow the file's own directory on the module path.
 
     Raises:
         JobDefinitionError: it cannot be read or compiled, or it raises; the message says file and line.
@@ -240,7 +243,7 @@ def carried_namespace(name: str, attributes: dict[str, Any]) -> dict[str, Any]:
     """Return the names of the module that holds what came by value, which is made if need be.
 
     Args:
-        attributes: such as `__file__`.
+        attributes: A new module gets these attributes, such as `__file__`.
     """
     if _process.carried is None:
         _process.carried = ModuleType(name)

@@ -26,11 +26,10 @@ def pack(job: Job, *, file: str | None = None, directory: str | None = None, rec
     """Make of a job what a child process can `unpack`.
 
     Args:
-        job: the job.
-        file: the job file; default: the one that is loaded, if the job refers to it.
-        directory: where the job's own modules are, for a job that has just been loaded from there; default:
-            the running script's directory.
-        records: the option of that name.
+        file: This is the job file. By default it is the loaded one, if the job refers to that.
+        directory: The job has just been loaded from this directory, which holds its own modules. By default
+            they are in the running script's directory.
+        records: This is the user's option `records`.
 
     Raises:
         JobDefinitionError: something in it cannot be pickled, or a job file starts a job while it is loaded.

@@ -27,8 +27,7 @@ def wrapped_reduction(value: Any, main: str) -> tuple[Any, ...] | None:
     """Return how to pickle a wrapped function that no name leads to; None for all else.
 
     Args:
-        value: anything that is being pickled.
-        main: the module whose names the other process does not have.
+        main: The other process does not have the names of this module.
     """
     is_cached = isinstance(value, functools._lru_cache_wrapper)
     if not is_cached and not (isinstance(value, FunctionType) and value.__code__ is _DISPATCHING):

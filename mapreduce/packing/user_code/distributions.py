@@ -51,9 +51,9 @@ class Closure(NamedTuple):
     """What some requirements need, directly or not.
 
     Attributes:
-        found: installed distributions, by canonical name.
-        missing: requirements whose package is not installed.
-        unmet: requirements whose package is installed in another version.
+        found: It maps canonical names to installed distributions.
+        missing: The packages of these requirements are not installed.
+        unmet: The packages of these requirements are installed in another version.
     """
 
     found: dict[str, Installed]
@@ -70,10 +70,9 @@ def closure(
     """Follow requirements through the installed packages.
 
     Args:
-        requirements: where to begin.
-        path: the directories to look in; default: the module path.
-        host: for which markers are evaluated; default: this machine.
-        leaves: packages of which only the extras are followed.
+        path: These directories are searched instead of the module path.
+        host: Markers are evaluated for this platform, by default this machine's.
+        leaves: Only the extras of these packages are followed.
     """
     result = Closure({}, [], [])
     here = Installation()
@@ -172,9 +171,8 @@ def install(arguments: Sequence[str], target: Path, host: Platform | None = None
     """Install packages into an empty directory with uv, or else with pip, and return it.
 
     Args:
-        arguments: requirements, and options that both programs have.
-        target: the directory.
-        host: for which wheels are fetched; default: this machine, which may also build them.
+        arguments: They are requirements, and options that both programs have.
+        host: Wheels are fetched for this platform. The default is this machine, which may also build them.
 
     Raises:
         EnvironmentFailed: with the last words of the installer.

@@ -60,12 +60,12 @@ class Environment(NamedTuple):
     """The environment of a job on one machine.
 
     Attributes:
-        variables: names and values. The values are secrets.
-        zone: the value for TZ; "" to keep the machine's.
-        block: the TOML text of the job file's PEP 723 block; "" if it has none.
-        packages: the directory of its packages; "" if the installed ones serve.
-        is_elsewhere: the job was sent here, perhaps from another machine.
-        compat: the submitter's `RINGREDUCE_COMPAT`, if the job was sent.
+        variables: Each is a name and a value. The values are secrets.
+        zone: TZ gets this value. With "", the machine's zone stays.
+        block: It holds the TOML text of the job file's PEP 723 block, or is "".
+        packages: The job's packages are in this directory. It is "" if the installed ones serve.
+        is_elsewhere: The job was sent here, perhaps from another machine.
+        compat: If the job was sent, this is the submitter's `RINGREDUCE_COMPAT`.
     """
 
     variables: tuple[tuple[str, str], ...] = ()

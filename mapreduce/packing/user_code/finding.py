@@ -1,4 +1,4 @@
-"""From JOB, as a user names it, to a `Job`.
+"""Finds and loads the `Job` that the argument JOB of a command names.
 
 JOB is looked for in this order:
 
@@ -58,8 +58,8 @@ def load(argument: str, params: Mapping[str, str]) -> tuple[Job, Code, dict[str,
     """Find and load a job.
 
     Args:
-        argument: FILE.py, the name of a shipped example, or a module; perhaps with ":NAME" behind it.
-        params: values as written on a command line.
+        argument: It is FILE.py, the name of a shipped example, or a module. ":NAME" may follow.
+        params: The values are texts, as written on a command line.
 
     Returns:
         The job; its code for child processes; and the given params in the types of the job's defaults.

@@ -66,7 +66,7 @@ class Installed:
     """One installed package.
 
     Args:
-        info: its metadata directory; for a module that no package lists, the module itself.
+        info: This is the path of the metadata directory, or of the module itself if no package lists it.
     """
 
     def __init__(self, info: str) -> None:

@@ -23,9 +23,8 @@ def refusal(label: str, error: BaseException, passed_over: Collection[str]) -> J
     """Return what a user is told of an exception from a job's code while that is loaded.
 
     Args:
-        label: what was loaded.
-        error: the exception.
-        passed_over: modules beside the job that others of their names hide.
+        label: It names what was being loaded.
+        passed_over: These modules beside the job are hidden by others of the same name.
     """
     frames = [part for part in frames_of(error.__traceback__) if is_users(part.tb_frame.f_code.co_filename)]
     # Code without a file is generated, as the `__init__` of a dataclass is.

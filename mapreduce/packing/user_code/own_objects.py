@@ -1,7 +1,7 @@
 """Objects of user modules that functions of a job are bound to, as `seen` in `setup=seen.clear`.
 
 A pickle would give the other process a copy that nothing else there refers to.  So the object travels with
-the places at which user modules hold it, and takes the place of what these modules have made there.
+the names under which user modules hold it, and replaces what these modules have made there.
 
 Shell: looks through the modules of this process, and changes those of a child process.
 """
@@ -27,11 +27,7 @@ MAX_ITEMS = 10_000
 
 
 def bound_reduction(value: Any) -> tuple[Any, ...] | None:
-    """Return how to pickle a method that is bound to an object of a user module; None for all else.
-
-    Args:
-        value: anything that is being pickled.
-    """
+    """Return how to pickle a method that is bound to an object of a user module; None for all else."""
     if type(value) not in (BuiltinMethodType, MethodType) or isinstance(value.__self__, _NOT_HELD):
         return None
     held = value.__self__

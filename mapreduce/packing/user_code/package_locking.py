@@ -1,4 +1,4 @@
-"""From a job file's PEP 723 block to exact packages, here and for other machines.
+"""Resolves a job file's PEP 723 block to exact packages, here and for other machines.
 
 Theory
 ------
@@ -52,10 +52,10 @@ class Lock:
     """The packages of a block on this machine.
 
     Attributes:
-        requirements, constraints: the block's.
-        built: where they were installed; None if this installation has them.
-        pins: NAME==VERSION of each; a digest follows if it was edited, or came from a URL or a path.
-        digest: covers the requirements and the packages' content; "" if there is nothing to send.
+        requirements, constraints: They come from the block.
+        built: The packages were installed into this set. It is None if this installation already has them.
+        pins: Each is NAME==VERSION. A digest follows if the package was edited, or came from a URL or a path.
+        digest: It covers the requirements and the packages' content, and is "" if there is nothing to send.
     """
 
     requirements: tuple[Requirement, ...]
@@ -97,11 +97,11 @@ def files_for(package: Installed, platform: str, others: list[str] | None, scrat
     """Return the files of an installed package for a platform, by their path below site-packages.
 
     Args:
-        package: as it is installed here.
-        platform: describes the machine that lacks it.
-        others: the packages that this machine gets anyway. Its wheel brings whatever else it requires there.
-            None: it is part of a lock, which has all that, and for which any copy is better than none.
-        scratch: a path for downloads.
+        platform: It describes the machine that lacks the package.
+        others: That machine gets these packages anyway. Whatever else the wheel requires there is added. None
+            means that the package is part of a lock, which has all requirements, and for which any copy is
+            better than none.
+        scratch: Downloads go to this path.
 
     Raises:
         EnvironmentFailed: a copy would not run there, and no wheel can be fetched.

@@ -37,7 +37,7 @@ class PackageSet:
     """A directory that is not removed until this object is closed or collected.
 
     Attributes:
-        packages: its entry for the module path.
+        packages: This path goes on the module path.
     """
 
     def __init__(self, directory: str) -> None:
@@ -51,8 +51,7 @@ class PackageStore:
     """The sets below a directory, which is made with the first of them.
 
     Args:
-        directory: for the sets.
-        max_sets: how many are retained; default: `MAX_SETS`.
+        max_sets: This many sets are retained, by default `MAX_SETS`.
     """
 
     def __init__(self, directory: str, max_sets: int | None = None) -> None:

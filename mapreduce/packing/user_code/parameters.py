@@ -38,9 +38,8 @@ def typed_params(job: Job, params: Mapping[str, str], also: Iterable[str] = ()) 
     """Give parameters written as text the types of the job's defaults.
 
     Args:
-        job: what declares them; if it declares none, any name is taken and its value stays text.
-        params: {name: text}.
-        also: further names that are declared elsewhere, for the message about a wrong one.
+        job: If it declares no parameters, any name is accepted and its value stays text.
+        also: These names are declared elsewhere. They serve the message about a wrong name.
 
     Raises:
         JobDefinitionError: an undeclared name, or a text that does not fit the default's type.

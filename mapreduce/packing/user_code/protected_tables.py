@@ -25,10 +25,10 @@ class ProtectedTables:
     """Guards the tables that a new connection's database has, until `release`.
 
     Args:
-        is_importing: tells whether the user's module is being imported.
-        on_finding: gets the name of a table that would have lost rows.
-        cleared: the tables that the import believes to be empty; all connections to the file share it.
-        is_removed: the import believes that it has removed the file.
+        is_importing: It tells whether the user's module is being imported.
+        on_finding: It gets the name of a table that would have lost rows.
+        cleared: The import believes that these tables are empty. All connections to the file share the set.
+        is_removed: The import believes that it has removed the file.
     """
 
     def __init__(

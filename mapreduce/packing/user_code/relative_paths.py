@@ -19,8 +19,8 @@ def beside(directory: str, paths: Mapping[str, str]) -> dict[str, str]:
     """Return the paths, absolute where such a file exists in the directory.
 
     Args:
-        directory: contains the file that names them.
-        paths: by any name.
+        directory: It contains the file that names the paths.
+        paths: The result has the same keys.
     """
     here = {name: os.path.join(absolute(directory), path) for name, path in paths.items()}
     # A directory counts only where no file has the name.

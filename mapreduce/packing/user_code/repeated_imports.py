@@ -63,8 +63,8 @@ def protecting_files(
     """Guard the imports of the block. After it, the list has a message for each module with a finding.
 
     Args:
-        is_users: tells whether an absolute path that exists is the user's, and not this machine's own.
-        unheard: surrounds the guard's own look-ups, which a listener must not take for the user's.
+        is_users: It tells whether an existing absolute path is the user's, and not this machine's own.
+        unheard: It surrounds the guard's own look-ups, which a listener must not take for the user's.
     """
     messages: list[str] = []
     with ExitStack() as undo:

@@ -1,4 +1,4 @@
-"""Answers one question for all who ask it: is this the user's code?
+"""Tells the user's own code from installed code and from ours.
 
 It is, unless it belongs to Python, to ringreduce, or to an installed package. So the user's code may be
 beside the job, in an editable installation or on `PYTHONPATH`. A pure Python package that was installed from

@@ -104,7 +104,7 @@ def keeping_locks_of_all(
     """Like `keeping_locks`, for a generator that opens many files. It pauses while `on_step` runs.
 
     Args:
-        inodes: the device and inode of each file, if the caller has just looked.
+        inodes: Pass the device and inode of each file if they have just been read.
     """
     with program_waits():
         if _may_open_here(paths, inodes):

@@ -56,8 +56,9 @@ def quick_answers(
     """Return `is_open_for_writing` of those regular files for which it is simply False or None.
 
     Args:
-        files: a few dozen, since all are opened together; each with its device and inode.
-        on_opened: is called once, as by `is_open_for_writing`.
+        files: It maps each path to its device and inode. Pass only a few dozen, since all are opened
+            together.
+        on_opened: It is called once, as in `is_open_for_writing`.
     """
     own = open_inodes()
     others = {path: inode for path, inode in files.items() if inode not in own}

@@ -54,10 +54,11 @@ class FolderEvents:
     """The events of a set of folders.  Where inotify cannot serve, they are never complete.
 
     Attributes:
-        unclosed: the files that were written to, and not closed since.
-        replaced: with `traces`, the names that have lost or changed their inode since `restart_trace`.
-            `stat` cannot tell, since a new file often gets the number of the one just removed.
-        closings: with `traces`, how often a writer has closed each name since `restart_trace`.
+        unclosed: These files were written to, and not closed since.
+        replaced: With `traces`, it holds the names that have lost or changed their inode since
+            `restart_trace`. `stat` cannot tell, since a new file often gets the number of the one just
+            removed.
+        closings: With `traces`, it counts how often a writer has closed each name since `restart_trace`.
     """
 
     def __init__(self, *, is_private: bool, traces: bool = False) -> None:

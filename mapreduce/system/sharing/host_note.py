@@ -19,11 +19,11 @@ class HostNote(NamedTuple):
     """The note on how a host shows the client's paths. All its paths are names in the working folder.
 
     Attributes:
-        obstacle: why workers cannot mount the folder; "" if they may try.
-        links: where the host has a link into the folder.
-        originals: the places at which the host has the client's own files.
-        aliases: those that the peer has added, so that `~` leads to the same files as on the client.
-        remedy: a command for the host that would make the other places work; "" if none is known.
+        obstacle: It says why workers cannot mount the folder, and is "" if they may try.
+        links: At these paths, the host has a link into the folder.
+        originals: At these paths, the host has the client's own files.
+        aliases: The peer has added these, so that `~` leads to the same files as on the client.
+        remedy: This command for the host would make the other paths work. It is "" if none is known.
     """
 
     obstacle: str = ""

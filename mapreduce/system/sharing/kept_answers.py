@@ -1,7 +1,7 @@
 """Keeps the paths that the user has agreed to share in `ringreduce.toml`, and finds them there.
 
-A path is inserted into the file's text, so comments and layout stay. Each possible place is tried until the
-text parses to the old settings with that path, and nothing else.
+A path is inserted into the file's text, so comments and layout stay. Each possible position is tried until
+the text parses to the old settings with that path, and nothing else.
 
 Shell: reads and replaces the file.
 """

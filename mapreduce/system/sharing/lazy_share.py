@@ -25,7 +25,7 @@ class ShareTicket(NamedTuple):
     """Names the folder in which work runs, and the generation that it must have reached.
 
     Attributes:
-        directory: the client's, in which the work begins.
+        directory: The work begins in this directory, which is given as the client's path.
     """
 
     id: str
@@ -38,8 +38,9 @@ class Progress(NamedTuple):
     """How far the calls of a pool have got when it leaves the ring.
 
     Attributes:
-        finished_counts: how many calls have finished, for each batch that has further ones.
-        workers_have_work: they may write for finished calls while they run others, as into an open file.
+        finished_counts: It counts the finished calls of each batch that also has unfinished ones.
+        workers_have_work: Workers still run calls, and meanwhile may write for finished ones, as into an open
+            file.
     """
 
     finished_counts: Mapping[int, int]
@@ -51,7 +52,7 @@ class Share(Protocol):
     """A folder on every peer. The files that are written there are copied back until `close`.
 
     Attributes:
-        program_files: those that pools have sent with their programs. Workers copy them into the folder.
+        program_files: Pools have sent these files with their programs. Workers copy them into the folder.
     """
 
     ticket: ShareTicket
@@ -61,7 +62,7 @@ class Share(Protocol):
         """Let `ticket` name a generation with this machine's changes. Raises `ShareFailed` or `PeerError`.
 
         Args:
-            is_busy: calls are under way, and many more may follow.
+            is_busy: Calls are under way, and many more may follow.
         """
 
     def take_events(self) -> None:
@@ -140,10 +141,11 @@ class LazyShare:
     """Opens a session's `Share` on first use. Without `open_share`, it does nothing.
 
     Args:
-        open_wide: takes its place if the script has left the `project` by then.
+        open_wide: It is used instead of `open_share` if the script has left the `project` by then.
 
     Attributes:
-        fixed_directory: if set, work stays there when the script leaves it, as a standard pool's does.
+        fixed_directory: If it is set, work stays there when the script changes its directory, as a standard
+            pool's does.
     """
 
     def __init__(

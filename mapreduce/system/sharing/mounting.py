@@ -60,9 +60,9 @@ def show_at(folder: str, target: str, exempt: Mapping[str, bool], scratch: str) 
     """Mount `folder` at `target`. All paths are free of links.
 
     Args:
-        exempt: paths that stay visible, relative to `target`, and whether each stays writable. Each must
-            exist in `folder` too.
-        scratch: an empty folder.
+        exempt: These paths, relative to `target`, stay visible. The values say whether they stay writable.
+            Each must exist in `folder` too.
+        scratch: It must be an empty folder.
 
     Raises:
         MountRefused: this host or process does not allow it.

@@ -83,10 +83,10 @@ class Claims:
     """The peer's view of the claims in a folder.
 
     Attributes:
-        appended: the paths whose latest claim is an append. A worker may keep them open.
-        append_counts: how many such claims each path has had since it was last sent.
-        read_back: those that have an `Act.READ` since they were last sent or replaced.
-        looked_at: those that have an `Act.LOOK` since they were last sent.
+        appended: The latest claim of these paths is an append. A worker may keep them open.
+        append_counts: It counts each path's claims of an append since the path was last sent.
+        read_back: These paths have had an `Act.READ` since they were last sent or replaced.
+        looked_at: These paths have had an `Act.LOOK` since they were last sent.
     """
 
     def __init__(self, folder: str) -> None:

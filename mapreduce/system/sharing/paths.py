@@ -4,7 +4,7 @@ Theory
 ------
 A working folder on a peer stands for one folder of the client, the *root*, and a path's *name* is relative to
 that. The root is the project, unless anything outside it is needed. Then the share is *wide*: its root is
-`/`, so `../data` leads to the same name on both sides. A wide folder is mostly empty. Only its *places* have
+`/`, so `../data` leads to the same name on both sides. A wide folder is mostly empty. Only its `places` have
 content: the project, the named paths, and the folders in which patterns match. Their *ancestors* lead there.
 
 Read-only paths (`mapreduce.system.sharing.readonly_paths`) have names too. They may be in shared folders.
@@ -53,18 +53,19 @@ class SharedPaths:
     """What a session shares.
 
     Attributes:
-        root: the project, or `/` if the share is wide.
-        paths: names, normalised and sorted. None is below another.
-        umask: that of the script, which gives new files their modes on peers too.
-        patterns: see `mapreduce.system.sharing.patterns` and `split_pattern`. All that tasks write in the
+        root: It is the project, or `/` if the share is wide.
+        paths: These names are normalised and sorted. None is below another.
+        umask: The script's umask gives new files their modes on peers too.
+        patterns: See `mapreduce.system.sharing.patterns` and `split_pattern`. All that tasks write in the
             folder of a pattern is copied back.
-        same_path: workers see the places at the client's paths, where their host allows it.
-        project_name: of the current directory when the paths were named; "" unless the share is wide.
-        aliases: the names of the links through which the user has named places, each with its target.
-        home: the name of the user's home folder, if the share is wide.
-        readonly: the names of what tasks only read, sorted. None is below another, or is the root.
-        holes: the names in those that are shared all the same.
-        inner: the named paths that are below others. They may turn out to be holes.
+        same_path: Workers see the files at the client's paths, where their host allows it.
+        project_name: In a wide share, it names the directory that was current when the paths were given.
+            Otherwise it is "".
+        aliases: The user has named paths through these links. Each is listed with its target.
+        home: In a wide share, it names the user's home folder.
+        readonly: Tasks only read these names, which are sorted. None is below another, or is the root.
+        holes: These names are within read-only paths, but are shared all the same.
+        inner: These named paths are below others. They may turn out to be holes.
     """
 
     root: str
@@ -120,7 +121,7 @@ class SharedPaths:
 
     @property
     def ancestors(self) -> set[str]:
-        """The names of the folders between the root and the places."""
+        """The names of the folders between the root and `places`."""
         return {ancestor for place in self.places for ancestor in with_parents(os.path.dirname(place))}
 
     @property
@@ -168,12 +169,12 @@ class SharedPaths:
         return self.location(path) if rest is None else rest or os.curdir
 
     def name_of(self, location: str) -> str | None:
-        """Return the name of one of the client's absolute paths; None unless it is in a place."""
+        """Return the name of one of the client's absolute paths; None unless it is within `places`."""
         name = relative_to(location, self.root)
         return name if name is not None and self.holds(name) else None
 
     def holds(self, path: str) -> bool:
-        """Whether a name is in a place, though it may not be shared."""
+        """Whether a name is within `places`, though it may not be shared."""
         if is_below(path, self.project_name) or self.copies_back(path) or self.is_readonly(path):
             return True
         return any(is_below(path, alias) for alias, _ in self.aliases)

@@ -1,7 +1,7 @@
 """The option `same_path`: a worker sees its working folder at the client's path of the root.
 
-The mount hides what the host has at each place. That may be its home folder, or on the client's machine the
-project itself. So these folders are *exempt*, and stay the host's:
+The mount hides what the host has at each of `SharedPaths.places`. That may be its home folder, or on the
+client's machine the project itself. So these folders are *exempt*, and stay the host's:
 
 - What the worker cannot do without: its Python, this program, and the peer's data. If shared files are in
   one of them, nothing is mounted.
@@ -9,11 +9,11 @@ project itself. So these folders are *exempt*, and stay the host's:
   there.
 
 A call that clears or rewrites its project reaches them too, and no trash covers them. So only the peer's
-data, TMPDIR and the folders of the home stay writable. If `*` would lead to the peer's data, nothing is
+data, TMPDIR and those caches and settings stay writable. If `*` would lead to the peer's data, nothing is
 mounted.
 
 A wide folder becomes the worker's `/`, and all that the host has beside the ancestors is exempt too. So the
-places are on one mount: a call can move a file between them, and can create, replace or remove a named path.
+paths are on one mount: a call can move a file between them, and can create, replace or remove a named path.
 
 A worker serves one share, and the peer ends it with the folder. So it mounts once, before it loads a job.
 
@@ -55,8 +55,8 @@ class FolderView(NamedTuple):
     """Where a process sees its working folder.
 
     Attributes:
-        exempt: the names at which it sees the host's own files.
-        obstacle: why it is not the client's path, although `same_path` asks for that.
+        exempt: At these names, the process sees the host's own files.
+        obstacle: It says why `path` is not the client's path, although `same_path` asks for that.
     """
 
     path: str
@@ -85,7 +85,7 @@ def mounted_view(folder: str, shared: SharedPaths, peers_data: str, directory: s
     """Mount the folder if that is asked for and possible. Raises `OSError`.
 
     Args:
-        directory: the client's, in which the first job begins.
+        directory: The first job begins in this directory, which is given as the client's path.
     """
     view = present_view(folder, shared)
     if not shared.same_path or view.path != folder or view.obstacle:
@@ -132,7 +132,7 @@ def mounted_view(folder: str, shared: SharedPaths, peers_data: str, directory: s
 
 
 def _beside_ancestors(shared: SharedPaths, directory: str, needed: Iterable[str]) -> set[str]:
-    """Return the names of what the host has in the root and in the ancestors, except for those and places."""
+    """Return the names of the host's entries in the root and the ancestors, except ancestors and `places`."""
     ancestors = {"", *shared.ancestors}
     if shared.name_of(directory) is None and not is_system_folder(directory):
         ancestors.update(with_parents(directory.lstrip(os.sep)))
@@ -168,7 +168,7 @@ def _make_folder(folder: str, name: str) -> None:
 
 
 def _is_exposed(name: str, shared: SharedPaths) -> bool:
-    """Whether `*` in a place would lead to a name."""
+    """Whether `*` in one of `shared.places` would lead to a name."""
     rests = (relative_to(name, place) for place in shared.places)
     return any(rest is not None and matches(os.curdir, rest or os.curdir) for rest in rests)
 

@@ -68,7 +68,7 @@ def options_for(paths: Iterable[str], project: str, *, has_more: bool = False) -
     """Return the options for some paths, which are absolute or relative to the project.
 
     Args:
-        has_more: they are probably only the first of their kind.
+        has_more: The paths are probably only the first of their kind.
     """
     options = Options()
     tops: set[str] = set()

@@ -33,9 +33,9 @@ class Failures:
     """The failures of one session's shared paths. Any thread may use it.
 
     Attributes:
-        count: how many there have been.
-        last_stop: the number of the latest one that `stops_jobs`.
-        undoing: is set when a change could not be copied back. It returns the command that restores the
+        count: It counts all failures so far.
+        last_stop: This is the number of the latest failure that `stops_jobs`.
+        undoing: It is set when a change could not be copied back. It returns the command that restores the
             user's files, or "".
     """
 

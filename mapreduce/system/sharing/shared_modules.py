@@ -43,11 +43,11 @@ class JobFilesFirst:
     """A finder for a module path that leads into the folder, as after `sys.path.insert(0, HERE)`.
 
     Args:
-        directory: holds the job's files.
-        place_of: says where one of them is in the folder.
+        directory: It holds the job's files.
+        place_of: It returns the path that one of those files has in the shared folder.
 
     Attributes:
-        written: the real paths of the sources that this process has written, moved or removed.
+        written: This process has written, moved or removed the sources with these real paths.
     """
 
     def __init__(self, directory: str, place_of: Callable[[str], str]) -> None:
@@ -58,7 +58,7 @@ class JobFilesFirst:
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """Return the job's module, if Python would take it from its place in the folder."""
+        """Return the job's module, if Python would take it from its path in the folder."""
         *packages, _ = name.split(".")
         if packages and PathFinder.find_spec(packages[0], [self._directory]) is None:
             return None

@@ -88,12 +88,12 @@ class Watcher:
     """Watches `paths` below `root`, which need not exist yet.  For one thread at a time.
 
     Args:
-        follows: says of a link whether it counts as its target, unless it is broken or leads in a circle.
-        skips: says of a new path whether to ignore it, with all below it.
-        takes_file: says quickly of some new regular files that `skips` is false for them.
-        on_files: is told how many more files the first look has found.
-        is_private: only this machine writes there, so events suffice even on a network file system.
-        traces: see `FolderEvents`.
+        follows: It tells whether a link counts as its target. A broken or circular link never does.
+        skips: It tells whether to ignore a new path, with all below it.
+        takes_file: This quick test comes first for a new regular file. If it is true, `skips` is not asked.
+        on_files: It is told how many more files the first look has found.
+        is_private: Only this machine writes there, so events suffice even on a network file system.
+        traces: See `FolderEvents`.
     """
 
     def __init__(

@@ -5,7 +5,7 @@ ones come from three sources:
 
 - *`Path` objects* are translated on their way in and out (`mapreduce.system.sharing.translation`).
 - *Modules* are imported from the job's own directory, since another job of the session may bring other
-  versions.  But their `__file__` is their place in the folder.  The job's files are copied there, so that
+  versions.  But their `__file__` is their path in the folder.  The job's files are copied there, so that
   a package still finds its data.
 - *The script* does not run here, so its `__file__` and the globals computed from it are rewritten.
 
@@ -50,10 +50,12 @@ class WorkingFolder:
     """The folder at `path`, which stands for `shared.root`.
 
     Args:
-        code_directory: holds the job's own files.
-        origins: the client's directory of each top-level module in there; under "", that of all others.
-        view: where this process sees the folder; by default at `path`.
-        directory: the client's, in which work begins; by default the project.
+        code_directory: It holds the job's own files.
+        origins: It has the client's directory of each top-level module in `code_directory`, and that of all
+            others under "".
+        view: It says where this process sees the folder. The default is `path`.
+        directory: Work begins in this directory, which is given as the client's path. The default is the
+            project.
     """
 
     def __init__(
@@ -150,7 +152,7 @@ class WorkingFolder:
         """Return the counterpart of the script's directory. It is empty if that is not shared.
 
         The mount has left room only for the directory of the worker's first job. On the client's host a later
-        one is the client's own folder, from which `..` leads to the places too.
+        one is the client's own folder, from which `..` leads to the shared paths too.
         """
         name = relative_to(self._directory, self.shared.root)
         if (
@@ -181,7 +183,7 @@ class WorkingFolder:
         return not self.view.exempt.isdisjoint(with_parents(name))
 
     def on_peer(self, path: str) -> str:
-        """Translate an absolute path in a place, or one of the user's folders above a place."""
+        """Translate an absolute path within `shared.places`, or one of the user's folders above them."""
         if is_below(path, self.path):  # a peer on the client's machine may be in the project
             return path
         name = self.shared.name_of(path)
@@ -197,7 +199,7 @@ class WorkingFolder:
         return _moved(path, self.path if is_below(path, self.path) else self.view.path, self.shared.root)
 
     def name_of(self, path: str) -> str | None:
-        """Return the name of a path of this process; None unless it is in a place of the folder."""
+        """Return the name of a path of this process; None unless it is within `shared.places`."""
         path = os.path.abspath(path)
         name = relative_to(path, self.path)
         if name is None and self.is_mounted:
@@ -214,7 +216,7 @@ class WorkingFolder:
         return name or os.curdir if self.shared.holds(name) else None
 
     def is_above(self, path: str) -> bool:
-        """Whether an absolute path of this process only leads to the folder or to its places."""
+        """Whether an absolute path of this process only leads to the folder or to `shared.places`."""
         is_above = path in self._ancestors or any(is_below(top, path) for top in (self.path, self.view.path))
         is_in_folder = self.on_client(path) in self._ancestors
         is_above_link = bool(self.host.links) and is_below(self.shared.root, path)
@@ -222,7 +224,7 @@ class WorkingFolder:
         return (is_above or is_in_folder or is_above_link) and self.name_of(path) is None
 
     def is_ancestor(self, path: str) -> bool:
-        """Whether a path of this process is a folder outside the places that lacks the client's files."""
+        """Whether a path of this process is a folder outside `places` that lacks the client's files."""
         path = os.path.abspath(path)
         location = self.on_client(path)
         if location not in self._ancestors or is_system_folder(location) or not os.path.isdir(path):
@@ -272,7 +274,7 @@ class WorkingFolder:
         )
 
     def remedy_for(self, error: BaseException) -> str:
-        """Return what to do about an error that the folder's place has caused; "" for any other."""
+        """Return what to do about an error that the folder's location has caused; "" for any other."""
         if self.is_missed_by(error):
             remedy = "pass a relative path or a Path"
             if not self.shared.same_path:

@@ -44,12 +44,12 @@ class Filtering(NamedTuple):
     """What the worker's filters of one handler or logger have made of a record. The script skips them.
 
     Attributes:
-        holder: the logger's name.
-        destination: names the handler's destination, or is "" for the logger itself.
-        names: see `filter_names`.
-        verdict: whether the record has passed; None if they have not run.
-        changes: the fields that they have set.
-        is_copy: they have replaced the record, so later handlers do not see the changes.
+        holder: It names the logger.
+        destination: It names the handler's destination, or is "" for the logger itself.
+        names: They identify the filters; see `filter_names`.
+        verdict: It says whether the record has passed, and is None if the filters have not run.
+        changes: The filters have set these fields.
+        is_copy: The filters have replaced the record, so later handlers do not see the changes.
     """
 
     holder: str
@@ -101,7 +101,7 @@ def encode(
     """Return a record's fields as a JSON object.
 
     Args:
-        served: the logger and `destination` of each handler that `replay` must skip.
+        served: It has the logger and `destination` of each handler that `replay` must skip.
 
     Raises:
         ValueError: the record is too long even when it is cut.

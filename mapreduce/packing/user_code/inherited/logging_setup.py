@@ -11,11 +11,12 @@ class LoggingSetup(NamedTuple):
     """How the script has configured `logging`. Loggers go by their names.
 
     Attributes:
-        levels: those that differ from the default.
-        handlers: lists, for each logger that has any, their `log_records.destination`, and then their files.
-        unpropagated: the loggers that pass no record on to their parents.
-        disabled_level: as given to `logging.disable`.
-        captures_warnings: as given to `logging.captureWarnings`.
+        levels: Only levels that differ from the default are listed.
+        handlers: For each logger with handlers, it lists their `log_records.destination`, and then their
+            files.
+        unpropagated: These loggers pass no record on to their parents.
+        disabled_level: The script has passed this to `logging.disable`.
+        captures_warnings: The script has passed this to `logging.captureWarnings`.
     """
 
     levels: dict[str, int]

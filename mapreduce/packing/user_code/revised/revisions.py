@@ -1,6 +1,6 @@
 """What a worker must know of a pool's program before it opens the pickle.
 
-It stands in front of the job's pickle, behind the script's setup, and is hidden as that is
+A `Revision` stands in front of the job's pickle, behind the script's setup, and is hidden in the same way
 (`mapreduce.packing.user_code.inherited.preamble`). Only workers of the client's own release see one.
 
 Shell: reads how this process was started.
@@ -33,11 +33,12 @@ class Revision(NamedTuple):
     """One program of a pool. Variables go by their `key_of`.
 
     Attributes:
-        hash_seed: that of the script, which its workers take.
-        pool: equal in the programs of one pool with an initializer; "" without one.
-        versions: a variable's changes when the script changes it, or another that shares an object with it.
-        outdating: the variables that the initializer has used, and that have changed since the first program.
-        named: the script's globals that are definitions, with their indexes.
+        hash_seed: The workers take this seed from the script.
+        pool: It is equal in all programs of one pool with an initializer, and "" without an initializer.
+        versions: A variable's version changes when the script changes that variable, or another that shares
+            an object with it.
+        outdating: The initializer has used these variables, and they have changed since the first program.
+        named: It maps the script's globals that are definitions to their indexes.
     """
 
     hash_seed: int

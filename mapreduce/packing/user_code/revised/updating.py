@@ -58,9 +58,10 @@ class _Worker:
     """What this process holds of a pool.
 
     Attributes:
-        versions: holds the versions of the variables that programs have set here.
-        taken: the keys that the program which is being loaded has set.
-        assigned, filters, levels: the variables, warning filters and levels that the initializer has set.
+        versions: It has the version of each variable that a program has set here.
+        taken: The program that is being loaded has set the variables with these keys.
+        assigned, filters, levels: The initializer has set these variables, warning filters and logging
+            levels.
     """
 
     def __init__(self) -> None:

@@ -39,12 +39,14 @@ class Bindings:
     """The names of a module, by how they are bound.
 
     Attributes:
-        declared: those that a function declares `global`.
-        constants: the values of those that get one constant, which the module's top level does not change.
-        overridden: for a constant that a later `from … import` may replace, the modules that it names.
-        imported: (module, name) of those that it only imports from another.
-        made: those that get what one call without arguments returns, as a sentinel does.
-        decorators: for each `def` and `class`, how many it has.
+        declared: A function declares these names `global`.
+        constants: It has the value of each name that gets one constant, which the module's top level does not
+            change.
+        overridden: It maps each constant that a later `from … import` may replace to the modules of those
+            imports.
+        imported: It maps each name that is only imported to its module and its name there.
+        made: These names get the result of one call without arguments, as a sentinel does.
+        decorators: It counts the decorators of each `def` and `class`.
     """
 
     declared: set[str] = field(default_factory=set)

@@ -64,12 +64,11 @@ class Uses(NamedTuple):
     """What a code object uses, including the code nested in it.
 
     Attributes:
-        digest: covers its instructions, constants and names; file, line numbers and docstring are left out.
-        paths: the globals that it loads.
-        written: the globals that it assigns, or visibly changes in place.
-        imports: its import statements.
-        names: lists all globals and attributes.
-        texts: its string constants.
+        digest: It covers the instructions, constants and names, but not the file, line numbers and docstring.
+        paths: The code loads these globals.
+        written: The code assigns these globals, or visibly changes them in place.
+        names: It has the names of all globals and attributes.
+        texts: These are the string constants.
     """
 
     digest: bytes

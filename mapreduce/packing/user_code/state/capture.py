@@ -42,12 +42,12 @@ class Capture:
     """The state of this process that some functions depend on. Each part is read once, when it is needed.
 
     Attributes:
-        found: the code, modules and libraries that they reach.
-        file, is_new, job: as in `changed_globals`.
-        is_sent: workers get it, so it includes the settings that they may hold from earlier jobs.
-        row_classes: those of the job's items that a shuffle sends by name.
-        copied_generators: the names of random generators that each worker gets a copy of.
-        module_objects: the objects that the walk has met in imported modules.
+        found: It holds the code, modules and libraries that the functions reach.
+        file, is_new, job: See `changed_globals`.
+        is_sent: Workers get the capture, so it includes the settings that they may hold from earlier jobs.
+        row_classes: A shuffle sends these classes of the job's items by name.
+        copied_generators: Each worker gets a copy of the random generators with these names.
+        module_objects: The walk has met these objects in imported modules.
     """
 
     found: Reach
@@ -111,9 +111,9 @@ class JobWalk:
     in them to `extend`.
 
     Args:
-        job: with its steps' own inputs.
-        records: further values that its functions get.
-        file, is_new: as in `changed_globals`.
+        job: Its steps must still have their own inputs.
+        records: The job's functions get these values too.
+        file, is_new: See `changed_globals`.
     """
 
     def __init__(self, job: Job, records: Sequence[object], *, file: str | None, is_new: bool) -> None:

@@ -39,9 +39,9 @@ class DataFlow:
     """What one code object does, without the code nested in it.
 
     Attributes:
-        assigned: local and closure variables, each with a value that it gets.
-        changed: the objects of which an attribute or item is assigned or deleted, and the left sides of
-            operators such as `+=`.
+        assigned: Each entry is a local or closure variable, and a value that it gets.
+        changed: The code assigns or deletes an attribute or item of these objects, or has them on the left of
+            an operator such as `+=`.
     """
 
     def __init__(self, code: CodeType) -> None:

@@ -42,8 +42,8 @@ def executed_lines(codes: Iterable[CodeType], running: Mapping[CodeType, int]) -
     """Follow the top levels among some code to the functions among it.
 
     Args:
-        codes: top levels and functions. Nested code counts only if it is listed too.
-        running: the last line of each piece that has begun and not ended.
+        codes: They are top levels and functions. Nested code counts only if it is listed too.
+        running: It has the line that each code object has reached, if that has begun and not ended.
     """
     waiting = set(codes)
     aliases = {(alias, name) for code in waiting for alias, (_, name) in bound_by_imports(code).items()}

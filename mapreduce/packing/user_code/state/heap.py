@@ -70,12 +70,13 @@ class HeapSearch:
     """A search through one object.
 
     Args:
-        seen: the objects that need no search, by id. The search adds those that it meets.
-        most_items: containers with more items are left out; None for no limit.
+        seen: It holds, by id, the objects that need no search. The search adds those that it meets.
+        most_items: Containers with more items are left out. None means no limit.
 
     Attributes:
-        generator: a random generator that the user's code can take from the object, if there is any.
-        has_left_out: a container had more than `most_items`.
+        generator: The user's code can take this random generator from the object. It is None if there is
+            none.
+        has_left_out: A container had more than `most_items` items.
     """
 
     def __init__(self, seen: dict[int, Any], most_items: int | None) -> None:

@@ -84,13 +84,12 @@ def changed_since_import(
     job_file: str | None,
     warn: Callable[[GlobalName, str], None],
 ) -> list[GlobalName]:
-    """Return the places whose values here are not those that an import gives.
+    """Return the globals whose values here are not those that an import gives.
 
     Args:
-        values: those of this process.
-        plain_tables: the ids of values that are known to be plain tables.
-        job_file: what workers load first, if anything.
-        warn: is told of a place whose value cannot be judged.
+        plain_tables: The values with these ids are known to be plain tables.
+        job_file: Workers load this file first, if there is one.
+        warn: It gets each global whose value cannot be judged, and the reason.
     """
     here = {
         place: ValueSnapshot(value, _latest.get(place), is_table=id(value) in plain_tables)
@@ -134,7 +133,7 @@ def _mark_dependent_on_arguments(unchanged: Mapping[GlobalName, ValueSnapshot], 
 def _after_import(
     here: Mapping[GlobalName, ValueSnapshot], job_file: str | None
 ) -> tuple[dict[GlobalName, str], set[GlobalName]]:
-    """Return the marks that an import gives, where it succeeds, and the places where two imports differ."""
+    """Return the marks that an import gives, where it succeeds, and the globals where two imports differ."""
     if not here:
         return {}, set()
     entry = entry_for(_question(here, job_file))
@@ -154,7 +153,7 @@ def _after_import(
 
 
 def _doubts(answer: Answer, here: Mapping[GlobalName, ValueSnapshot]) -> dict[GlobalName, int]:
-    """Return the places, with their indexes, where a single import has given another value than is here."""
+    """Return the globals, with their indexes, where a single import has given another value than is here."""
     return {
         place: index
         for index, (place, mark) in enumerate(zip(here, answer.marks, strict=True))
@@ -165,7 +164,7 @@ def _doubts(answer: Answer, here: Mapping[GlobalName, ValueSnapshot]) -> dict[Gl
 def _checked_by_second_import(
     first: Answer, here: Mapping[GlobalName, ValueSnapshot], job_file: str | None
 ) -> tuple[Answer, set[GlobalName]]:
-    """Return an answer with its `steady` marks, and the places that get another value at each import."""
+    """Return an answer with its `steady` marks, and the globals that get another value at each import."""
     doubts = _doubts(first, here)
     second = _import_anew({place: here[place] for place in doubts}, job_file) if doubts else None
     if second is None:

@@ -50,7 +50,8 @@ class KeptAnalyses:
     """The analyses of this process, and those of earlier runs. Several threads may use it.
 
     Attributes:
-        uses_disk: false in a process whose use of files is watched, and in an installation without sources.
+        uses_disk: It is false in a process whose use of files is watched, and in an installation without
+            sources.
     """
 
     def __init__(self) -> None:

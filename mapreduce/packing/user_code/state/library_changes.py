@@ -40,10 +40,11 @@ class Change(NamedTuple):
     """A statement that may change a module.
 
     Attributes:
-        how: `ASSIGNS`, `DELETES`, `FILLS` or `CALLS`.
-        target: as the statement spells it.
-        module, path: the last module on the way to the target, and the names from there.
-        value: that of the path's first name.
+        how: It is `ASSIGNS`, `DELETES`, `FILLS` or `CALLS`.
+        target: It is spelt as in the statement.
+        module, path: They are the last module on the way to the target, and the names that lead on from
+            there.
+        value: The first name of `path` has this value.
     """
 
     scope: Scope

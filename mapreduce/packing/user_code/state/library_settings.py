@@ -44,11 +44,13 @@ class Library(NamedTuple):
     """How the options of one module travel.
 
     Attributes:
-        read: takes the module, and returns its options.
-        setter_source: sets `name` to `value` in the module `m`. It is text, so that every release runs it.
-        used_by: the options travel with jobs that use one of these packages; none: with all jobs.
-        asked_by: if given, they travel only with jobs whose code has one of these names.
-        implied_by: a job whose code has one of these names counts as using the packages.
+        read: It takes the module, and returns its options.
+        setter_source: This code sets `name` to `value` in the module `m`. It is text, so that every release
+            runs it.
+        used_by: The options travel with jobs that use one of these packages. If it is empty, they travel with
+            all jobs.
+        asked_by: If it is given, the options travel only with jobs whose code has one of these names.
+        implied_by: A job whose code has one of these names counts as using the packages.
     """
 
     read: Callable[[ModuleType], Iterable[Option]]
@@ -218,9 +220,9 @@ def changed_settings(
     """Return the settings that differ from their defaults.
 
     Args:
-        libraries: the installed modules that a job uses.
-        names: the names in its code.
-        also: settings to return even if they have their default.
+        libraries: The job uses these installed modules.
+        names: The job's code has these names.
+        also: These settings are returned even if they have their default.
     """
     packages = {name.partition(".")[0] for name in libraries}
     settings = Settings({}, [])

@@ -41,10 +41,10 @@ class ImportedSource:
     """The source of a module as it was imported, and what is known of the module since.
 
     Attributes:
-        is_known: it could be read, and had not been edited by then. Otherwise `bindings` is empty.
-        reassigned: the names that have had another value than their constant.
-        changed: the names that have had another value than a new import gives.
-        digests: cover the values that an import gives, as far as they were asked for.
+        is_known: The source could be read, and had not been edited by then. Otherwise `bindings` is empty.
+        reassigned: These names have had another value than their constant.
+        changed: These names have had another value than a new import gives.
+        digests: They cover the values that an import gives, as far as those were asked for.
     """
 
     def __init__(self, module: ModuleType) -> None:

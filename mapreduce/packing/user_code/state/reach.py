@@ -1,4 +1,4 @@
-"""The one walk over what functions can reach.
+"""Finds the code and the values that a job's functions can reach, for packing the job and for `keep`.
 
 Theory
 ------
@@ -20,7 +20,7 @@ not less, except for what code finds with `importlib` or through the state of an
 a *doubt*: the walk goes on, and its caller decides what that means.
 
 A function runs in another process either *by value*, with copies of its globals, or as part of a module that
-is *imported* there. Only in the second case are its globals *places*, which that process fills by itself.
+is *imported* there. Only in the second case does that process fill the globals (`Reach.places`) by itself.
 
 `Reach` is what it finds. `mapreduce.packing.user_code.state.digests` takes the same walk and digests all that
 it meets.
@@ -102,16 +102,18 @@ class Reach:
     """What a walk has found.
 
     Attributes:
-        functions, classes, modules: the user's own; the modules by name.
-        subclasses: those of `classes`, oldest first, if the code asks for any with `__subclasses__`.
-        library_functions: the installed ones that it stopped at.
-        libraries: the installed or missing modules of all that it met.
-        places: the globals of imported modules that the code names, with their values here.
-        named: all values that have a name.
-        names, texts: of globals and attributes in the user's code, and its string constants.
-        generators: random generators that the user's code holds, by the name that leads to them.
-        plain_tables: the ids of large tables in imported modules that hold only plain values.
-        doubts: what could not be followed.
+        functions, classes, modules: They hold only the user's own. Modules are listed by name.
+        subclasses: It lists the subclasses of `classes`, oldest first, if the code asks for any with
+            `__subclasses__`.
+        library_functions: The walk has stopped at these installed functions.
+        libraries: It names the installed or missing modules of all that the walk has met.
+        places: It maps the globals of imported modules that the code names to their values in this process.
+        named: It lists all values that have a name.
+        names, texts: They are the names of globals and attributes in the user's code, and its string
+            constants.
+        generators: The user's code holds these random generators. Each key is the name that leads to one.
+        plain_tables: These are the ids of large tables in imported modules that hold only plain values.
+        doubts: They describe what the walk could not follow.
     """
 
     def __init__(self) -> None:
@@ -131,7 +133,7 @@ class Reach:
         self.written: set[GlobalName | int] = set()
 
     def writes(self, value: Any, place: GlobalName | None = None) -> bool:
-        """Whether the code visibly changes a value, or assigns its place."""
+        """Whether the code visibly changes a value, or assigns the global that holds it."""
         return place in self.written or id(value) in self.written
 
 
@@ -171,8 +173,8 @@ class Walk:
     """One walk, breadth first. A subclass learns from `put` what is met, in an order that never varies.
 
     Attributes:
-        most_copied: a container that travels by value is left out if it has more items; None: none is.
-        has_left_out: that has happened.
+        most_copied: A container that travels by value is left out if it has more items. None means no limit.
+        has_left_out: A container had more than `most_copied` items.
     """
 
     def __init__(self, *, through_data: bool = True, most_copied: int | None = None) -> None:

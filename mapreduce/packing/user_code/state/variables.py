@@ -56,7 +56,7 @@ def _named_variables(found: Reach, names: set[str]) -> dict[GlobalName, object]:
     for kind in found.classes:
         if is_imported(module_of(kind)) and under_its_name(kind) is kind and not issubclass(kind, Enum):
             variables.update(_attributes(kind, names))
-    for function in found.functions:  # those that were given, and have no place yet
+    for function in found.functions:  # those that were given, and are not yet listed under a global
         outermost = under_its_name(function)
         if is_imported(module_of(function)) and any(inner is function for inner in _wrapped(outermost)):
             variables.setdefault((function.__module__, function.__qualname__), outermost)

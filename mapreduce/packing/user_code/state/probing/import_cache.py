@@ -37,13 +37,14 @@ class Answer(NamedTuple):
     """What a new process says about some variables.
 
     Attributes:
-        marks: of their values (`mapreduce.packing.user_code.state.probing.marks`); "" where the import has
-            failed.
-        inputs: the paths that the imports have used.
-        is_repeatable: the values follow from these and from the environment.
-        reads_arguments: the import of an own module has read `sys.argv`.
-        findings: come from `mapreduce.packing.user_code.repeated_imports`.
-        steady: the indexes of the marks that a second import has given too.
+        marks: Each value has one (`mapreduce.packing.user_code.state.probing.marks`). It is "" if the import
+            has failed.
+        inputs: The imports have used these paths.
+        is_repeatable: The values follow from `inputs` and from the environment.
+        reads_arguments: The import of an own module has read `sys.argv`.
+        findings: They say what the imports would have deleted or overwritten
+            (`mapreduce.packing.user_code.repeated_imports`).
+        steady: A second import has confirmed the marks with these indexes.
     """
 
     marks: list[str]

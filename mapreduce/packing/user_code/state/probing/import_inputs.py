@@ -117,7 +117,7 @@ class InputWatch:
     """Records the paths that this process uses from now on.
 
     Attributes:
-        is_complete: after `finish`, whether equal inputs are known to give equal imports.
+        is_complete: Equal inputs are known to give equal imports. Read it only after `finish`.
     """
 
     def __init__(self) -> None:

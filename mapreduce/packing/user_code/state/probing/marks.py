@@ -30,12 +30,11 @@ class ValueSnapshot:
     """The marks of a value, which must not change while this object is used.
 
     Args:
-        value: anything.
-        earlier: what was `known` of the same variable before.
-        is_table: the caller has already found that it `is_plain_table`.
+        earlier: This is what `known` has returned for the same variable before.
+        is_table: The caller has already found that `is_plain_table` holds for the value.
 
     Attributes:
-        pickle_hash: "" if the value has no pickle that holds all of its content.
+        pickle_hash: It is "" if the value has no pickle that holds all of its content.
     """
 
     def __init__(
