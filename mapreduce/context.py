@@ -38,13 +38,14 @@ class TaskContext:
     """Gives your functions the parameters, counters and side files of the job in which they run.
 
     Attributes:
-        counters: count anything with `task.counters["name"] += 1`. The job's totals are exact, because only
+        counters: Count anything with `task.counters["name"] += 1`. The job's totals are exact, because only
             one attempt of each task counts.
-        params: the job's parameters: the defaults of `Job(params=…)`, unless the run overrides them.
-        input_path: the input the current record came from, as the user named it ("" in a reduce task).
-        step: the name of the running step.
-        task_id: e.g. "map-00012"; the same in every attempt.
-        attempt: 1 for the first attempt.
+        params: These are the defaults of `Job(params=…)`, unless the run overrides them.
+        input_path: The current record came from this input, spelt as the user named it. It is "" in a reduce
+            task.
+        step: It is the name of the running step.
+        task_id: It is a name such as "map-00012", and is the same in every attempt.
+        attempt: It is 1 for the first attempt.
     """
 
     input_path: str = cast("str", _UnknownPath())

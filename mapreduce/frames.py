@@ -1,6 +1,6 @@
 """Reads the running frames of other threads, without a deadlock or a crash.
 
-Python 3.11 may collect garbage whenever it allocates an object, which is unsafe in these places:
+Python 3.11 may collect garbage whenever it allocates an object, which is unsafe in these cases:
 
 - `sys._current_frames` holds the lock of the list of threads. Freeing a `threading.local` needs that lock
   too, so the process would hang for good.

@@ -52,9 +52,8 @@ class InstanceCall:
     """Stands for a mapper class in one task.
 
     Args:
-        mapper: the class.
-        kind: names the kind of the batches that it takes, or None.
-        setup: the step's own hook.
+        kind: It names the kind of batches that the class takes. It is None for single records.
+        setup: This hook of the step runs before the instance is built.
     """
 
     def __init__(self, mapper: type, kind: str | None, setup: Callable[[], Any] | None) -> None:

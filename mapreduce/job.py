@@ -118,7 +118,7 @@ class TotalOrder:
     O'Malley 2008). They depend only on the job and its input.
 
     Attributes:
-        sample: roughly how many keys to sample. A larger sample gives parts of more equal size.
+        sample: Roughly this many keys are sampled. A larger sample gives parts of more equal size.
     """
 
     sample: int = 20_000
@@ -135,14 +135,15 @@ class Keep:
     """Says that a step's parts outlive its job; see `mapreduce.engines.kept.reuse_planning`.
 
     Attributes:
-        name: under which later runs reuse them; None: only later jobs of the session read them.
-        version: vouches for what cannot be fingerprinted, here and in the steps before.
-        id: by which the session knows the step.
-        out_format: the style of its parts, if they are an output; "" for runs.
-        side: "map" or "reduce" in the halves of a step that `mapreduce.engines.kept.marking` has cut.
-        is_done: an earlier job has completed it, and it has no tasks.
-        definitions: the user's classes and functions that its values refer to by name.
-        is_wanted: the session gets its parts, even if all steps after it are reused.
+        name: Later runs reuse the parts under this name. With None, only later jobs of the session read them.
+        version: It stands for what cannot be checked for changes, in this step and those before it. That
+            counts as unchanged as long as the version is.
+        id: The session knows the step by this id.
+        out_format: It is the style of the parts if they are an output, and "" if they are runs.
+        side: It is "map" or "reduce" in the halves of a step that `mapreduce.engines.kept.marking` has cut.
+        is_done: An earlier job has completed the step, so it has no tasks.
+        definitions: The step's values refer to these classes and functions of the user's by name.
+        is_wanted: The session gets the step's parts, even if all steps after it are reused.
     """
 
     name: str | None = None
@@ -182,7 +183,7 @@ class Step:
     """One map-shuffle-reduce step of a `Job(steps=…)`.
 
     Attributes:
-        mapper: yields (key, value) pairs. It is called as `mapper(record)` if the step reads files, and as
+        mapper: It yields (key, value) pairs. It is called as `mapper(record)` if the step reads files, and as
             `mapper(key, value)` if it reads another step or its reader gives pairs. In a later step, None
             passes the pairs on unchanged. A class with `__call__` is instantiated once for each process and
             step.
@@ -192,36 +193,42 @@ class Step:
             key. It may run several times or never, and is not called for a key with a single value.
         partitioner: `partitioner(key, partitions)` returns the number of the key's partition, from 0. A
             `TotalOrder` sorts across partitions. By default, a hash of the key decides.
-        partitions: the number of reduce tasks. The default depends on the size of the input.
+        partitions: It sets the number of reduce tasks. The default depends on the size of the input.
         sort_values: True sorts each key's values; a function `value -> sort key` sorts by that.
-        setup, teardown: called without arguments before and after every task, or each of its files if it
-            reads several. `teardown` is skipped if the attempt has failed.
-        reader: turns files into records (default: lines of text). A step with `after` takes no reader.
-        on_bad_record: "fail", or "skip:N" to count and leave out up to N records of the whole step.
-        after: the names of the steps whose output this step reads. By default, it reads the job's inputs.
-        key: for a step on tables, the column or columns by which rows are partitioned and sorted.
-        operation: what a ready-made step computes; set by `ringreduce.steps`.
-        limit: how many records each map task reads, 0 for all; set for the option `limit` on a ring.
-        max_attempts: how many times a failing task of this step is tried; default: the job's setting.
-        task_timeout_s: the time limit of each attempt in this step, in seconds; default: the job's.
-        inputs: files, directories, globs or URLs that this first step reads instead of the job's inputs.
-        gives_tables: the dicts that its mapper yields are the rows of tables; set by `Dataset`.
-        needs: what each map task needs, such as {"gpu": 1, "memory": "8G"}; it runs only where that is free.
+        setup, teardown: They are called without arguments before and after every task, or each of its files
+            if it reads several. `teardown` is skipped if the attempt has failed.
+        reader: It turns files into records, which are lines of text by default. A step with `after` takes no
+            reader.
+        on_bad_record: Give "fail", or "skip:N" to count and leave out up to N records of the whole step.
+        after: It names the steps whose output this step reads. By default, the step reads the job's inputs.
+        key: In a step on tables, rows are partitioned and sorted by this column or these columns.
+        operation: It says what a ready-made step computes. `ringreduce.steps` sets it.
+        limit: Each map task reads at most this many records; 0 means all. The option `limit` sets it on a
+            ring.
+        max_attempts: A failing task of this step is tried this many times. The default is the job's setting.
+        task_timeout_s: Each attempt in this step may take this many seconds. The default is the job's
+            setting.
+        inputs: A first step reads these files, directories, globs or URLs instead of the job's inputs.
+        gives_tables: The dicts that the mapper yields are the rows of tables. `Dataset` sets it.
+        needs: Each map task needs these resources, such as `{"gpu": 1, "memory": "8G"}`, and runs only where
+            they are free.
         backups: False prevents a second attempt of a slow task on another peer, for example if the task calls
             a service that costs money.
-        keep: set by `Dataset.keep` and the option `keep`.
-        pickles: values of any class may travel; set by `Dataset`, as are the next two.
-        other_rows: the reducer may yield rows that are no pairs. Each is the value of the key None: in an
-            `OtherRow` if this is "tagged", as it is if "bare".
-        pieces: into how many tasks of the next step its parts are cut at least; 1: each part is one task.
-        initializer: called once in each process, before its first task of the job; set by `session`.
-        slices: what each map task reads of its split; set by `Dataset`.
-        skips_damaged_files: damaged input files are read as empty ones; set by the option of that name.
-        then: a step without a shuffle that each reduce task runs on its own output, which is therefore never
-            stored; set by `Dataset`.
-        sides: of a join: the steps without a shuffle, by name, that its map tasks run on their own input.
-            Its `after` or `inputs` are theirs. See `mapreduce.interfaces.datasets.fused_joins`.
-        only_measures: its parts stay empty, and a counter gets the bytes that they would have had.
+        keep: It makes the step's parts outlive the job. `Dataset.keep` and the option `keep` set it.
+        pickles: Values may be of any class. `Dataset` sets this field and the next two.
+        other_rows: It lets the reducer yield rows that are not pairs. Each becomes the value of the key None:
+            wrapped in an `OtherRow` with "tagged", and unchanged with "bare".
+        pieces: The step's parts are divided among at least this many tasks of the next step. With 1, each
+            part is one task.
+        initializer: It is called once in each process, before its first task of the job. `session` sets it.
+        slices: It says what each map task reads of its split. `Dataset` sets it.
+        skips_damaged_files: Damaged input files are read as empty ones. The option `skip_damaged_files` sets
+            it.
+        then: Each reduce task runs this step, which has no shuffle, on its own output. That output is
+            therefore never stored. `Dataset` sets it.
+        sides: The map tasks of a join run these named steps, which have no shuffle, on their own input. The
+            join has their `after` or `inputs`. See `mapreduce.interfaces.datasets.fused_joins`.
+        only_measures: The step's parts stay empty, and a counter gets the bytes that they would have had.
     """
 
     mapper: Mapper | None = None
@@ -308,40 +315,41 @@ class Job:
             depend on it: a sum works, but a mean does not.
         partitioner: `partitioner(key, partitions)` returns the number of the key's partition, from 0.
             `TotalOrder()` sorts the keys across all partitions. By default, a hash of the key decides.
-        partitions: the number of reduce tasks, each of which writes one part of the output. The default
-            depends on the size of the input.
+        partitions: It sets the number of reduce tasks, each of which writes one part of the output. The
+            default depends on the size of the input.
         sort_values: True sorts each key's values before the reducer gets them (a secondary sort). A
             function gives the sort key of each value. By default, values arrive in the order of the input.
-        setup: called without arguments at the start of every task, for example to open a connection. If
+        setup: It is called without arguments at the start of every task, for example to open a connection. If
             small files share a task, it is called before each of them.
-        teardown: called without arguments at the end of that task or file, unless the attempt has failed.
-        reader: turns files into records, such as `Csv()` or `JsonLines()`. By default, a record is a line
-            of text.
-        on_bad_record: what happens if a record cannot be read, or makes the mapper raise an exception.
-            "fail" fails the job. "skip:N" skips and counts up to N such records in the whole step.
-        steps: `{name: Step}`, for a job of several steps. Exactly one step must be read by no other; its
-            output is the job's. The arguments above, and `key`, `needs` and `backups`, then go to each
-            `Step` instead. For a simple chain, use `Job.then`.
-        name: the job's name in messages and listings. It also names a single step, if it has only letters,
-            digits, `_`, `-` and `.`.
-        params: `{name: default}` of the parameters that your functions find in `task.params`. Override them
-            with `--param` or `run(params=…)`.
-        side_files: files or directories that are sent with the job; `task.side_file(name)` finds them. Give
-            `{name: path}`, or one or more paths, which are then named by their last component. Relative
-            paths are looked up beside the file that creates the job, then in the current directory. On a
-            ring, a path may be `ring:NAME`.
-        max_attempts: how many times a failing task is tried before the job fails.
-        task_timeout_s: an attempt that runs longer than this many seconds is stopped, and counts as failed.
+        teardown: It is called without arguments at the end of that task or file, unless the attempt has
+            failed.
+        reader: A reader, such as `Csv()` or `JsonLines()`, turns files into records. By default, a record is
+            a line of text.
+        on_bad_record: It decides what happens if a record cannot be read, or makes the mapper raise an
+            exception. "fail" fails the job. "skip:N" skips and counts up to N such records in the whole step.
+        steps: Give `{name: Step}` for a job of several steps. Exactly one step must be read by no other; its
+            output is the job's. The arguments above, and `key`, `needs` and `backups`, then go to each `Step`
+            instead. For a simple chain, use `Job.then`.
+        name: Messages and listings call the job by this name. It also names a single step, if it has only
+            letters, digits, `_`, `-` and `.`.
+        params: Give `{name: default}` for the parameters that your functions find in `task.params`. Override
+            them with `--param` or `run(params=…)`.
+        side_files: These files or directories are sent with the job; `task.side_file(name)` finds them. Give
+            `{name: path}`, or one or more paths, which are then named by their last component. Relative paths
+            are looked up beside the file that creates the job, then in the current directory. On a ring, a
+            path may be `ring:NAME`.
+        max_attempts: A failing task is tried this many times before the job fails.
+        task_timeout_s: An attempt that runs longer than this many seconds is stopped, and counts as failed.
             None means no limit.
         fresh: True starts every task with the globals of the job's modules as they were after import.
             By default, a process runs one task after another, and each sees what the previous one changed.
-        max_runtime_s: the job fails if it runs longer than this many seconds. Time in a ring's queue does
-            not count. None means no limit.
-        key: for a job on tables (see `batch`), the column or columns by which rows are partitioned and
-            sorted.
-        needs: the resources that each map task needs, such as `{"gpu": 1, "memory": "8G"}`. The task runs
-            only where they are free.
-        backups: by default, a ring may start a second attempt of a slow task on another peer. False prevents
+        max_runtime_s: The job fails if it runs longer than this many seconds. Time in a ring's queue does not
+            count. None means no limit.
+        key: In a job on tables (see `batch`), rows are partitioned and sorted by this column or these
+            columns.
+        needs: Each map task needs these resources, such as `{"gpu": 1, "memory": "8G"}`, and runs only where
+            they are free.
+        backups: By default, a ring may start a second attempt of a slow task on another peer. False prevents
             that, for example if the task calls a service that costs money.
 
     Raises:
@@ -500,7 +508,7 @@ class Job:
         `fresh=True` on either job applies to all steps, and so does the shorter `max_runtime_s`.
 
         Args:
-            other: a job whose mapper takes (key, value). If it has `reader=Pairs()`, you can also run it by
+            other: Its mapper must take (key, value). If that job has `reader=Pairs()`, you can also run it by
                 itself, on files that this job has written.
 
         Raises:
@@ -565,9 +573,9 @@ class Job:
             job.run("books/", on=Swarm("10.0.0.7:7700"), output="counts", compress="gzip")
 
         Args:
-            inputs: files, directories, globs, fsspec URLs, or "-" for standard input.
-            options: `lines` or `records` instead of inputs, `limit`, `inline`, `workers`, `params`, `output`
-                and others; `RunOptions` lists them all.
+            inputs: Give files, directories, globs, fsspec URLs, or "-" for standard input.
+            options: They include `lines` or `records` instead of inputs, `limit`, `inline`, `workers`,
+                `params`, `output` and others; `RunOptions` lists them all.
 
         Returns:
             A `Result`: an iterable of (key, value) in part and key order, with `.counters` and `.report()`.

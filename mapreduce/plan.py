@@ -1,4 +1,4 @@
-"""The graph of a job's steps, and the tasks that a step falls into.
+"""The graph of a job's steps, and how the engines divide each step into tasks.
 
 Everything here follows from the job and its input alone, never from how many workers or peers there
 are: this is what makes two runs comparable byte for byte.
@@ -66,14 +66,16 @@ class Split:
     """A map task's share of the input.
 
     Attributes:
-        path: what to open: a local path or an fsspec URL.
-        name: the input as the user knows it (`-` for standard input that was spooled to a file).
-        start: first byte; a record belongs to the split in which it starts.
-        end: first byte behind the split, or -1: to the end, for streams that cannot be entered midway.
-        size_bytes: how much there is to read, for progress; an estimate where `end` is -1.
-        files: small files that share this task, in the order in which they are read, each as a split of its
-            own; then `path` and `name` are those of the first.
-        version: identifies the file's content when the job was planned, such as its ETag; "": unknown.
+        path: The task opens this local path or fsspec URL.
+        name: The user knows the input by this name. It is `-` for standard input that was spooled to a file.
+        start: It is the offset of the first byte. A record belongs to the split in which it starts.
+        end: It is the offset after the last byte. For streams that cannot be entered midway it is -1, which
+            means the end of the file.
+        size_bytes: Progress is measured against this size. It is an estimate if `end` is -1.
+        files: These small files share the task, and are read in this order, each as a split of its own.
+            `path` and `name` are then those of the first.
+        version: It identifies the file's content when the job was planned, as an ETag does. It is "" if
+            unknown.
     """
 
     path: str

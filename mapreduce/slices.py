@@ -1,4 +1,8 @@
-"""Slices and key ranges as plain values. `mapreduce.interfaces.datasets.slicing` has the theory."""
+"""Describes how a dataset's work is divided among more tasks than its output has parts.
+
+A *slice* is the piece of a split that one map task reads. A *key range* is the piece of a partition that one
+reduce task gets. `mapreduce.interfaces.datasets.slicing` chooses them, and has the theory.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +31,9 @@ class Slice:
     """What one task reads of a split.
 
     Attributes:
-        split: the split's number.
-        start, stop: counted from the split's start. Its last slice has no stop, since a file may grow.
+        split: It is the split's number.
+        start, stop: They count in `unit` from the split's start. A split's last slice has no stop, since a
+            file may grow.
     """
 
     split: int
@@ -48,8 +53,9 @@ class Layout:
     """A slice for each map task.
 
     Attributes:
-        is_joined: a task sends its output to its split's partition.
-        is_appended: the files of a split's tasks, in order, are its part. Only a ring can deliver them so.
+        is_joined: Each task sends its output to the partition of its split.
+        is_appended: The files of a split's tasks, in order, form that split's part. Only a ring can deliver
+            them so.
     """
 
     slices: tuple[Slice, ...]
@@ -72,11 +78,11 @@ def sliced_splits(splits: Sequence[Split], layout: Layout, expected: Sequence[Sp
     """Return what each task opens. The sizes add up as before, since partitions follow from their sum.
 
     Args:
-        splits, layout: of one step.
-        expected: the splits for which the layout was chosen; empty for items, which cannot change.
+        splits, layout: They belong to the same step.
+        expected: The layout was chosen for these splits. It is empty for items, which cannot change.
 
     Raises:
-        SplitsChanged: those were others.
+        SplitsChanged: the splits differ from `expected`.
     """
     if expected and list(map(_outline, splits)) != list(map(_outline, expected)):
         raise SplitsChanged(f"the input that begins with {expected[0].name} has changed; run the job again")

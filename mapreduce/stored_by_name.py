@@ -33,7 +33,8 @@ def stored_by_name(*first: str) -> Callable[[type[T]], type[T]]:
     """Have a dataclass pickle its fields by name.
 
     Args:
-        first: the fields, in order, that release 0.1.0 stored by position; none for a younger class.
+        first: Release 0.1.0 stored these fields by position, in this order. A class that was added later
+            names none.
     """
 
     def mark(cls: Any) -> Any:

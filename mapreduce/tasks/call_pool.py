@@ -23,8 +23,8 @@ class CallPool(ChildPool):
     """A `ChildPool` for calls. It starts a child whenever none is idle, so its user limits the orders.
 
     Args:
-        memory_bytes: what each child may allocate.
-        forks: several children are expected, so they come from a template.
+        memory_bytes: Each child may allocate this much.
+        forks: Several children are expected, so they are forked from a template.
     """
 
     _is_for_calls = True

@@ -104,7 +104,7 @@ def main(orders_fd: int) -> None:
     """Serve orders until the parent closes the socket.
 
     Args:
-        orders_fd: a stream socket to the parent; see `mapreduce.tasks.starting` for its first bytes.
+        orders_fd: It is a stream socket to the parent; see `mapreduce.tasks.starting` for its first bytes.
     """
     is_new = not sys.argv[1:]  # else it has begun anew, and the limit is still in force
     if is_new:

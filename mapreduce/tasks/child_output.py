@@ -1,8 +1,6 @@
 """What a child process prints: passed on by whole lines, its end kept for an error, both within bounds.
 
-Reads a pipe.
-
-Three bounds for each task.  The last `KEPT_OUTPUT_BYTES` are retained, to be shown if the child dies.  For
+Each task has three bounds.  The last `KEPT_OUTPUT_BYTES` are retained, to be shown if the child dies.  For
 people to see, the first `SHOWN_OUTPUT_BYTES` are passed on at once.  Then output is held for `HOLD_S`, of
 which the last `SHOWN_END_BYTES` are passed on; as much again passes at once, and so on.  A flood thus has
 gaps, but the newest lines always appear.  A task that prints more than `MAX_TASK_OUTPUT_BYTES` is stuck or
@@ -55,7 +53,7 @@ class ChildOutput:
     """The reading end of the pipe that a child prints to.
 
     Args:
-        fd: is the pipe's descriptor, and must not block. `close` closes it.
+        fd: It is the pipe's descriptor, and must not block. `close` closes it.
     """
 
     def __init__(self, fd: int) -> None:
@@ -84,7 +82,7 @@ class ChildOutput:
         """Give what was printed by now, a whole number of lines at a time; stops at an `excess`.
 
         Args:
-            once: empty the pipe once, and leave what is printed meanwhile.
+            once: True reads the pipe only once, and leaves what is printed meanwhile.
         """
         while True:
             try:

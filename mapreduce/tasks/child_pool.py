@@ -1,8 +1,8 @@
 """A pool of child processes that run user code.
 
-Starts, feeds, watches and ends processes.
+The embedded engine and peers give it *orders* (`mapreduce.tasks.orders`), and get the children's reports.
 
-One thread, one `selectors` loop over the children's sockets and what they print
+One thread runs one `selectors` loop over the children's sockets and what they print
 (`mapreduce.tasks.child_process`).
 
 A child works its orders off in turn, so of the orders it has not answered the oldest is the one it runs: if
@@ -92,10 +92,10 @@ class ChildDied(NamedTuple):
     """A child ended by itself, or was killed.
 
     Attributes:
-        order: what it was running, if anything.
-        unbegun: orders it was given and had not begun.
-        reason: how it ended, in words.
-        output: the last it printed.
+        order: The child was running this order. It is None if the child ran none.
+        unbegun: The child had been given these orders, and had not begun them.
+        reason: It says in words how the child ended.
+        output: It is the end of what the child printed.
     """
 
     order: AnyOrder | None
@@ -111,17 +111,17 @@ class ChildPool:
     """Runs orders in up to `workers` child processes.
 
     Args:
-        code: the job, see `Code`; None where each order is submitted with its load.
-        workers: how many processes at the most; each is started when there is work for it.
-        memory_limit_bytes: what each may allocate, 0 for no limit.
-        task_timeout_s: a task that runs longer is ended; None for no limit.
-        is_fresh: as of `Load`.
+        code: It is None if each order is submitted with its own `Load`.
+        workers: Each of these processes is started only when there is work for it.
+        memory_limit_bytes: Each child may allocate this much; 0 means no limit.
+        task_timeout_s: A task that runs longer is ended. None means no limit.
+        is_fresh: See `Load`.
 
     Attributes:
-        machine_cores: the workers of all pools on this machine that run the same jobs; 0 if it is alone.
-            The reduce tasks of a step with fewer partitions share them.
-        reservations: must be set before a step with needs begins.
-        preloads_arrow: children may import Arrow before they load their job.
+        machine_cores: It counts the workers of all pools on this machine that run the same jobs, and is 0 if
+            this pool is alone. The reduce tasks of a step with fewer partitions share those cores.
+        reservations: It must be set before a step with needs begins.
+        preloads_arrow: Children may import Arrow before they load their job.
     """
 
     _is_for_calls = False
@@ -170,8 +170,8 @@ class ChildPool:
         """Return the child that should have the next order, starting one if that helps; None if all are full.
 
         Args:
-            waiting: how many orders wait, this one included: no child is started for which there is none.
-            among: who may have it; default: all, and one that is started.
+            waiting: This many orders wait, including the next one. No child is started unless an order waits.
+            among: Only these children may get the order. By default any may, including a new one.
         """
         if self._needy is not None:
             assert self.reservations is not None, "a step with needs has begun"
@@ -243,7 +243,7 @@ class ChildPool:
         """Give a child an order.
 
         Args:
-            load: what the order belongs to; default: the step that was begun last.
+            load: The order needs this job and step. The default is the step that was begun last.
         """
         load = load or self._load
         assert load is not None, "an order belongs to a step"
@@ -293,11 +293,7 @@ class ChildPool:
         return bool(self._selector.select(0))
 
     def wait(self, timeout_s: float) -> Iterator[tuple[Child, Event]]:
-        """Wait for something to happen and give what did.
-
-        Args:
-            timeout_s: how long to wait at the most.
-        """
+        """Wait for something to happen and give what did."""
         for child, event in self._events(timeout_s):
             yield child, child.code.masked(event) if isinstance(child.code, SecretCode) else event
 

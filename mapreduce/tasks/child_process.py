@@ -1,7 +1,5 @@
 """One child process as its parent holds it: how it starts, what guards it, how it ends.
 
-Starts and ends processes.
-
 For each child there are a socket (orders out, reports in), a pipe with whatever it prints
 (`mapreduce.tasks.child_output`), and a guard: a shell that waits at a pipe whose other end only we hold.
 However we end, the guard then kills the child's process group.  A thread of the child could not, while user
@@ -76,29 +74,32 @@ class Child:
     """One process and what it has been asked to do.
 
     Attributes:
-        orders: what it was given and has not answered, the one it runs first; `loads` of each.
-        answered: the order of the report that is being given, after it has left `orders`.
-        code, setup, work_dir: of the load that it holds.
-        outbox, inbox: bytes it does not take yet, and the beginning of a report.
-        is_read_dry: its socket had nothing more to read.
-        busy_since: when it began with the first of its orders.
-        killed_for: why we ended it, in words.
-        closed_at: when it closed its end of the socket.
-        task_s: a running mean of how long a task takes, to choose how many to hand out at a time.
-        took_s: how long the last one took.
-        wants_cores: its running task has asked for more cores.
-        copy_pid: the forked copy that this task waits for, 0 for none.
-        is_spent: it ran out of memory or has run its share of calls, and begins no further order.
-        exit_timeout_s: how long it may take to exit when it is dismissed; 0: it is killed.
-        exit_due_at: when that time is over; None until it is dismissed.
-        has_exit_work: on a peer, its calls have left threads or finalizers.
-        caller: on a peer, the channel whose calls it runs; 0: none, or one that lets no worker exit.
-        throttled_at: since when its reports are not read; None while they are.
-        job: on a peer, the job of its last order; "" until its first.
-        session: on a peer, the jobs that it may serve next; see `p2p.storage.job_files.OpenedJob`.
-        share: on a peer, the id of the shared folder in which it works; "": none.
-        modules: on a peer, the installed modules that it is known to have imported.
-        reservation: None unless it serves a step with needs.
+        orders: The child has not answered these orders yet, and runs the first. `loads` has the load of each.
+        answered: The report that is being passed on answers this order, which has already left `orders`.
+        code, setup, work_dir: They come from the `Load` that the child holds.
+        outbox, inbox: They buffer the bytes that the child has not taken yet, and the beginning of an
+            incomplete report.
+        is_read_dry: Its socket had nothing more to read.
+        busy_since: The child began the first of its `orders` at this time.
+        killed_for: It says in words why we have killed the child.
+        closed_at: The child closed its end of the socket at this time.
+        task_s: This running mean of its tasks' durations decides how many orders it gets at a time.
+        took_s: Its last task took this long.
+        wants_cores: Its running task has asked for more cores.
+        copy_pid: The running task waits for this forked copy of the child; 0 means none.
+        is_spent: The child has run out of memory or has run its share of calls, and begins no further order.
+        exit_timeout_s: The process may take this long to exit once it is dismissed. With 0, it is killed.
+        exit_due_at: The child must have exited by this time. It is None until the child is dismissed.
+        has_exit_work: On a peer, its calls have left threads or finalizers.
+        caller: On a peer, the child runs the calls of this channel. It is 0 if there is none, or if the
+            channel lets no worker exit.
+        throttled_at: Its reports have not been read since this time. It is None while they are being read.
+        job: On a peer, it names the job of the child's last order. It is "" before the first order.
+        session: On a peer, it identifies the jobs that the child may serve next; see
+            `p2p.storage.job_files.OpenedJob`.
+        share: On a peer, it is the id of the shared folder in which the child works, or "".
+        modules: On a peer, the child is known to have imported these installed modules.
+        reservation: It is None unless the child serves a step with needs.
     """
 
     process: _Process
@@ -145,10 +146,10 @@ class Child:
         """Start a child that waits for orders; it is yet to be guarded.
 
         Args:
-            memory_limit_bytes: what it may allocate, 0 for no limit.
-            variables: added to its environment.
-            may_have_arrow: it may have imported Arrow before it loads its job.
-            for_calls: it will run calls, not tasks.
+            memory_limit_bytes: The child may allocate this much; 0 means no limit.
+            variables: They are added to its environment.
+            may_have_arrow: The child may have imported Arrow before it loads its job.
+            for_calls: The child will run calls, not tasks.
 
         Raises:
             OSError: there is no room for another process or descriptor; nothing is left behind.
@@ -271,13 +272,13 @@ class Child:
             os.killpg(self.process.pid, signal.SIGKILL)
 
     def reap(self, options: int) -> resource.struct_rusage | None:
-        """Take it from the system when it is dead.
+        """Collect the child's exit status, if it has ended.
 
         Args:
-            options: `os.WNOHANG`, or 0 to wait until it is.
+            options: Give `os.WNOHANG` to return at once, or 0 to wait until the child is dead.
 
         Returns:
-            What it used; None while it lives, and when it was taken before.
+            The resources that it used; None while it lives, and if it was already reaped.
         """
         if self.process.returncode is not None:
             return None

@@ -45,9 +45,9 @@ class ChildState:
     A step's files are made during its first order, which can report a failure.
 
     Args:
-        crash: closes the file for a crash's stack.
-        listening: ends the recording of what tasks use.
-        imports: None if the process is shared with others, as in a simulation.
+        crash: It will close the file that receives the traceback of a crash.
+        listening: It will end the recording of what tasks use.
+        imports: It is None if the process is shared with others, as in a simulation.
     """
 
     def __init__(self, crash: ExitStack, listening: ExitStack, imports: Imports | None) -> None:

@@ -47,7 +47,7 @@ class Descendants:
         """Let processes that are started from now on find the loaded job.
 
         Args:
-            work_dir: belongs to the step that begins.
+            work_dir: The modules are written below this directory of the step that begins.
         """
         self._forget()
         carried = carried_module()
@@ -80,9 +80,10 @@ def load_job(directory: str, fields: dict[str, Any], names: dict[str, object]) -
     """Load the job of the process that started this one.
 
     Args:
-        directory: where that process has left the job.
-        fields: make up the job's `Code`.
-        names: is the namespace of the module that is being imported; the main module gets those of the job.
+        directory: That process has written the job into this directory.
+        fields: They are the other arguments of the job's `Code`.
+        names: It is the namespace of the module that is being imported. If that is the main module, the job's
+            globals are added to it.
     """
     code = Code(job=read_bytes(os.path.join(directory, _JOB)), **fields)
     install_folder(code, is_worker=False)

@@ -78,7 +78,7 @@ def run_in_copy(run: Callable[[], bytes]) -> bytes:
     """Call something in a copy of this process, which ends with it.
 
     Args:
-        run: returns at most 4 GiB.
+        run: It may return at most 4 GiB.
 
     Raises:
         CopyEnded: user code has ended the copy.

@@ -1,4 +1,4 @@
-"""A child's checks of the inputs that it reads in place: for a submitted job, and around each task.
+"""A child's checks of inputs that it reads without an upload: for a submitted job, and around each task.
 
 Shell: looks at inputs.
 """

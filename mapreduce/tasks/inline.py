@@ -1,6 +1,6 @@
 """Runs tasks in the caller's own process and terminal, one after another: for debuggers and profilers.
 
-`InlineExecutor` takes the place of `mapreduce.tasks.child_pool.ChildPool` in the embedded engine, so splits,
+`InlineExecutor` stands in for `mapreduce.tasks.child_pool.ChildPool` in the embedded engine, so splits,
 attempts and outputs are the same.  What a child would guard against is not guarded against here: there is no
 memory limit, no time limit, and `os._exit` in user code ends the caller.
 
@@ -44,13 +44,13 @@ class InlineExecutor:
     """Runs the orders of one job here.
 
     Args:
-        job: whose functions are called as they are, without a way through pickle.
+        job: Its functions are called as they are, without being pickled.
 
     Attributes:
-        children: the one worker that there is.
-        recorder: finds out what its tasks use.
-        failure: what user code has raised last.
-        cpu_s, peak_memory_bytes: none besides those of this process.
+        children: It holds the only worker, which stands for this process.
+        recorder: It records what the tasks use.
+        failure: It is the last exception that user code has raised.
+        cpu_s, peak_memory_bytes: They stay 0, because they count only child processes.
     """
 
     def __init__(self, job: Job) -> None:

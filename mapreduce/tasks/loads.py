@@ -26,12 +26,12 @@ class Load:
     """What a child must hold to run an order; compared by identity, so make one and use it for all.
 
     Attributes:
-        code: the packed job, see `packed_code`; empty for what needs none.
-        setup: the packed step; empty for what needs none.
-        work_dir: belongs to the step.
-        task_timeout_s: a task that runs longer is ended; None for no limit.
-        is_fresh: each order has a process of its own, so none may be sent behind it.
-        partitions: how many reduce tasks the step has.
+        code: It is the job, as `packed_code` returns it. It is empty for orders that need none.
+        setup: It is the pickled `StepSetup`. It is empty for orders that need none.
+        work_dir: The step's files go into this directory.
+        task_timeout_s: A task that runs longer is ended. None means no limit.
+        is_fresh: Each order gets a process of its own, so no further order may be queued behind it.
+        partitions: The step has this many reduce tasks.
     """
 
     code: bytes
@@ -52,8 +52,7 @@ def packed_code(code: Code, stand_in: object = None) -> bytes:
     """Return a job's code as children take it; one object for all loads of a job.
 
     Args:
-        code: the job.
-        stand_in: is sent instead, and unpickles as `code`.
+        stand_in: It is sent instead of `code`, and must unpickle as `code`.
     """
     packed = pickle.dumps(pickle.dumps(stand_in or code))
     if not code.environment.variables:

@@ -44,8 +44,8 @@ class OrderStream:
     """Reads the parent's messages in a child, and gives each to the thread that waits for it.
 
     Args:
-        stream: length-prefixed pickles.
-        say: sends a report.
+        stream: It carries pickles, each preceded by its length.
+        say: It sends a packed report to the parent.
     """
 
     def __init__(self, stream: BinaryIO, say: Callable[[bytes], None]) -> None:

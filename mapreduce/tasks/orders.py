@@ -29,8 +29,8 @@ class TaskStaging(NamedTuple):
     """Where a child uploads its parts; see `mapreduce.tasks.staged_parts`.
 
     Attributes:
-        failure_mark: a file by which this machine's children tell each other that an upload has failed.
-        is_kept: the local file stays too.
+        failure_mark: This machine's children tell each other through this file that an upload has failed.
+        is_kept: The local file stays after the upload.
     """
 
     staging: Staging
@@ -43,29 +43,31 @@ class StepSetup:
     """What all tasks of a step share; sent to a child before its first order of the step.
 
     Attributes:
-        step: the step's name.
-        partitions: number of reduce tasks.
-        borders: keys between partitions for a `TotalOrder`, else None.
-        params: the job's parameters.
-        side_files: {name: local path}.
-        work_dir: where outputs and spills of attempts go.
-        out_format: "text", "jsonl" or "msgpack" in the job's last step; None: a run for the next step.
-        staging: None unless the step's parts go to a URL.
-        split_bytes: how large the next step's splits are to be.
-        memory_bytes: what a task may use, as a guide for when to spill.
-        asks_for_locks: named locks are given by whoever gives the orders; otherwise they are files in
-            `work_dir`, which exclude all tasks on this machine.
-        head_bytes: left free at the beginning of each file that holds the output of one attempt alone.
-        reports_imports: tasks report the installed modules that they import, for a template to preload.
-        omits_empty_parts: nobody opens a part without pairs, so its file need not be made.
-        map_tasks: how many the step has; 0: unknown.
-        task_timeout_s: is set if this step has a limit of its own; only the embedded engine sets it.
-        needs: says what each task needs, see `mapreduce.needs`; only the embedded engine sets it, while it
+        partitions: The step has this many reduce tasks.
+        borders: These keys separate the partitions of a `TotalOrder`. Other steps have None.
+        side_files: It maps each name to a local path.
+        work_dir: The outputs and spills of attempts go into this directory.
+        out_format: It names the format of an output's parts, such as "text" or "jsonl". With None, the parts
+            are runs for the next step.
+        staging: It is None unless the step's parts go to a URL.
+        split_bytes: The next step's splits should have this size.
+        memory_bytes: A task may use this much, and decides by it when to spill.
+        asks_for_locks: Tasks ask their parent for named locks. Otherwise locks are files in `work_dir`, which
+            exclude all tasks on this machine.
+        head_bytes: This many bytes are left free at the beginning of each file that holds the output of one
+            attempt alone.
+        reports_imports: Tasks report the installed modules that they import, for a template to preload.
+        omits_empty_parts: Nothing opens a part without pairs, so its file need not be made.
+        map_tasks: The step has this many map tasks; 0 means unknown.
+        task_timeout_s: It is set if this step has a limit of its own. Only the embedded engine sets it.
+        needs: It says what each task needs; see `mapreduce.needs`. Only the embedded engine sets it, while it
             runs maps.
-        may_lack_partitions: the user has not chosen them, and there may be slots for more.
-        compresses_runs: map tasks compress their runs where that pays.
-        digests_runs: map tasks report a digest of each run.
-        sorts_large_runs: a reduce task may be of release 0.9, which sorts an unsorted run in memory.
+        may_lack_partitions: The user has not chosen the number of partitions, and there may be slots for
+            more.
+        compresses_runs: Map tasks compress their runs where that pays.
+        digests_runs: Map tasks report a digest of each run.
+        sorts_large_runs: Map tasks must sort large runs, because a reduce task of release 0.9 would sort an
+            unsorted run in memory.
     """
 
     step: str
@@ -159,9 +161,9 @@ class CheckOrder(NamedTuple):
     """Load the job's code and do nothing with it: is there all that it needs?
 
     Attributes:
-        inputs: files that must be here, and their sizes in bytes.
-        proofs: as of `mapreduce.records.inputs.identities.compare`.
-        staging: to try; the answer's only notice is the store's error, or "".
+        inputs: These files must be on this machine, with these sizes in bytes.
+        proofs: See `mapreduce.records.inputs.identities.compare`.
+        staging: The child tries to upload there. The answer's only notice is the store's error, or "".
     """
 
     task: int = 0
@@ -177,14 +179,16 @@ class CallOrder(NamedTuple):
     The child answers with `CallReport`s, or with a `TaskError` if it cannot run the program.
 
     Attributes:
-        calls: see `mapreduce.interfaces.calls.direct.codec`.
-        side_files: {name: local path} of the batch's large values, beside the step's side files.
-        budget_s: after this time no further call begins.
-        max_calls: the process ends once it has run so many calls in all; 0 for no limit.
-        worker_number: names the process, unless it has a number already; or 0, or `ASK_FOR_NUMBER`.
-        exit_timeout_s: how long the process may take to exit once it is dismissed; 0: it is killed.
-        is_watched: the batch is measured and sampled.
-        result_path: a file for the large arrays in results, if the client is on this machine.
+        calls: See `mapreduce.interfaces.calls.direct.codec`.
+        side_files: It maps the names of the batch's large values to local paths. They are added to the step's
+            side files.
+        budget_s: No further call begins once the batch has run this long.
+        max_calls: The process ends once it has run this many calls in all; 0 means no limit.
+        worker_number: The process takes this number, unless it has one already. It may also be 0 or
+            `ASK_FOR_NUMBER`.
+        exit_timeout_s: The process may take this long to exit once it is dismissed. With 0, it is killed.
+        is_watched: The batch is measured and sampled.
+        result_path: Large arrays in results go into this file, if the client is on this machine.
     """
 
     task: int
@@ -245,19 +249,20 @@ class TaskDone:
     """An attempt succeeded; its files are complete.
 
     Attributes:
-        ranges: holds (partition, run) for each partition in which a map task has pairs.
-        digest: is the xxh3-128 of a part, or of a map output in a file of its own.
-        cuts: are the byte offsets at which a part's splits begin and end, if a later step reads it.
-        sample: holds a sample task's packed column of keys, and its form.
-        cpu_s: processor time the attempt took, user and system.
-        left_out: the first of the records that it has left out, as lines
+        ranges: It holds (partition, run) for each partition in which a map task has pairs.
+        digest: It is the xxh3-128 of a part, or of a map output in a file of its own.
+        cuts: They are the byte offsets at which a part's splits begin and end, if a later step reads it.
+        sample: It holds a sample task's packed column of keys, and its form.
+        cpu_s: It includes both user and system time.
+        left_out: These lines describe the first records that the attempt has left out
             (`mapreduce.engines.protocol.left_out`).
-        measures: for the job's trace, see `mapreduce.reports.traces.meter`.
-        notices: for the user, see `mapreduce.tasks.noticing.notices`.
-        uses: the packed lists of its record, see `mapreduce.engines.kept.uses`; None if it has none.
-        offset: says where a part begins in a shared file.
-        is_spent: the process has done its exit work, and begins no further order.
-        staged: the name under which its part was uploaded, or "".
+        measures: They go into the job's trace; see `mapreduce.reports.traces.meter`.
+        notices: They are meant for the user; see `mapreduce.tasks.noticing.notices`.
+        uses: These packed lists record what the attempt has used; see `mapreduce.engines.kept.uses`. It is
+            None if there is no record.
+        offset: It says where a part begins in a shared file.
+        is_spent: The process has done its exit work, and begins no further order.
+        staged: The part was uploaded under this name. It is "" if there was no upload.
     """
 
     task: int
@@ -288,12 +293,12 @@ class TaskError:
     """An attempt failed by an exception.
 
     Attributes:
-        kind: name of a class in `mapreduce.errors`, or "UserCode".
-        message: one line.
-        position: where in the input, or at which key.
-        traceback: the user's own frames.
-        left_out, measures, is_spent: as in `TaskDone`.
-        cause: the value of a `Cause`.
+        kind: It names a class in `mapreduce.errors`, or is "UserCode".
+        message: It is a single line.
+        position: It says where in the input, or at which key, the attempt failed.
+        traceback: It shows only the user's own frames.
+        left_out, measures, is_spent: See `TaskDone`.
+        cause: It is the value of a `Cause`.
     """
 
     task: int
@@ -313,12 +318,14 @@ class TaskProgress:
     """A sign of life of the running attempt: bytes of input read so far, and what user code says it does.
 
     Attributes:
-        asks_for_cores: the pool answers with the number of cores that the attempt may use now.
-        copy_pid: with that question, the forked copy that the attempt waits for; 0 for none.
-        imports: installed modules that its process has imported since it last reported any.
-        live, stacks: packed, see `mapreduce.reports.traces.live` and `mapreduce.reports.traces.stack_times`.
-        has_exit_work: after a batch of calls, if that has changed; see `mapreduce.tasks.exit_work`.
-        is_uploading: only that is left to do, so the task's time limit no longer applies.
+        asks_for_cores: The pool answers with the number of cores that the attempt may use now.
+        copy_pid: With `asks_for_cores`, it names the forked copy that the attempt waits for; 0 means none.
+        imports: The process has imported these installed modules since it last reported any.
+        live, stacks: They are packed; see `mapreduce.reports.traces.live` and
+            `mapreduce.reports.traces.stack_times`.
+        has_exit_work: It is set after a batch of calls, and only if it has changed; see
+            `mapreduce.tasks.exit_work`.
+        is_uploading: Only the upload is left to do, so the task's time limit no longer applies.
     """
 
     task: int
@@ -339,8 +346,8 @@ class TaskLock:
     """The running attempt wants a named lock, or lets go of it.
 
     Attributes:
-        ticket: names this claim; `LockAnswer` repeats it.
-        name: names the lock; "" releases it.
+        ticket: It names this claim; `LockAnswer` repeats it.
+        is_wanted: False releases the lock that was claimed with this ticket.
     """
 
     task: int
@@ -355,15 +362,17 @@ class CallReport:
     """News of a `CallOrder`. Only the client reads `outcomes`; see `mapreduce.interfaces.calls.direct.codec`.
 
     Attributes:
-        outcomes: holds the packed outcomes of the next calls.
-        is_partial: `outcomes` continues in the next report.
-        printed: standard output of the call that is still running.
-        cut: the batch runs only so many calls, because the last of them is slow; 0 says nothing.
-        notices: as of `TaskDone`, if they have changed.
-        is_last: the order is answered.
-        is_spent: the process has reached `CallOrder.max_calls`, and begins no further order.
-        took_number: the process is named by `CallOrder.worker_number`. Only clients of 0.6 read it.
-        took_s, cpu_s, memory_bytes: in the last report of a watched batch; the memory is resident.
+        outcomes: It holds the packed outcomes of the next calls.
+        is_partial: The bytes of `outcomes` continue in the next report.
+        printed: It is the standard output of the call that is still running.
+        cut: The batch runs only this many calls, because the last of them is slow. With 0, the report
+            announces no cut.
+        notices: They are as in `TaskDone`, but are sent only if they have changed.
+        is_last: This report completes the answer to the order.
+        is_spent: The process has reached `CallOrder.max_calls`, and begins no further order.
+        took_number: The process is named by `CallOrder.worker_number`. Only clients of 0.6 read it.
+        took_s, cpu_s, memory_bytes: They are set in the last report of a watched batch. `memory_bytes` is the
+            resident memory.
     """
 
     task: int
@@ -396,8 +405,8 @@ class BlockQuestion:
     """The running attempt waits for a byte of a ring file.
 
     Attributes:
-        file: its index among the files of the split.
-        position, asked, unreadable, reason: see `mapreduce.records.inputs.partial_files.Gap`.
+        file: It is the file's index among the files of the split.
+        position, asked, unreadable, reason: See `mapreduce.records.inputs.partial_files.Gap`.
     """
 
     task: int

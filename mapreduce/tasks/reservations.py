@@ -1,4 +1,4 @@
-"""Child processes for steps with needs: each holds its resources for as long as it lives.
+"""Reserves resources such as GPUs for the children that run a step with `needs`, as long as they live.
 
 Theory
 ------
@@ -40,9 +40,8 @@ class Reservations:
     """Gives out the resources of one pool.
 
     Args:
-        pool: whose children hold them.
-        resources: all that there is.
-        memory_limit_bytes: applies to a task that needs no more; 0 for none.
+        resources: They are the total, including what is already given out.
+        memory_limit_bytes: This limit applies unless a task's needs name more memory; 0 means no limit.
     """
 
     def __init__(self, pool: ChildPool, resources: Resources, memory_limit_bytes: int) -> None:
@@ -54,7 +53,7 @@ class Reservations:
         """Return an idle child that holds these needs for this step; None while they are not free.
 
         Args:
-            is_extra: the task has an extra slot, so its core need not be free.
+            is_extra: The task has an extra slot, so its core need not be free.
 
         Raises:
             OSError: no process can be started.

@@ -112,9 +112,9 @@ class OutputFile(io.BufferedWriter):
     written, and not of what is read back: what a disk makes of it meanwhile has another one.
 
     Args:
-        path: the file; "" if only the size and the digest are wanted.
-        head_bytes: left free before the output, which begins behind them.
-        may_share: the file is made only when the output is too large for `moved_to_shared`.
+        path: It is "" if only the size and the digest are wanted.
+        head_bytes: This many bytes are left free before the output.
+        may_share: The file is made only when the output is too large for `moved_to_shared`.
     """
 
     def __init__(self, path: str, head_bytes: int = 0, *, may_share: bool = False) -> None:

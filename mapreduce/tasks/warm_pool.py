@@ -21,8 +21,9 @@ class WarmChildPool(ChildPool):
     """A `ChildPool` whose children outlive a job. `cpu_s` is that of the job's tasks.
 
     Attributes:
-        is_recorded: its children hold nothing from files that the next job's records would lack.
-        before_end: called before children are killed, so that it can let them exit.
+        is_recorded: The children hold no data from files that earlier jobs have read. The next job's record
+            of what its tasks use would miss such files.
+        before_end: It is called before children are killed, so that it can let them exit.
     """
 
     is_recorded = True

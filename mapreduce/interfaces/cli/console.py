@@ -1,8 +1,8 @@
 """How our commands end: one line for a mistake, an exit code that scripts can rely on, no traceback.
 
 Every command of ringreduce is a `Command` (or a group made with `Guarded`).  It finds its settings as
-`mapreduce.interfaces.cli.settings` says, and whatever it raises becomes what section "exit codes" of the
-README promises:
+`mapreduce.interfaces.cli.settings` says, and whatever it raises becomes one of the documented
+exit codes:
 
     0 done · 1 the job failed · 2 bad usage or input · 3 no peer or no quorum · 4 timed out · 130 interrupted
 
@@ -208,8 +208,8 @@ def while_read(call: Callable[[], Any], *, unread: int = DONE) -> Any:
     """Call something that prints, to its end or until the reader of stdout leaves; that is no error.
 
     Args:
-        call: prints to stdout, which is flushed behind it.
-        unread: what to return if the reader has left. A command that gives a verdict has not given it then,
+        call: It prints to stdout, which is flushed afterwards.
+        unread: This is returned if the reader has left. A command that gives a verdict has not given it then,
             and says so with `UNREAD`.
 
     Returns:

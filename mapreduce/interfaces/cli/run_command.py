@@ -126,11 +126,11 @@ def execute(
     """Run a job as `ringreduce run` does, and return its report.
 
     Args:
-        source: gives the job for the command line's parameters.
-        inputs: as the user wrote them.
-        tells_output: False where the output directory is the caller's own affair.
-        label: what to call the job in the summary.
-        quiet: show no progress and no summary.
+        source: It returns the job, given the command line's parameters.
+        tells_output: False keeps the output directory out of the summary, for a caller that only uses it
+            internally.
+        label: The summary calls the job by this name.
+        quiet: True hides the progress and the summary.
 
     Raises:
         JobError: what went wrong; nothing was written to stdout.

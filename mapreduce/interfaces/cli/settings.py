@@ -55,9 +55,9 @@ def from_file(command: str, options: Collection[str], path: str = SETTINGS_FILE)
     """Read a command's settings from the settings file.
 
     Args:
-        command: the command's name, which is its table's name.
-        options: the names that may stand in the table, with '_'; the file may write '-' instead.
-        path: the file; one that does not exist holds no settings.
+        command: The table of this name is read.
+        options: The table may have these names. They are spelt with '_', but the file may write '-' instead.
+        path: A missing file counts as one without settings.
 
     Returns:
         {option: value}: each value a text, as it would stand on a command line, or a list of such texts;

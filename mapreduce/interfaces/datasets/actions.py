@@ -1,4 +1,4 @@
-"""Runs datasets: what the actions do, but for `mapreduce.interfaces.datasets.writing`.
+"""Runs the actions of a dataset, such as `collect` and `take`. Those that write files are in `writing`.
 
 An action is one job, after those of its `mapreduce.interfaces.datasets.groundwork`. `take` may need several.
 

@@ -182,13 +182,15 @@ class Chain:
     """A `@batch("split")` mapper that passes rows through stages.
 
     Attributes:
-        stages: in order.
-        unwraps: its records are `(None, row)`.
-        gives: in which form its rows leave; see `_FORMS`.
-        limit: it stops after so many rows of each file.
-        reads: the name of the `Form` of the parts that it reads; "" for files, or to leave pairs as they are.
-        keeps_dtypes: where its rows become tables, NumPy arrays keep their dtype.
-        joins_files: it gets all files of a task at once; see `mapreduce.interfaces.datasets.fused_reads`.
+        stages: They are applied in this order.
+        unwraps: Its records arrive as `(None, row)`.
+        gives: It names the form in which the rows leave; see `_FORMS`.
+        limit: The chain stops after giving this many rows for a file.
+        reads: It names the `Form` of the parts that the chain reads. It is "" for files, or to leave pairs as
+            they are.
+        keeps_dtypes: NumPy arrays keep their dtype when the rows become tables.
+        joins_files: The chain gets all files of a task at once; see
+            `mapreduce.interfaces.datasets.fused_reads`.
     """
 
     stages: tuple[Stage, ...] = ()
@@ -261,7 +263,7 @@ class Chain:
 
     @staticmethod
     def part_batches(split: Split) -> Iterator[Batch]:
-        """Read an earlier step's part, in place of the engine."""
+        """Read an earlier step's part, which the engine would otherwise do."""
         with open(split.path, "rb") as file:
             for codec, payload in read_payloads(file, split.start, split.end - split.start, whole=False):
                 pairs = pairs_of_block(codec, payload)

@@ -96,14 +96,16 @@ class Flow:
     """An input, and the functions that have yet to be applied to it.
 
     Attributes:
-        read, after: the input: files, or steps.
-        form: describes the form of these steps' parts.
-        stages: the functions; either all take rows, or all take tables.
-        takes_tables: which of the two.
-        settings: arguments of the step that will run them.
-        row_filters: do to rows what as many last stages do to tables.
-        is_picked: its tables stand for Python rows, and are written as those; set only at a job's ends.
-        keeps_dtypes: see `Chain`; set only for an output.
+        read, after: The input is either the files of `read`, or the steps that `after` names.
+        form: The parts of those steps hold their rows in this form.
+        stages: These functions have yet to be applied. Either all take rows, or all take tables.
+        takes_tables: The stages take tables.
+        settings: They become arguments of the step that will run the stages.
+        row_filters: If the last stages filter tables, these do the same to Python rows, one for each such
+            stage.
+        is_picked: Its tables stand for Python rows, and are written as such rows. It is set only at a job's
+            ends.
+        keeps_dtypes: See `Chain`. It is set only for an output.
     """
 
     read: Read | None = None
@@ -154,19 +156,20 @@ class Compiler:
     """Builds one job. Compile its ends with `flows`, close each of them, and take the `job`.
 
     Args:
-        kept_step: returns the step that reads what an earlier job has kept, else None.
-        broadcast: the right table of each broadcast join. Without one, a join is shuffled, unless that table
-            is one local file.
-        window: the splits that first steps are to read.
-        resolved: nodes that stand for others.
-        pickles: rows may be of any class.
-        may_pick_from_tables: whether a node that `picks_rows` may take its way on columns.
+        kept_step: It returns the step that reads a node's rows if an earlier job has kept them, else None.
+        broadcast: It holds the right table of each broadcast join. Without one, a join is shuffled, unless
+            that table is one local file.
+        window: The first steps read only these splits.
+        resolved: It maps nodes to those that are compiled instead of them.
+        pickles: Rows may be of any class.
+        may_pick_from_tables: It tells whether a node that `picks_rows` may work on Arrow tables instead of
+            Python rows.
 
     Attributes:
-        steps: by name.
-        descriptions: what each step does, in the words of `Dataset`.
-        new_keeps: the nodes that this job keeps.
-        picks_from_tables: how many have taken that way.
+        steps: It holds the steps so far, by name.
+        descriptions: They say what each step does, in the words of `Dataset`.
+        new_keeps: This job stores the rows of these nodes for later jobs.
+        picks_from_tables: It counts the nodes with `picks_rows` that do work on tables.
     """
 
     def __init__(

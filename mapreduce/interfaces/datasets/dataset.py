@@ -106,10 +106,10 @@ class Dataset(Generic[T_co]):
         [1, 4, 9]
 
         Args:
-            f: a function, or a class with `__call__`. A class is instantiated once in each process, so it can
-                load a model in `__init__`. Give it arguments with `partial(Class, …)`.
-            options: `needs`, `max_attempts`, `task_timeout_s`, `backups` and `on_bad_record` for the tasks
-                that run `f`. `Job` explains each of them.
+            f: It is a function, or a class with `__call__`. A class is instantiated once in each process, so
+                it can load a model in `__init__`. Give it arguments with `partial(Class, …)`.
+            options: You can set `needs`, `max_attempts`, `task_timeout_s`, `backups` and `on_bad_record` for
+                the tasks that run `f`. `Job` explains each of them.
         """
         return self._of(node_building.mapped(self._node, "map", f, options))
 
@@ -132,7 +132,7 @@ class Dataset(Generic[T_co]):
         ['to', 'be', 'or']
 
         Args:
-            options: as in `map`.
+            options: They work as in `map`.
         """
         return self._of(node_building.mapped(self._node, "flat_map", f, options))
 
@@ -153,7 +153,7 @@ class Dataset(Generic[T_co]):
         [('b', 5)]
 
         Args:
-            options: as in `map`.
+            options: They work as in `map`.
         """
         return self._of_same(node_building.filtered(self._node, f, options))
 
@@ -166,7 +166,7 @@ class Dataset(Generic[T_co]):
         [{'name': 'Ada'}]
 
         Args:
-            columns: the names, as separate arguments or as one list.
+            columns: Give the names as separate arguments or as one list.
         """
         is_one_list = len(columns) == 1 and isinstance(columns[0], list | tuple)
         names = names_of("select: columns", columns[0] if is_one_list else columns)
@@ -206,13 +206,13 @@ class Dataset(Generic[T_co]):
         [1, 5, 4]
 
         Args:
-            f: the function, or a class as in `map`.
-            size: the number of rows in a list; the last list of each task may be shorter. Default: up to
-                4,096, or fewer if the rows are large.
-            across_files: whether a list of a given `size` may hold rows of several files. By default it may
-                only if each file is one row, as with `WholeFile`, and neither `f` nor a later function reads
-                `task.input_path`.
-            options: as in `map`.
+            f: It may also be a class, as in `map`.
+            size: Each list has this many rows, but the last list of each task may be shorter. By default, a
+                list has up to 4,096 rows, or fewer if they are large.
+            across_files: It decides whether a list of a given `size` may hold rows of several files. By
+                default it may only if each file is one row, as with `WholeFile`, and neither `f` nor a later
+                function reads `task.input_path`.
+            options: They work as in `map`.
         """
         return self._of(node_building.mapped_batches(self._node, f, size, across_files, options))
 
@@ -224,9 +224,9 @@ class Dataset(Generic[T_co]):
         [{'b': 1}]
 
         Args:
-            f: takes a `Table`. It returns or yields tables of any library that supports Arrow, such as
+            f: It takes a `Table`, and returns or yields tables of any library that supports Arrow, such as
                 pyarrow or Polars.
-            options: as in `map`, except `on_bad_record`.
+            options: They work as in `map`, but `on_bad_record` cannot skip rows.
         """
         return self._of(node_building.mapped_tables(self._node, f, options))
 
@@ -252,7 +252,8 @@ class Dataset(Generic[T_co]):
                 pairs with the same key. It may run several times or never.
             sort_values: True sorts each key's values, and a function gives the sort key of each value. By
                 default, values arrive in the order of the input.
-            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
+            partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
+                MiB of input.
         """
         node = node_building.grouped(self._node, reducer, combiner, sort_values, partitions)
         return self._of(shuffled(node, self._node, "group"))
@@ -272,8 +273,9 @@ class Dataset(Generic[T_co]):
         [(2, ['to', 'be']), (3, ['not'])]
 
         Args:
-            key: a function of the row, a column name, or a list of names, which makes the key a tuple.
-            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
+            key: Give a function of the row, a column name, or a list of names, which makes the key a tuple.
+            partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
+                MiB of input.
         """
         check_count("group_by: partitions", partitions)
         node = shuffled(verbs.grouped_by(self._node, key, partitions), self._node, "group_by")
@@ -290,7 +292,8 @@ class Dataset(Generic[T_co]):
         Args:
             f: `f(a, b)` combines two values. It must be associative, because tasks combine their own values
                 first. It need not be commutative, because the values keep their order.
-            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
+            partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
+                MiB of input.
         """
         check_count("reduce_by_key: partitions", partitions)
         return self._of(
@@ -310,10 +313,11 @@ class Dataset(Generic[T_co]):
         [{'shop': 'a', 'price_mean': 2.5}]
 
         Args:
-            f: takes a `Table`, and returns or yields tables, as in `map_tables`. A table may hold several
+            f: It takes a `Table`, and returns or yields tables, as in `map_tables`. A table may hold several
                 groups, so `f` must tell them apart itself.
-            by: the column, or list of columns, to group by.
-            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
+            by: Rows are grouped by this column, or list of columns.
+            partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
+                MiB of input.
         """
         from mapreduce.interfaces.datasets.columns import by_name
 
@@ -328,9 +332,10 @@ class Dataset(Generic[T_co]):
         ['To', 'be']
 
         Args:
-            key: what to compare: a function of the row, a column name, or a list of names. Default: the whole
-                row.
-            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
+            key: Rows are compared by this function of the row, column name, or list of names. By default,
+                whole rows are compared.
+            partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
+                MiB of input.
         """
         check_partitions("distinct", partitions)
         node = shuffled(verbs.distinct(self._node, key, partitions), self._node, "distinct")
@@ -345,11 +350,12 @@ class Dataset(Generic[T_co]):
         [{'age': 36}, {'age': 7}]
 
         Args:
-            key: what to sort by: a function of the row, a column name, or a list of names. Default: the whole
-                row.
+            key: Rows are sorted by this function of the row, column name, or list of names. By default, whole
+                rows are compared.
             reverse: True sorts in descending order. A list gives a direction for each column, or for each
                 element of a key that is a tuple.
-            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
+            partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
+                MiB of input.
         """
         from mapreduce.interfaces.datasets.columns import by_name
 
@@ -386,8 +392,8 @@ class Dataset(Generic[T_co]):
         True
 
         Args:
-            fraction: the probability that a row is kept, from 0 to 1. It is not a number of rows.
-            seed: change it to get another sample.
+            fraction: Each row is kept with this probability, from 0 to 1. It is not a number of rows.
+            seed: Change it to get another sample.
         """
         return self._of_same(verbs.sampled(self._node, fraction, seed))
 
@@ -468,15 +474,16 @@ class Dataset(Generic[T_co]):
         [('a', (1, None))]
 
         Args:
-            other: the right side of the join. This dataset is the left side.
-            on: the key column, or a list of them. Omit it to join (key, value) pairs, which gives
+            other: It is the right side of the join. This dataset is the left side.
+            on: It names the key column, or a list of them. Omit it to join (key, value) pairs, which gives
                 `(key, (left value, right value))`.
-            right_on: the names of the key columns in `other`, if they differ.
-            how: "inner", "left", "right" or "outer", as in SQL; the values of a missing side are None. "anti"
-                gives the left rows that have no match, and "semi" those that have at least one.
+            right_on: It names the key columns of `other`, if their names differ.
+            how: Choose "inner", "left", "right" or "outer", as in SQL; the values of a missing side are None.
+                "anti" gives the left rows that have no match, and "semi" those that have at least one.
             broadcast: True sends all of `other` to every task, where it must fit in memory. The left rows are
                 then not shuffled, and keep their order. "right" and "outer" joins do not allow it.
-            partitions: the number of reduce tasks, and so of parts. Default: one for each 16 MiB of input.
+            partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
+                MiB of input.
 
         Returns:
             A dataset. With `on`, its rows have the key columns, the other left columns, and then the other
@@ -502,11 +509,11 @@ class Dataset(Generic[T_co]):
         [{'shop': 'a', 'sales': 2, 'total': 5}]
 
         Args:
-            results: maps the name of each output column to "count", which counts rows, or to
+            results: It maps the name of each output column to "count", which counts rows, or to
                 `(function, column)`. The functions are "count", "count_distinct", "sum", "min", "max" and
                 "mean", and all skip None. Each "count_distinct" reads the rows once more.
-            by: the column, or list of columns, to group by. By default, all rows form one group.
-            partitions: the number of reduce tasks among which the groups are divided.
+            by: Rows are grouped by this column, or list of columns. By default, all rows form one group.
+            partitions: The groups are divided among this many reduce tasks.
 
         Returns:
             A dataset with one dict for each group: the columns of `by`, and then the results.
@@ -531,11 +538,11 @@ class Dataset(Generic[T_co]):
         [{'price': 4}]
 
         Args:
-            n: how many rows to keep of each group.
-            column: the column to compare. Rows in which it is None or NaN are left out.
-            by: the column, or list of columns, to group by. By default, all rows form one group.
+            n: At most this many rows of each group are kept.
+            column: Rows are compared by this column. Rows in which it is None or NaN are left out.
+            by: Rows are grouped by this column, or list of columns. By default, all rows form one group.
             smallest: True keeps the smallest values instead.
-            partitions: the number of reduce tasks among which the groups are divided.
+            partitions: The groups are divided among this many reduce tasks.
         """
         from mapreduce.interfaces.datasets.columns import by_name
 
@@ -568,11 +575,11 @@ class Dataset(Generic[T_co]):
         (3, 9)
 
         Args:
-            name: with a name, later programs also reuse the stored tasks whose code and input are unchanged.
+            name: With a name, later programs also reuse the stored tasks whose code and input are unchanged.
                 Without one, the rows are removed when the session closes, or no dataset refers to them any
                 more.
-            version: a label for what ringreduce cannot check for changes, such as a web service or a program
-                that your function calls. Change it to compute the rows again.
+            version: This label stands for what ringreduce cannot check for changes, such as a web service or
+                a program that your function calls. Change it to compute the rows again.
         """
         lease = Lease(self._leases)
         node = kept(self._node, lease, name, version)
@@ -743,10 +750,10 @@ class Dataset(Generic[T_co]):
         ['["to", 2]']
 
         Args:
-            path: a directory, an fsspec URL such as `s3://bucket/out`, or `ring:NAME` on a ring.
+            path: Give a directory, an fsspec URL such as `s3://bucket/out`, or `ring:NAME` on a ring.
             out_format: "lines" writes a string as it is, a pair as KEY<tab>VALUE, and anything else as JSON.
                 Other formats include "jsonl", "csv", "csv-header" and "parquet".
-            compress: "gzip" or "zstd".
+            compress: Choose "gzip" or "zstd" to compress the parts.
             overwrite: True replaces an earlier job's output. Otherwise the directory must be missing or
                 empty.
             by_key: True writes a file for each key instead of parts. The rows must be pairs.
@@ -774,11 +781,12 @@ class Dataset(Generic[T_co]):
         ['id,name', '1,Ada']
 
         Args:
-            path, compress, overwrite: as in `write`. A path that ends in .gz or .zst sets `compress`.
-            header: whether each part begins with the names of the columns.
-            delimiter: one character. Default: a tab if the path ends in .tsv, else a comma.
-            escape_formulas: whether to put an apostrophe before text that a spreadsheet would run as a
-                formula, such as "=1+1". A warning reports such cells.
+            path, compress, overwrite: They work as in `write`. A path that ends in .gz or .zst sets
+                `compress`.
+            header: True begins each part with the names of the columns.
+            delimiter: It must be one character. The default is a tab if the path ends in .tsv, else a comma.
+            escape_formulas: True puts an apostrophe before text that a spreadsheet would run as a formula,
+                such as "=1+1". A warning reports such cells.
             partition_by: It works as in `write_parquet`.
         """
         from mapreduce.interfaces.datasets import writing
@@ -812,7 +820,8 @@ class Dataset(Generic[T_co]):
         [{'id': 1}]
 
         Args:
-            path, compress, overwrite: as in `write`. A path that ends in .gz or .zst sets `compress`.
+            path, compress, overwrite: They work as in `write`. A path that ends in .gz or .zst sets
+                `compress`.
             partition_by: It works as in `write_parquet`.
         """
         from mapreduce.interfaces.datasets import writing
@@ -834,8 +843,8 @@ class Dataset(Generic[T_co]):
         [{'id': 1, 'name': None}, {'id': 2, 'name': 'Bob'}]
 
         Args:
-            path, overwrite: as in `write`. A path that ends in .gz or .zst sets `compress`.
-            compress: "gzip" or "zstd", which is applied inside the Parquet files.
+            path, overwrite: They work as in `write`. A path that ends in .gz or .zst sets `compress`.
+            compress: Choose "gzip" or "zstd". The compression is applied inside the Parquet files.
             partition_by: Each value of this column gets a folder such as `day=1/`, and the files omit the
                 column. A list of columns gives nested folders. `overwrite` replaces all folders.
         """
@@ -853,8 +862,8 @@ class Dataset(Generic[T_co]):
         ['Hello']
 
         Args:
-            directory: a local directory or a URL, but not `ring:NAME`. Below a remote URL, the names cannot
-                contain folders.
+            directory: Give a local directory or a URL, but not `ring:NAME`. Below a remote URL, the names
+                cannot contain folders.
             overwrite: True replaces an earlier job's output.
 
         Raises:
@@ -938,9 +947,11 @@ def read(
     ['to be', 'or not']
 
     Args:
-        inputs: files, directories, globs or URLs, as for `Job.run`.
-        reader: turns a file into records, such as `JsonLines()`. By default, each line of text is a record.
-        split_bytes: how many bytes of input a task reads. Default: 32 MiB, or less if the input is small.
+        inputs: Give files, directories, globs or URLs, as for `Job.run`.
+        reader: A reader, such as `JsonLines()`, turns a file into records. By default, each line of text is a
+            record.
+        split_bytes: A task reads this many bytes of input. The default is 32 MiB, or less if the input is
+            small.
         with_path: True makes each row a pair `(file name, record)`.
         whole_files: True never divides a file among several tasks. False allows that for any function. By
             default, files of up to `split_bytes` stay whole if one of your functions seems to carry state
@@ -962,10 +973,10 @@ def items(values: Iterable[T], *, per_task: int | None = None) -> Dataset[T]:
     [('a', 1), ('b', 2)]
 
     Args:
-        values: a list or any other iterable. An Arrow, Polars or pandas table gives a dict for each row.
-        per_task: how many values each task gets. By default, they are spread over up to 256 tasks, but a task
-            gets enough for a batch of `map_batches`. Before a named `keep`, there are about 512 tasks, whose
-            boundaries depend on the values, so that most can be reused when the list changes.
+        values: Give a list or any other iterable. An Arrow, Polars or pandas table gives a dict for each row.
+        per_task: Each task gets this many values. By default, they are spread over up to 256 tasks, but a
+            task gets enough for a batch of `map_batches`. Before a named `keep`, there are about 512 tasks,
+            whose boundaries depend on the values, so that most can be reused when the list changes.
     """
     check_count("items: per_task", per_task)
     if isinstance(values, Dataset):
@@ -992,8 +1003,8 @@ def write(
     ['42']
 
     Args:
-        outputs: `{directory: dataset}`. If there are several directories, none may be `ring:NAME`.
-        out_format, compress, overwrite, by_key: as in `Dataset.write`.
+        outputs: Give `{directory: dataset}`. If there are several directories, none may be `ring:NAME`.
+        out_format, compress, overwrite, by_key: They work as in `Dataset.write`.
     """
     from mapreduce.interfaces.datasets import writing
 

@@ -1,4 +1,4 @@
-"""The line about a job's disk in `Dataset.explain`.
+"""Writes the line of `Dataset.explain` that says how much disk space a job needs.
 
 Shell: lists inputs, and asks a ring for its peers.
 """

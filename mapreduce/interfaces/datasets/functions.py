@@ -51,12 +51,13 @@ class Call:
     """A function, and the method of `Dataset` that it was given to.
 
     Attributes:
-        method: such as "flat_map".
-        function: or a class of callables, which is built once in each process.
-        arguments: 1, or the length of the tuples that it gets unpacked.
-        where: the user's line that called the method.
-        label: what the user has called, if the function is one of ours.
-        is_ours: it runs no user code.
+        method: It is a name such as "flat_map".
+        function: It may also be a class with `__call__`, which is instantiated once in each process.
+        arguments: The function takes this many arguments. If they are several, each row is unpacked into
+            them.
+        where: It names the user's line that called the method.
+        label: If the function is one of ours, messages show this call of the user's instead.
+        is_ours: The function runs no user code.
     """
 
     method: str
@@ -154,7 +155,7 @@ class Definition:
     """The values of a function's free variables when it was given to a dataset.
 
     Attributes:
-        asks_for_path: it may read `task.input_path`.
+        asks_for_path: The function may read `task.input_path`.
     """
 
     _latest: ClassVar[WeakValueDictionary[int, Definition]] = WeakValueDictionary()

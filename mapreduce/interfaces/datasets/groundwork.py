@@ -80,8 +80,8 @@ class Groundwork:
     """What the job of an action needs beforehand, and how that job runs. Use it in a `with` statement.
 
     Attributes:
-        rights: the right table of each broadcast join.
-        resolved: what stands for each deferred node.
+        rights: It holds the right table of each broadcast join.
+        resolved: It maps each `Deferred` node to the node that has its computed rows.
     """
 
     def __init__(self, session: Session, ends: Sequence[Node], *, pickled: bool = False) -> None:
@@ -199,9 +199,9 @@ class Groundwork:
         """Run the job.
 
         Args:
-            close: turns the flows of the ends into steps. What it returns is returned with the result.
-            window: the splits to read.
-            options_for: returns the options of `Job.run`, given the same.
+            close: It turns the flows of the ends into steps. What it returns is returned with the result.
+            window: The job reads only these splits.
+            options_for: It takes what `close` has returned, and returns the options of `Job.run`.
         """
         session = self._session
         while True:

@@ -1,4 +1,4 @@
-"""The functions that stand for column names in a verb.
+"""Makes the functions that read a row's columns, where a method of `Dataset` is given column names.
 
 A field of JSON may be optional, and is then None. But a name that no row has is a typo, and no task sees all
 rows. So the client asks its sample. If that lacks the name and is not all of the input, the tasks refuse a

@@ -1,4 +1,6 @@
-"""The graph behind a dataset. Nodes are compared by identity: one that two others read is computed once.
+"""The graph behind a dataset: methods of `Dataset` add nodes, and `compiling` turns them into steps.
+
+Nodes are compared by identity: one that two others read is computed once.
 
 Shell: draws the ids of kept steps.
 """
@@ -99,13 +101,14 @@ class Read(Node):
     """Files, or values from memory.
 
     Attributes:
-        has_optional_fields: its rows are JSON objects, which may lack a field that others have.
-        numbers_in_text: by column.
-        dates_in_text: a field of each column that is text, and holds dates which do not sort as text.
-        layouts_on_peers: the columns of its Parquet files that only peers can open, once an action has asked.
-        folder_names: the columns that its folders name.
-        folder_stages: add those to rows, and to tables.
-        adds_folder_columns: whether or not a verb names one.
+        has_optional_fields: Its rows are JSON objects, which may lack a field that others have.
+        numbers_in_text: It describes each column that is read as text although it holds numbers.
+        dates_in_text: It has an example field for each column of text whose dates would sort wrongly as text.
+        layouts_on_peers: It lists the columns of the Parquet files that only peers can open. It is None until
+            an action has asked for them.
+        folder_names: Its folders name these columns, as `year=2026/` does.
+        folder_stages: The first stage adds those columns to rows, and the second to tables.
+        adds_folder_columns: Those columns are added even if no verb names one.
     """
 
     inputs: OwnInputs
@@ -138,10 +141,10 @@ class Grouped(Node):
     """A shuffle.
 
     Attributes:
-        step: has all but its mapper and its input.
-        form: in which its reducer gives rows.
-        label: the verb.
-        spreads: its output may be cut for many tasks, although the step names its partitions.
+        step: It is complete except for its mapper and its input.
+        form: The reducer gives its rows in this form.
+        label: It names the method of `Dataset` that has made the node.
+        spreads: Its output may be divided among many tasks, although the step has a set number of partitions.
     """
 
     step: Step
@@ -155,10 +158,10 @@ class Deferred(Node):
     """Rows that are best computed by jobs of their own. The parent computes them within one job.
 
     Attributes:
-        source: what those jobs read.
-        resolve: runs them, and returns a node with the rows. What it keeps lasts as long as the lease.
-            The flag allows rows of any class.
-        label: the verb.
+        source: Those jobs read this node.
+        resolve: It runs the jobs, and returns a node with the rows. What it keeps lasts as long as the lease.
+            Its third argument allows rows of any class.
+        label: It names the method of `Dataset` that has made the node.
     """
 
     source: Node
@@ -209,7 +212,7 @@ class Lease:
     """Lives as long as a dataset may read a kept step. Its node lives longer, as later ones lead to it.
 
     Attributes:
-        before: the leases of the kept steps that this one reads, until it is computed.
+        before: It holds the leases of the kept steps that this step reads, until this step is computed.
     """
 
     before: tuple[Lease, ...]
@@ -220,9 +223,10 @@ class KeepLine:
     """A call of `keep` in the user's code, and the names that it has given.
 
     Attributes:
-        is_used: an action has come to one of its keeps.
-        stays: it has made a further keep since, or repeated a name.
-        is_loop: it has made them as rounds of a loop.
+        is_used: An action has reached one of the line's keeps.
+        stays: The line has made a further keep since then, or repeated a name. Its keeps are therefore
+            frozen; see `rechecking`.
+        is_loop: The line has made its keeps as rounds of a loop.
     """
 
     code: CodeType
@@ -234,7 +238,7 @@ class KeepLine:
 
 @dataclass(eq=False, repr=False, kw_only=True)
 class Kept(Node):
-    """Rows that later jobs read in place. `form` is set when their step is compiled.
+    """Rows that later jobs read where they are stored. `form` is set when their step is compiled.
 
     With `is_whole`, each part is one task for them, so that an output gets the parts that it would have had.
     `first_inputs` are the files whose splits have become its parts.

@@ -1,4 +1,4 @@
-"""Decides whether an action reads a computed keep as it is, or checks first that it is up to date.
+"""Decides whether an action reuses the rows of `Dataset.keep` (a *keep*) at once, or checks them first.
 
 A named keep follows its code and its input, also within a session. So an action normally compiles it again,
 and planning reuses the tasks that have not changed. There are two exceptions.

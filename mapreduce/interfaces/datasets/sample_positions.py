@@ -84,8 +84,9 @@ class Stretch(NamedTuple):
         both ways against RFC 4180, which is strict enough to rule one of them out.
 
         Args:
-            delimiter, quote: ASCII characters.
-            may_be_one_field: the file has fields of several lines, so one of them might hold all these.
+            delimiter, quote: Each must be an ASCII character.
+            may_be_one_field: The file has fields of several lines, so all these lines might be inside one
+                field.
         """
         rows = _rows_pattern(delimiter, quote)
         if quote.encode() not in self.lines:

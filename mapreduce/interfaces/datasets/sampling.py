@@ -78,10 +78,11 @@ class SettledCsv:
     """What a sample has shown.
 
     Attributes:
-        reader: with a type for each column.
-        numbers_in_text: the columns that are inferred as text, although most of their fields are numbers.
-        folders: a value of each column that folders name, and no header has.
-        dates_in_text: a field of each column that is inferred as text, and holds dates other than ISO's.
+        reader: It has a type for each column.
+        numbers_in_text: These columns are inferred as text, although most of their fields are numbers.
+        folders: It has an example value for each column that folders name and no header has.
+        dates_in_text: It has an example field for each column that is inferred as text, and holds dates in a
+            format other than ISO's.
         guessed: These columns are floats only because they have no values.
     """
 
@@ -180,7 +181,7 @@ class _TableSample:
     With `is_guess`, the user has not named the delimiter, so any bad row speaks against it.
 
     Attributes:
-        files_read: how many files with columns this process has sampled without an error.
+        files_read: It counts the files with columns that this process has sampled without an error.
     """
 
     def __init__(self, reader: Csv, *, is_guess: bool) -> None:

@@ -60,14 +60,14 @@ def read_csv(
     [{'code': '007', 'price': 1.5}, {'code': '008', 'price': None}]
 
     Args:
-        inputs, split_bytes, whole_files: as in `read`.
+        inputs, split_bytes, whole_files: They work as in `read`.
         folder_columns: True adds columns from folder names such as `year=2026/` to each row. By default, they
             are added only if `columns`, `types` or a later method names one of them.
-        columns: the columns to read, in this order. Default: every column that any file has.
-        types: `{column: type}` for columns whose type you want to choose. Besides the four types above, you
-            can choose date, datetime and Decimal.
-        options: those of `Csv`, such as `delimiter`, `encoding`, `skip_lines`, `decimal` and `nulls`.
-            `empty_rows` defaults to True, and `delimiter` to the files' comma, semicolon or tab.
+        columns: Only these columns are read, in this order. The default is every column that any file has.
+        types: Give `{column: type}` for columns whose type you want to choose. Besides the four types above,
+            you can choose date, datetime and Decimal.
+        options: You can give the options of `Csv`, such as `delimiter`, `encoding`, `skip_lines`, `decimal`
+            and `nulls`. `empty_rows` defaults to True, and `delimiter` to the files' comma, semicolon or tab.
 
     Raises:
         InputError: the files are missing, or need other options.
@@ -110,12 +110,12 @@ def read_json(
     [{'tags': ['new']}]
 
     Args:
-        inputs, split_bytes, whole_files: as in `read`.
-        folder_columns: as in `read_csv`.
+        inputs, split_bytes, whole_files: They work as in `read`.
+        folder_columns: It works as in `read_csv`.
         lines: True reads each line as one row, which lets several tasks share a large file. False reads JSON
             documents. By default, the files' names and first lines decide; `ring:` and `peers:` inputs are
             read as lines unless a file's name ends in .json.
-        options: those of `JsonLines`, such as `columns`, `types` and `encoding`.
+        options: You can give the options of `JsonLines`, such as `columns`, `types` and `encoding`.
     """
     _check_options("read_json", JsonLines, options)
     paths = paths_of(inputs)
@@ -181,8 +181,9 @@ def read_parquet(
     [{'price': 1.5}]
 
     Args:
-        inputs, split_bytes, whole_files: as in `read`.
-        options: those of `Parquet`: `columns`, `where`, `folder_types` and `trust_folders`.
+        inputs, split_bytes, whole_files: They work as in `read`.
+        options: You can give the options of `Parquet`: `columns`, `where`, `folder_types` and
+            `trust_folders`.
     """
     _check_options("read_parquet", Parquet, options)
     return Dataset(_typed(inputs, Parquet(**options), split_bytes, whole_files))

@@ -1,4 +1,4 @@
-"""What tasks run for the verbs of `mapreduce.interfaces.datasets.verbs`.
+"""The functions that tasks run for methods of `Dataset` such as `sort` and `sample`; see `verbs`.
 
 A *fold* takes the iterator over a task's rows. Where bad records are skipped, it is called for each record,
 so none relies on seeing a whole task. Reducers yield `(None, row)`. Stored jobs name these classes.
@@ -101,7 +101,7 @@ class FirstTables:
     """As `First`, but for tables, each of which travels as the bytes in a row {`PACKED`: …}.
 
     Attributes:
-        hidden_readers: tell later steps which strings are undeclared CSV fields.
+        hidden_readers: They tell later steps which strings are undeclared CSV fields.
     """
 
     rows: int
@@ -149,9 +149,10 @@ class Keyed:
     """Gives each row the bytes by which it is shuffled.
 
     Attributes:
-        key: computes its key; None: the row is the key.
-        purpose: "distinct", "group", "ascending" or "descending".
-        reverse: for each part of a key, whether it descends; empty if all go the same way.
+        key: It computes a row's key. With None, the row is its own key.
+        purpose: It is "distinct", "group", "ascending" or "descending".
+        reverse: It says for each part of a key whether that descends. It is empty if all parts go the same
+            way.
     """
 
     key: Call | None
@@ -276,7 +277,8 @@ class Sampled:
     """Chooses rows by their position in the whole dataset, which does not depend on its tasks.
 
     Attributes:
-        starts: the position of the first row of each task that has `labelled` them.
+        starts: It pairs the number of each task that has `labelled` rows with the position of that task's
+            first row.
     """
 
     fraction: float

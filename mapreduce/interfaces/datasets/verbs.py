@@ -1,4 +1,6 @@
-"""The verbs that are made of maps, groups and joins: each function returns the last of its nodes.
+"""Builds the nodes for methods of `Dataset` (*verbs*) that are made of maps, groups and joins.
+
+Each function returns the last of its nodes.
 
 Keys are compared and ordered as in Python; see `mapreduce.records.values.key_bytes`.
 

@@ -58,11 +58,11 @@ class Arrivals:
     """The tasks that have ended.
 
     Args:
-        receiver: gets their rows in order.
-        directory: gets their files.
-        spool: an empty file, in which printed output waits for its turn.
-        max_failures: so many failed commands stop the run.
-        new_files: gets their files outside `{out}`.
+        receiver: It gets the tasks' rows, in the order of the inputs.
+        directory: It gets the files that the commands have written into `{out}`.
+        spool: Printed output waits in this file for its turn. The file must be empty at first.
+        max_failures: The run stops once this many commands have failed.
+        new_files: It gets the files that the commands have written outside `{out}`.
     """
 
     def __init__(

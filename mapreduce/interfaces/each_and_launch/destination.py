@@ -57,12 +57,12 @@ class FileDestination:
     """The output of a run. Use it in a `with` statement.
 
     Args:
-        output, overwrite, append, keep: the options of these names.
-        inputs: the real paths of the local files that the run reads.
+        output, overwrite, append, keep: They are the command-line options of these names.
+        inputs: They are the real paths of the local files that the run reads.
 
     Attributes:
-        directory: takes the files as they arrive.
-        location: where they are now.
+        directory: It takes the files as they arrive.
+        location: It says where the files are now: in the output, or still in the temporary directory.
     """
 
     def __init__(

@@ -88,13 +88,13 @@ class FileCommand:
     """Gives the rows of `mapreduce.interfaces.each_and_launch.command_rows` for each file.
 
     Attributes:
-        command: see `mapreduce.interfaces.each_and_launch.templates`.
-        functions: definitions that come before it.
-        side_files: their names, which are their paths in a command's directory.
-        timeout_s: limits each command.
-        locale: the variables that replace the worker's own; see `locale_of`.
-        programs: the words of the command and its scripts that name one on the user's machine.
-        sends_new_files: also those outside `{out}`.
+        command: It may have placeholders; see `mapreduce.interfaces.each_and_launch.templates`.
+        functions: These definitions of shell functions are put before the command.
+        side_files: Each name is also the file's path in a command's directory.
+        timeout_s: The limit applies to each command separately.
+        locale: These variables replace the worker's own; see `locale_of`.
+        programs: These words of the command and its scripts name programs on the user's machine.
+        sends_new_files: New files outside `{out}` are sent back too.
     """
 
     command: str
@@ -205,11 +205,12 @@ class _Workspace:
     """The private directory of the command for one file.
 
     Attributes:
-        out: what `{out}` stands for.
-        tree: holds the copies.
-        cwd: where the command runs: so deep in `tree` that each `..` of the file's path stays inside.
-        side_times: the path of each side file's copy, with the time that marks it as unchanged.
-        given: the stamps of the files in `tree` before the command.
+        out: The placeholder `{out}` stands for this folder.
+        tree: This folder holds the copies of the file and the side files.
+        cwd: The command runs in this folder. It is so deep in `tree` that each `..` of the file's path stays
+            inside.
+        side_times: It maps the path of each side file's copy to the time that marks it as unchanged.
+        given: It holds the stamps that the files in `tree` had before the command ran.
     """
 
     def __init__(self, home: str, file: Split, side_files: tuple[str, ...]) -> None:

@@ -96,7 +96,7 @@ class FileSaver(Protocol):
         """Free the slots that the pools of earlier lives hold until these have stored their files."""
 
     def restore(self) -> int:
-        """Put the saved shared files in place, and return how many lives have begun with any."""
+        """Restore the saved shared files, and return how many lives have begun with any."""
 
     def start(self, script: subprocess.Popen[bytes]) -> None:
         """The script runs, as the leader of a process group."""
@@ -129,17 +129,18 @@ class Script:
     """A mapper that runs one life, and gives the rows of `mapreduce.interfaces.each_and_launch.command_rows`.
 
     Attributes:
-        job: the launch's id.
-        words: the script's path in its directory, and its arguments.
-        inputs: the names of the side files, which are their paths there.
-        imports: the modules that it names, for `mapreduce.packing.specs.shipments`.
-        variables: the names of those that its tasks get too.
-        modules: the top-level ones of the project, each with its folder there.
-        folders: those that exist there from the start.
-        times_ns: when each file and folder of the inputs was last modified.
-        private: those of them that only their owner may read.
-        share: the paths that the next life finds as this one left them.
-        saver: makes the `FileSaver`. It is pickled apart, since earlier releases lack its class.
+        job: It is the id of the launch's job.
+        words: They are the script's path in its directory, and its arguments.
+        inputs: They name the side files. Each name is also a path in the script's directory.
+        imports: The script imports these modules. `mapreduce.packing.specs.shipments` reads the list.
+        variables: The script's tasks also get the environment variables of these names.
+        modules: It pairs each top-level module of the project with its folder in the script's directory.
+        folders: These folders are created before the script starts.
+        times_ns: It says when each file and folder of the inputs was last modified.
+        private: Only their owner may read these files and folders of the inputs.
+        share: The next life finds these paths as this one left them.
+        saver: This pickled function makes the `FileSaver`. It is pickled separately, since earlier releases
+            lack its class.
     """
 
     job: str

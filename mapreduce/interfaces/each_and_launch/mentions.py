@@ -74,13 +74,13 @@ class Mentions(NamedTuple):
     """What a command names.
 
     Attributes:
-        functions: holds the definitions of the exported bash functions that the command uses.
-        variables: names the environment variables that the command or its files may read.
-        files: lists the files below the current directory, including the modules beside Python scripts.
-        imported: lists those of `files` that are included only because a Python script imports them.
-        beside: lists the words that hold a placeholder, and so may name a file beside each input.
-        unsent: lists the folders that the command names, and the files and folders that its scripts name.
-        elsewhere: lists the paths of programs and other files, including those that its scripts name.
+        functions: It holds the definitions of the exported bash functions that the command uses.
+        variables: It names the environment variables that the command or its files may read.
+        files: It lists the files below the current directory, including the modules beside Python scripts.
+        imported: It lists those of `files` that are included only because a Python script imports them.
+        beside: It lists the words that hold a placeholder, and so may name a file beside each input.
+        unsent: It lists the folders that the command names, and the files and folders that its scripts name.
+        elsewhere: It lists the paths of programs and other files, including those that its scripts name.
     """
 
     functions: str
@@ -240,7 +240,8 @@ def module_folders(script: str, imports: Iterable[str], texts: Iterable[str]) ->
     """Return the project's modules that a script imports, each with its folder in the script's directory.
 
     Args:
-        texts: its strings. If it changes `sys.path`, the folders among them join that of this process.
+        texts: They are the script's strings. If the script mentions `sys.path`, those that name folders are
+            added to this process's `sys.path`.
     """
     root = os.path.dirname(os.path.realpath(script))
     if b"sys.path" in bytes_in(script):

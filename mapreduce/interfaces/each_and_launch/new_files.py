@@ -40,10 +40,10 @@ class NewFiles:
     """The new files of one run.
 
     Args:
-        local_inputs: the names of the inputs that are on this machine.
+        local_inputs: The inputs of these names are on this machine.
 
     Attributes:
-        count: how many have arrived.
+        count: This many files have arrived.
     """
 
     def __init__(self, local_inputs: Collection[str]) -> None:

@@ -1,4 +1,4 @@
-"""What a command's private directory takes over from the user's: times, modes and folders to write into.
+"""Carries file times, modes and empty folders from the user's directory to the commands of `each`.
 
 They travel in a side file that no step names. So it is no part of a kept task's key, and one new input does
 not make all commands run again.
@@ -33,8 +33,8 @@ class Originals:
     """Facts about the user's files.
 
     Attributes:
-        stamps: the mode and the time in nanoseconds of each local input, by its name.
-        folders: every command finds them, empty.
+        stamps: It maps each local input's name to its mode, and its modification time in nanoseconds.
+        folders: These folders are created empty for every command.
     """
 
     stamps: dict[str, tuple[int, int]] = field(default_factory=dict)

@@ -49,8 +49,8 @@ def replace_files(
     """Fill an empty directory, or a partial output. Its files stay until all new ones have arrived.
 
     Args:
-        is_result: the script has ended, and the directory becomes an ordinary output.
-        overwrite: another job's partial output is replaced, not moved aside.
+        is_result: The script has ended, and the directory becomes an ordinary output.
+        overwrite: Another job's partial output is replaced, not moved aside.
 
     Raises:
         OutputError: the directory holds anything else.

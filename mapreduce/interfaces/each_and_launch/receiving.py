@@ -1,4 +1,6 @@
-"""Prints and writes the rows of `mapreduce.interfaces.each_and_launch.command_rows` on the user's machine.
+"""Prints the output and gathers the files of `each` and `launch` on the user's machine.
+
+Both arrive as the rows of `mapreduce.interfaces.each_and_launch.command_rows`.
 
 Shell: writes to stdout and stderr.
 """
@@ -28,11 +30,12 @@ class Receiver:
     """Takes the rows of some programs.
 
     Attributes:
-        done: how many have succeeded.
-        exit_code: is set for a script.
-        has_missed_files: one has said so; in a pipeline that need not fail it.
-        failures: a line for each of the others.
-        owners: by the name of each file, which program has written it.
+        done: This many programs have succeeded.
+        exit_code: It is set only for a launched script.
+        has_missed_files: A program has printed "No such file or directory". In a pipeline, it may succeed all
+            the same.
+        failures: It has a line for each program that has failed.
+        owners: It maps each file's name to the program that has written it.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""The named pipe through which a peer asks a launched script's life to save its files.
+"""The named pipe through which a peer asks a *life*, one run of a launched script, to save its files.
 
 The life keeps the pipe open while it has anything to save, and the peer kills it once the pipe is closed.
 A pipe without a reader cannot be opened, so the peer never waits for a life that is dead, or has not begun.

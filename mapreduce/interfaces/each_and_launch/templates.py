@@ -94,8 +94,9 @@ class _Scope:
     """A construct of the shell that is open.
 
     Attributes:
-        opening: a quote, `#` for a comment, or `(` for code: the whole command, a subshell or a substitution.
-        command_at, word_at: where the current simple command and the current word start.
+        opening: It is a quote, `#` for a comment, or `(` for code: the whole command, a subshell or a
+            substitution.
+        command_at, word_at: The current simple command and the current word start at these offsets.
     """
 
     opening: str

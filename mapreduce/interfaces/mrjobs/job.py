@@ -1,4 +1,4 @@
-"""The base class of jobs.
+"""`MRJob`, the base class of jobs that were written for mrjob.
 
 A job's file ends by calling `run`, which creates a runner (`runner`) and runs all steps.  Each task creates
 its own instance of the class.
@@ -38,7 +38,7 @@ class MRJob:
     """A job: methods called `mapper`, `combiner` and `reducer`, or `steps`.
 
     Args:
-        args: the command line; None: the process's own.
+        args: They are the words of the command line. With None, those of this process are used.
     """
 
     INPUT_PROTOCOL: ClassVar[Any] = RawValueProtocol

@@ -40,8 +40,7 @@ class JobClass:
     """A subclass of MRJob.
 
     Attributes:
-        value: the class.
-        remote: tasks run on other machines.
+        remote: The tasks run on other machines.
     """
 
     value: Any

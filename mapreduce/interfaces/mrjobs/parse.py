@@ -1,4 +1,4 @@
-"""Parse a job's standard error, and URLs.
+"""Stands in for `mrjob.parse`: parses a job's standard error, and URLs.
 
 Shell: takes URLs apart with the library that opens them.
 """
@@ -54,8 +54,8 @@ def parse_mr_job_stderr(
     """Separate counters and statuses from the other lines of a job's standard error.
 
     Args:
-        stderr: bytes, or lines of them.
-        counters: {group: {counter: count}} so far, which is added to.
+        stderr: It may be whole, or already split into lines.
+        counters: The new counts are added to this {group: {counter: count}}.
 
     Returns:
         {"counters": …, "statuses": [text], "other": [line]}.

@@ -1,4 +1,4 @@
-"""Protocols: convert between pairs and lines.
+"""Stands in for `mrjob.protocol`: each *protocol* converts between pairs and lines.
 
 Shell: opens pickles that the job itself has written.
 """

@@ -1,4 +1,4 @@
-"""Runs all steps of a job as one job of the engine.
+"""Runs all steps of an `MRJob` as one job of the engine.
 
     with MyJob(args=["input.txt"]).make_runner() as runner:
         runner.run()
@@ -67,10 +67,11 @@ class MRJobRunner:
     """Runs a job.
 
     Args:
-        job: an instance of the job's class, which holds the options.
+        job: This instance of the job's class holds the options.
 
     Attributes:
-        launcher: set by `ringreduce mrjob`; None: jobs run in this process, unless they have `-r local`.
+        launcher: The command `ringreduce mrjob` sets it. With None, jobs run in this process, unless they
+            have `-r local`.
     """
 
     launcher: ClassVar[Launcher | None] = None

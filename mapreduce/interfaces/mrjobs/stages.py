@@ -25,10 +25,9 @@ def call(job: Any, step_num: int, function: str, arguments: Iterable[tuple[Any, 
     """Lazily call a stage's `_init`, its function for each pair of arguments, and its `_final`.
 
     Args:
-        job: an instance of the job's class.
-        step_num: from 0.
-        function: "mapper", "mapper_raw", "combiner" or "reducer".
-        arguments: holds the arguments of each call.
+        step_num: Steps are numbered from 0.
+        function: It is "mapper", "mapper_raw", "combiner" or "reducer".
+        arguments: It holds the arguments of each call.
 
     Raises:
         ValueError: the job has no such step, or the step has no such function.

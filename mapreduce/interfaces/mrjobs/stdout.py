@@ -26,7 +26,7 @@ class Written(io.BufferedIOBase):
     """The `stdout` of a job's instance in a task.
 
     Args:
-        directory: for a temporary file, if much is written.
+        directory: Output that outgrows `IN_MEMORY_BYTES` goes to a temporary file in this directory.
     """
 
     def __init__(self, directory: str) -> None:
@@ -64,12 +64,12 @@ class Printed:
     """The `sys.stdout` of a task.
 
     Args:
-        log: the stream that it replaces.
-        is_output: text goes to `written`, and not to the log.
+        log: It is the original `sys.stdout`, which leads to the job's log.
+        is_output: Printed text goes to `written`, and not to the log.
 
     Attributes:
-        written: the `stdout` of the instance that is running.
-        has_logged: something went to the log.
+        written: It is the `stdout` of the instance that is running.
+        has_logged: Something has gone to the log.
     """
 
     def __init__(self, log: Any, is_output: bool) -> None:

@@ -1,4 +1,4 @@
-"""The steps of a job."""
+"""Stands in for `mrjob.step`: the steps that an `MRJob` lists, and the error of a failed one."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ class StepFailedException(Exception):
     """A step of a job has failed.
 
     Args:
-        reason: why, in a line.
-        step_num: which step, from 0.
-        num_steps: how many there are.
-        step_desc: what to call the step.
+        reason: It gives the cause in one line.
+        step_num: Steps are numbered from 0.
+        num_steps: The job has this many steps.
+        step_desc: The message calls the step by this name instead of its number.
     """
 
     def __init__(
@@ -64,8 +64,9 @@ class MRStep:
     """A step of functions and commands.
 
     Args:
-        functions: `mapper`, `combiner`, `reducer`, each also with `_init`, `_final`, `_cmd` or `_pre_filter`
-            behind it, and `mapper_raw`; as the methods of the same names of a job.  `jobconf`: properties.
+        functions: The keywords work like a job's methods of the same names. They are `mapper_raw`, and
+            `mapper`, `combiner` and `reducer`, each also with the suffix `_init`, `_final`, `_cmd` or
+            `_pre_filter`. The keyword `jobconf` sets Hadoop properties.
     """
 
     def __init__(self, **functions: Any) -> None:

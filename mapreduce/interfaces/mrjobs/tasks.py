@@ -66,13 +66,11 @@ class _Task:
     """A stage of a step.
 
     Attributes:
-        job: the job's class.
-        arguments: the command line of tasks.
-        step: the step's number, from 0.
-        steps: how many the job has.
-        setup: files and environment.
-        py_files: zip files in the task's directory to import from.
-        as_local_runner: as with mrjob's `-r local`, printed text is output and `mapper_raw` gets plain files.
+        arguments: Each instance of the job's class gets them on its command line.
+        step: Steps are numbered from 0.
+        steps: The job has this many steps.
+        py_files: These zip files in the task's directory are added to the module path.
+        as_local_runner: As with mrjob's `-r local`, printed text is output and `mapper_raw` gets plain files.
     """
 
     job: JobClass

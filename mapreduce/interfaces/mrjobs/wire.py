@@ -45,7 +45,7 @@ class JsonWire:
     """The encoding between two JSON stages.
 
     Args:
-        is_sorted: values are sorted by what is written for them, so all of them are written.
+        is_sorted: Values are sorted by their JSON text, so even numbers and strings are encoded.
     """
 
     def __init__(self, is_sorted: bool = False) -> None:

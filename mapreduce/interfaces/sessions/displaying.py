@@ -38,11 +38,7 @@ _LEFT_OUT = {
 
 
 class Watch:
-    """Shows the jobs of one session.
-
-    Args:
-        options: come from the session.
-    """
+    """Shows the jobs of one session."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._options = options

@@ -72,12 +72,13 @@ class Session:
     """What `session` returns. Use it in a `with` statement, or call `open` and `close`.
 
     Attributes:
-        reports: the reports of its last 1,000 jobs, oldest first; see `Result.report`.
-        pickled: rows may be of any class.
-        side_files: {name: path} for all its jobs.
-        shared: what its peers share with this machine; None if nothing, or if it runs here.
-        initializer: with its arguments, or None.
-        stays_loaded: a worker that gets the same packed code again keeps its globals.
+        reports: It holds the reports of the session's last 1,000 jobs, oldest first; see `Result.report`.
+        pickled: Rows may be of any class.
+        side_files: All jobs of the session get these files, given as {name: path}.
+        shared: The peers share these paths with this machine. It is None if nothing is shared, or if the
+            session runs on this machine.
+        initializer: Its arguments are already bound. It is None if the session has none.
+        stays_loaded: A worker that gets the same packed code again keeps its globals.
     """
 
     stays_loaded = False
@@ -346,30 +347,31 @@ def session(
             counts.write("counts/")
 
     Args:
-        on: what `Job.run(on=…)` takes, such as a `Swarm` or a Dask client; "ring" for `Swarm()`, or
-            "local" for this machine. Default: `RINGREDUCE_ON`, else `on` in `ringreduce.toml`, else "local".
-        workers: how many tasks run at a time. Default: one per core.
-        keep_in: the directory for what `Dataset.keep` stores under a name on this machine.
-        ttl_s: for how many seconds a named `keep` stays stored. Default: a week.
+        on: Give what `Job.run(on=…)` takes, such as a `Swarm` or a Dask client; "ring" for `Swarm()`, or
+            "local" for this machine. The default is `RINGREDUCE_ON`, else `on` in `ringreduce.toml`, else
+            "local".
+        workers: This many tasks run at a time. The default is one per core.
+        keep_in: On this machine, a named `Dataset.keep` stores its rows in this directory.
+        ttl_s: A named `keep` stays stored for this many seconds. The default is a week.
         pickled: True lets rows be of any class, by sending them as pickles. Opening a pickle can run code in
             this process, so the default is True only if the session runs on this machine.
-        side_files: files or directories for `task.side_file`, as in `Job`.
-        share: files and folders such as "out", "../data" or "~/sets", which need not exist yet. Tasks on a
-            ring find them at the same paths, and what they write there is copied back. Local runs ignore it.
-            "." is the current directory without hidden files and virtual environments, and `"*.csv"` is a
-            pattern in it. Default: `RINGREDUCE_SHARE`, else `share` in `ringreduce.toml`.
-        readonly: files and folders of any size that tasks on a ring find at the same paths, and may only
-            read. Only what they read is sent. Local runs ignore it. Default: `RINGREDUCE_READONLY`, else
-            `readonly` in `ringreduce.toml`.
-        same_path: whether tasks on a ring also find the shared paths at this machine's absolute paths, where
-            their host allows it. The default is True if you use `readonly`, or share "." or a path outside
-            the current directory.
-        initializer, initargs: each worker process calls `initializer(*initargs)` once, before its first task.
-        keep_results: True: peers keep each job's result for an hour. False: they delete it once it has
-            arrived. Default: True if `ttl_s` is changed, else `RINGREDUCE_KEEP_RESULTS` (1 or 0), else they
-            keep it unless they need the room.
-        options: further options of `Job.run` for all its jobs, such as `name`, `memory_bytes`,
-            `params` or `inline`.
+        side_files: Tasks find these files or directories with `task.side_file`, as in `Job`.
+        share: Name files and folders such as "out", "../data" or "~/sets", which need not exist yet. Tasks on
+            a ring find them at the same paths, and what they write there is copied back. Local runs ignore
+            it. "." is the current directory without hidden files and virtual environments, and `"*.csv"` is a
+            pattern in it. The default is `RINGREDUCE_SHARE`, else `share` in `ringreduce.toml`.
+        readonly: Tasks on a ring find these files and folders, of any size, at the same paths, and may only
+            read them. Only what they read is sent. Local runs ignore it. The default is
+            `RINGREDUCE_READONLY`, else `readonly` in `ringreduce.toml`.
+        same_path: With True, tasks on a ring also find the shared paths at this machine's absolute paths,
+            where their host allows it. The default is True if you use `readonly`, or share "." or a path
+            outside the current directory.
+        initializer, initargs: Each worker process calls `initializer(*initargs)` once, before its first task.
+        keep_results: With True, peers keep each job's result for an hour. With False, they delete it once it
+            has arrived. The default is True if `ttl_s` is changed, else `RINGREDUCE_KEEP_RESULTS` (1 or 0),
+            else they keep it unless they need the room.
+        options: Further options of `Job.run`, such as `name`, `memory_bytes`, `params` or `inline`, apply to
+            all jobs of the session.
 
     Raises:
         TypeError, UsageError: there is no such option, or its value is wrong.

@@ -34,8 +34,8 @@ def task_directory(files: Iterable[str], archives: Mapping[str, str]) -> Iterato
     """Create a task's directory for the duration of a `with` block.
 
     Args:
-        files: names of side files, which are paths in the directory, too.
-        archives: {name of a side file: directory into which it is unpacked}.
+        files: They name side files. Each name is also the file's path in a task's directory.
+        archives: It maps the name of a side file to the directory into which that is unpacked.
 
     Raises:
         JobDefinitionError: an archive cannot be unpacked, or the block has left files in `OUTPUT`.

@@ -24,10 +24,9 @@ class _Framed:
     """The common part of both tasks.
 
     Attributes:
-        form: a name in `FORMS`.
-        program: its words; none: pairs are passed on.
-        setup: where it runs.
-        is_last: its pairs are the output, as text.
+        form: It is a key of `FORMS`.
+        program: It holds the words of the command. If it is empty, pairs are passed on unchanged.
+        is_last: The task's pairs are the job's output, and are written as text.
     """
 
     form: str
@@ -57,7 +56,7 @@ class FramedMapTask(_Framed):
     """A mapper for the engine.
 
     Attributes:
-        combiner: runs over sorted pairs before they go on.
+        combiner: This command runs over the mapper's sorted pairs before the shuffle.
     """
 
     combiner: tuple[str, ...] = ()

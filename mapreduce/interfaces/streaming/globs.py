@@ -29,8 +29,7 @@ def inputs_of(path: str, *, hidden: bool = False) -> list[str]:
     """Return the engine's inputs for one path or pattern of -input.
 
     Args:
-        path: as the user wrote it.
-        hidden: names that begin with "." or "_" are read too.
+        hidden: Names that begin with "." or "_" are read too.
 
     Raises:
         InputError: only hidden names match, or a server cannot be listed.

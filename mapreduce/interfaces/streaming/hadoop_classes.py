@@ -23,9 +23,10 @@ class FieldSelection:
     """Chooses fields of each line for a key and a value, as `cut` does.
 
     Attributes:
-        separator: separates the fields.
-        key, value: indexes of fields from 0; a negative one means all from there on: -1 from 0, -2 from 1.
-        joins: a line is a key and a value, whose tab separates fields, too.
+        separator: It separates the fields of a line.
+        key, value: They list indexes of fields, from 0. A negative number selects all fields from an index
+            on: -1 those from 0, -2 those from 1, and so on.
+        joins: Each line is a key and a value, and the tab between them also separates fields.
     """
 
     separator: bytes

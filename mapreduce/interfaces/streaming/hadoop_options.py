@@ -20,13 +20,13 @@ class CommandLine:
     """A parsed command line.
 
     Attributes:
-        texts: {option: its value}, of options that may be given once.
-        inputs, files, archives: as written; each may be a list with commas.
-        environment: holds the values of -cmdenv.
-        properties: holds the values of -D, under their new names.
-        configurations: files of properties.
-        flags: options without a value.
-        rest: what is not Hadoop's.
+        texts: It maps each option that has a single value to that value.
+        inputs, files, archives: They are as the user wrote them, so each may be a list with commas.
+        environment: It holds the values of -cmdenv.
+        properties: It holds the values of -D, under their new names.
+        configurations: These files hold further properties.
+        flags: These options were given, and take no value.
+        rest: These words do not belong to Hadoop's options.
     """
 
     texts: dict[str, str] = field(default_factory=dict)

@@ -37,9 +37,9 @@ def resolve_interpreter(words: Sequence[str], search_path: str, directory: str) 
     """Return the command with an interpreter that exists, if possible.
 
     Args:
-        words: the program and its arguments.
-        search_path: where programs are looked for.
-        directory: in which the command will run.
+        words: They are the program and its arguments.
+        search_path: Programs are looked for in these folders, written as in `PATH`.
+        directory: The command will run in this directory.
     """
     program = words[0]
     if _is_python(program):

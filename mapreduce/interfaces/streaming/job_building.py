@@ -1,4 +1,4 @@
-"""Turn a parsed command line into a `Job`.
+"""Turn a parsed command line of Hadoop Streaming into a `Job`.
 
 Shell: looks at files, and makes the job's id.
 """
@@ -62,13 +62,12 @@ class StreamingPlan:
     """A job, and what else the command line says.
 
     Attributes:
-        job: for the engine.
-        inputs: as the engine takes them.
-        output: the directory, None: standard output.
-        compress: names the compression of the parts; None leaves them uncompressed.
-        split_bytes: how much a mapper reads.
-        without_effect: properties that are only in the environment of the programs.
-        differences: from Hadoop that this job meets, one line each.
+        inputs: Hadoop's patterns are already translated for the engine.
+        output: It names a directory. None means standard output.
+        compress: It names the compression of the parts; None leaves them uncompressed.
+        split_bytes: A mapper reads about this much input.
+        without_effect: These properties are only passed on in the environment of the programs.
+        differences: Each line describes a difference from Hadoop that affects this job.
     """
 
     job: Job
@@ -140,10 +139,9 @@ def plan_job(
     """Build the job that a command line describes.
 
     Args:
-        command_line: the options.
-        remote: it will run on other machines.
-        downloads: as of `JobFiles`.
-        hidden: input patterns match names that begin with "." or "_" too.
+        remote: The job will run on other machines.
+        downloads: See `JobFiles`.
+        hidden: Input patterns match names that begin with "." or "_" too.
 
     Raises:
         UsageError: something is missing, is not known, or cannot be done here.

@@ -33,10 +33,11 @@ class KeyPart:
     """A part of the key.
 
     Attributes:
-        begin, begin_at: its first field, and the first character in that, from 1.
-        end, end_at: its last field and character; 0: the key's end, the field's end.
-        is_numeric: compared as numbers.
-        is_reversed: the largest comes first.
+        begin, begin_at: The part begins in this field, at this character. Both count from 1.
+        end, end_at: The part ends in this field, with this character. An `end` of 0 means the key's end, and
+            an `end_at` of 0 the field's end.
+        is_numeric: The part is compared as a number.
+        is_reversed: The largest value comes first.
     """
 
     begin: int = 1
@@ -100,8 +101,9 @@ class SortKey:
     """Turns a key into bytes that compare as the options say.
 
     Attributes:
-        parts: compared one after the other; keys that are equal in all of them keep their order of arrival.
-        separator: separates the key's fields.
+        parts: They are compared one after the other. Keys that are equal in all of them keep their order of
+            arrival.
+        separator: It separates the key's fields.
     """
 
     parts: tuple[KeyPart, ...]
@@ -144,10 +146,9 @@ def partition_of(key: bytes, partitions: int, parts: tuple[KeyPart, ...], separa
     """Return the partition of a key of which only some parts count.
 
     Args:
-        key: as the mapper wrote it.
-        partitions: how many there are.
-        parts: that count, one after the other; none: the whole key.
-        separator: separates the key's fields.
+        key: It must be as the mapper wrote it, not encoded for sorting.
+        parts: Only these parts are hashed, in this order. Without any, the whole key is.
+        separator: It separates the key's fields.
     """
     if not parts:
         return hash_of(key) % partitions

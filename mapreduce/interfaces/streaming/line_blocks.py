@@ -46,9 +46,9 @@ class SplitInfo(NamedTuple):
     """A part of a file, as the engine names it.
 
     Attributes:
-        name: the file.
-        start: its first byte.
-        length: in bytes, as stored.
+        name: It names the file.
+        start: It is the offset of the part's first byte.
+        length: It counts the bytes as they are stored, before any decompression.
     """
 
     name: str
@@ -122,7 +122,7 @@ class Lines(_OfBytes):
     """Blocks of whole lines.
 
     Attributes:
-        newline_only: as in mrjob, only a newline ends a line, and all bytes are passed on.
+        newline_only: As in mrjob, only a newline ends a line, and all bytes are passed on.
     """
 
     newline_only: bool = field(default=False, kw_only=True)
@@ -180,11 +180,12 @@ class KeyedLines(Lines):
     """Lines as key and value, as Hadoop passes them for every input format except TextInputFormat.
 
     Attributes:
-        separator: written between key and value; None: only the value is passed.
-        key_ends_at: the key is the text before this separator; None: the key is the line's byte offset.
-        group: yield blocks of exactly this many lines, counted from the start of the file; 0: any number.
-        key_only: only the key is passed.
-        as_pairs: a block is a list of (key, value), where an offset is a number.
+        separator: It is written between key and value. With None, only the value is passed.
+        key_ends_at: The key is the text before this separator. With None, the key is the line's byte offset.
+        group: Blocks have exactly this many lines, counted from the start of the file. With 0, they have any
+            number.
+        key_only: Only the key is passed.
+        as_pairs: Each block is a list of (key, value), in which an offset stays a number.
     """
 
     separator: bytes | None = b"\t"
@@ -252,9 +253,6 @@ class BetweenMarks(_OfBytes):
     """Records that run from a begin mark through an end mark, such as XML elements.
 
     A record belongs to the split of its first mark.
-
-    Attributes:
-        begin, end: the marks.
     """
 
     begin: bytes

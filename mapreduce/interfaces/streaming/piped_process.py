@@ -37,8 +37,8 @@ class Reporter:
     """Handles a program's standard error.
 
     Args:
-        prefix: marks the lines that update counters or the status.
-        counter_name: gives the engine's name of a counter in a group.
+        prefix: It marks the lines that update counters or the status.
+        counter_name: It gives the engine's name of a counter in a group.
     """
 
     def __init__(self, prefix: str, counter_name: Callable[[str, str], str]) -> None:

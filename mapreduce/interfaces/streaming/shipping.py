@@ -40,10 +40,11 @@ class JobFiles:
     """The files of a job.
 
     Args:
-        files: values of -file and -files: PATH or PATH#NAME, of files or directories.
-        archives: values of -archives.
-        remote: the job runs on other machines.
-        downloads: the directory for files that are given as URLs; None: URLs are refused.
+        files: They are the values of -file and -files. Each names a file or directory as PATH or PATH#NAME.
+        archives: They are the values of -archives.
+        remote: The job will run on other machines.
+        downloads: Files that are given as URLs are downloaded into this directory. With None, URLs are
+            refused.
 
     Raises:
         UsageError: a file is missing, or two files have the same name.

@@ -72,8 +72,8 @@ class KeyValue:
     """How a line is split into key and value.
 
     Attributes:
-        separator: separates fields.
-        fields: how many of them the key has.
+        separator: It separates the fields of a line.
+        fields: The key consists of this many fields.
     """
 
     separator: bytes = TAB

@@ -1,4 +1,4 @@
-"""The mapper and reducer that the engine calls; each runs one process per task.
+"""The mapper and reducer of a Hadoop Streaming job; each runs the user's program as a process.
 
 Equal lines of a mapper, such as (word, 1), are shuffled once with their count.  Whole lines are sorted, so a
 key's values are sorted too and every run gives the same bytes.  If a job sorts by parts of the key, ties keep
@@ -97,13 +97,14 @@ class TaskSetup:
     """The files and environment of all processes of a job.
 
     Attributes:
-        files: names of side files, which are paths in the directory where a process runs.
-        archives: {name of a side file: directory into which it is unpacked}.
-        properties: form Hadoop's configuration.
-        environment: further variables.
-        home: where the job was submitted; relative names of inputs count from there; "": they stay.
-        may_fail: processes may exit with any code.
-        reporter_prefix: how lines on standard error begin that are meant for the engine.
+        files: They name side files. Each name is also the file's path in a task's directory.
+        archives: It maps the name of a side file to the directory into which that is unpacked.
+        properties: They are Hadoop's configuration, which processes get as environment variables.
+        environment: Processes get these variables too.
+        home: The job was submitted in this directory, so relative names of inputs start there. With "", they
+            stay relative.
+        may_fail: Processes may exit with any code.
+        reporter_prefix: Lines on standard error that begin with it update counters or the status.
     """
 
     files: tuple[str, ...] = ()
@@ -198,10 +199,11 @@ class Shuffle:
     """How lines pass from mappers to reducers.
 
     Attributes:
-        cut: how a mapper's line falls into key and value.
-        separator: between both, as a reducer reads them.
-        sort_key: orders keys by parts of them; None: by their bytes.
-        partition: gives the partition of a key; None: there is only one, or a command chooses.
+        cut: It splits a mapper's line into key and value.
+        separator: A reducer reads it between key and value.
+        sort_key: It orders keys by some of their parts. With None, they are ordered by their bytes.
+        partition: It returns the partition of a key. It is None if there is only one partition, or a command
+            chooses.
     """
 
     cut: KeyValue = DEFAULT_CUT
@@ -328,16 +330,18 @@ class MapTask:
     """A mapper for the engine.
 
     Attributes:
-        program: what runs over a split.
-        setup: where it runs.
-        output: how lines of a job without a reducer are written.
-        shuffle: how lines go on; None: they are the job's output.
-        combiner: a program that runs over sorted lines before they go on.
-        combiner_separator: between key and value, as the combiner reads them; None: as the reducer does.
-        combiner_cut: how the combiner's lines fall into key and value; None: as the mapper's.
-        process_per_record: start a process for each block that the reader yields, not one for the split.
-        partitioner: a command that prints the partition of each line; its last word is their number.
-        heavy_keys: where to report frequent keys.
+        program: It runs over a whole split.
+        output: It formats the lines if the job has no reducer.
+        shuffle: It prepares the lines for the reducers. With None, they are the job's output.
+        combiner: This program runs over the mapper's sorted lines before the shuffle.
+        combiner_separator: The combiner reads it between key and value. With None, it reads the same as the
+            reducer.
+        combiner_cut: It splits the combiner's lines into key and value. With None, they are split like the
+            mapper's.
+        process_per_record: A process starts for each block that the reader yields, not one for the split.
+        partitioner: This command prints the partition of each line. Its last word is the number of
+            partitions.
+        heavy_keys: Frequent keys are reported to it.
     """
 
     program: Program
@@ -440,8 +444,8 @@ class Output:
     """How a program's lines are written.
 
     Attributes:
-        cut: how they fall into key and value.
-        separator: written between both.
+        cut: It splits each line into key and value.
+        separator: It is written between key and value.
     """
 
     cut: KeyValue = DEFAULT_CUT
@@ -459,11 +463,10 @@ class ReduceTask:
     """A reducer for the engine.
 
     Attributes:
-        program: what runs over a partition.
-        setup: where it runs.
-        shuffle: as of the mapper.
-        output: how its lines are written.
-        has_partitioner: a command has chosen the partitions, so keys are (key, partition).
+        program: It runs over a whole partition.
+        shuffle: It must be the same as that of the `MapTask`.
+        output: It formats the program's lines.
+        has_partitioner: A command has chosen the partitions, so keys are (key, partition).
     """
 
     program: Program
@@ -509,7 +512,7 @@ class Partitioner:
     """Assigns lines to partitions by their keys.
 
     Attributes:
-        of_key: gives the partition of a key among so many.
+        of_key: It takes a key and the number of partitions, and returns the key's partition.
     """
 
     of_key: Callable[[bytes, int], int]

@@ -67,13 +67,10 @@ class Attempt(AttemptSample):
     """Runs one order of a step in this process.
 
     Args:
-        job: with the user's functions.
-        setup: what the step's tasks share.
-        order: the task.
-        shared: where small outputs of map tasks go.
-        tell: takes signs of life.
-        ask_lock: gives the named locks of a step that `asks_for_locks`.
-        cores: lends idle cores to a slow reducer; None: the attempt stays on one.
+        shared: Small outputs of map tasks go into this file.
+        tell: It is called with reports of progress.
+        ask_lock: It acquires the named locks of a step that `asks_for_locks`.
+        cores: It lends idle cores to a slow reducer. With None, the attempt stays on one core.
     """
 
     def __init__(

@@ -57,13 +57,13 @@ def run_order(
     """Run an order; gives the report, packed.
 
     Args:
-        job, setup, order: what to run.
-        shared: gives the file for small outputs of map tasks.
-        tell, ask_lock, cores: as of `Attempt`.
-        on_error: looks at what was raised, where the task has the user's terminal; it may raise it again.
-        is_sampled: `tell` also gets live figures and stacks, from another thread. That thread stays for the
-            next order, until `mapreduce.reports.traces.sampler.stop_sampler`.
-        recorder: makes the report's `uses`.
+        shared: It returns the file for small outputs of map tasks.
+        tell, ask_lock, cores: See `Attempt`.
+        on_error: It is given if the task has the user's terminal. It gets the task's exception, and may raise
+            it again.
+        is_sampled: With True, `tell` also gets live figures and stacks, from another thread. That thread
+            stays for the next order, until `mapreduce.reports.traces.sampler.stop_sampler`.
+        recorder: It makes the report's `uses`.
     """
     watch = None
     if is_sampled and (found := sampler()) is not None:

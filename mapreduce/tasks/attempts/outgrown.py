@@ -26,8 +26,8 @@ def warn_if_outgrown(step: Step, setup: StepSetup, order: ReduceOrder, groups: i
     """Name a number of partitions that fits the shuffle, if more of them would share this task's work.
 
     Args:
-        step, setup, order: of a reduce task that has ended.
-        groups: how many keys it has reduced; on tables, how many rows.
+        step, setup, order: They describe a reduce task that has ended.
+        groups: The task has reduced this many keys, or this many rows if it works on tables.
     """
     if not setup.may_lack_partitions or order.task != setup.partitions - 1:
         return

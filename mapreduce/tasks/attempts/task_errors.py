@@ -63,7 +63,7 @@ class NoTerminal(BaseException):
 
 
 def no_debugger(*arguments: Any, **options: Any) -> Any:
-    """Take the place of `sys.breakpointhook` in a process without a terminal.
+    """Replace `sys.breakpointhook` in a process without a terminal.
 
     Raises:
         NoTerminal: unless `PYTHONBREAKPOINT` names a debugger that may do without one, or none.
@@ -79,11 +79,9 @@ def describe(
     """Say whose fault an exception is, and where it happened.
 
     Args:
-        attempt: that raised it; None: it could not begin.
-        memory_bytes: the task's limit.
-        order: the task.
-        error: the exception.
-        inline: the task had the user's terminal.
+        attempt: It is None if the attempt could not begin.
+        memory_bytes: It is the task's memory limit, which the message about a `MemoryError` quotes.
+        inline: The task ran in the caller's process, with the user's terminal.
     """
     users = _users_part(error.__traceback__)
     kind = "UserCode"

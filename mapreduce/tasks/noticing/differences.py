@@ -48,8 +48,9 @@ def tell(lines: Iterable[str], began_at_s: float = 0.0) -> None:
     """Repeat all that tasks have warned of, and tell what they saw differently than this machine does.
 
     Args:
-        lines: the notices of a job.
-        began_at_s: when it was submitted. A file that appeared here later is not missed by its tasks.
+        lines: They are the notices of a job.
+        began_at_s: The job was submitted at this time. A file that appeared here later does not count as
+            missed by its tasks.
     """
     notices = _as_spelt_here(parsed(lines))
     for listener in listeners:
@@ -152,7 +153,7 @@ def of_missed_paths(paths: Iterable[str], finding: str, written: Iterable[str] =
 
 
 def _as_spelt_here(notices: list[Notice]) -> list[Notice]:
-    """Respell the paths that start at a worker's home, and those of the project if the script has left it."""
+    """Respell paths in a worker's home directory, and those of the project if the script has left it."""
     notices = [
         notice._replace(subject=os.path.expanduser(notice.subject))
         if notice.kind == kinds.PACKAGE_READ

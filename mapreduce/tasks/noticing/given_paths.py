@@ -47,7 +47,7 @@ class TextRefused(ShareFailed):
 
 
 def refuse_unreached(paths: Iterable[str]) -> None:
-    """Raise `TextRefused` if this host has one of these shared paths only at another place."""
+    """Raise `TextRefused` if this host has one of these shared paths only under another path."""
     folder = current_folder()
     if folder is None:
         return

@@ -1,5 +1,7 @@
 """Decides whether a notice shows a difference from the user's machine, and how much that weighs.
 
+A *notice* states something that user code has met on another machine, such as a missing file (`notices`).
+
 Theory
 ------
 ==============  ======================================================================================
@@ -83,11 +85,12 @@ class Rules(NamedTuple):
     """How the code was started.
 
     Attributes:
-        has_stand_in, is_in_force: as in `mapreduce.system.difference_rule`.
-        is_strict: see `SharedPaths.is_strict`.
-        is_unedited: it is no task, and no call of a pool that was written for peers.
-        is_detached: it is a detached script, which cannot fall back to the user's machine.
-        began_at_s: a file that has appeared here since then is not missed.
+        has_stand_in, is_in_force: See the functions of these names in `mapreduce.system.difference_rule`.
+        is_strict: See `SharedPaths.is_strict`.
+        is_unedited: The code was written for one machine: it is neither a task, nor a call of a pool that was
+            written for peers.
+        is_detached: The code is a detached script, which cannot fall back to the user's machine.
+        began_at_s: A file that has appeared on the user's machine since this time does not count as missed.
     """
 
     has_stand_in: bool = False
@@ -189,7 +192,7 @@ def _of_reading(notice: Notice, machine: Machine, rules: Rules) -> Verdict | Non
 
 
 def _of_packages_reading(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
-    """A package tries many places, so only the user's data counts."""
+    """A package tries many paths, so only the user's data counts."""
     path = notice.subject
     if basename(path) in _REPOSITORIES or not (
         _is_unseen(notice, machine, rules) and _is_data(path, machine)

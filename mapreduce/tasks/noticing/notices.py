@@ -65,11 +65,11 @@ class Notice(NamedTuple):
     """One thing that a task has seen.
 
     Attributes:
-        kind: a key of `QUOTAS`.
-        subject: the text of a warning, the name of a variable, module or program, or a path as the
-            code wrote it.
-        mark: what the task found there, see `mapreduce.tasks.noticing.this_machine`.
-        host: where it ran.
+        kind: It is a key of `QUOTAS`.
+        subject: It is the text of a warning, the name of a variable, module or program, or a path as the code
+            wrote it.
+        mark: It sums up what the task found there; see `mapreduce.tasks.noticing.this_machine`.
+        host: The task ran on this host.
     """
 
     kind: str

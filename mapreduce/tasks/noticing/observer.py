@@ -1,4 +1,4 @@
-"""The probes that run wherever user code runs: in a call, in a task, and in a detached script.
+"""Observes which files, variables, modules and programs a call, a task or a detached script uses.
 
 Theory
 ------
@@ -62,10 +62,10 @@ class PathUse(NamedTuple):
     """One use of a path.
 
     Attributes:
-        by_library: a library makes it, rather than the program itself.
-        is_given: the program has given that library the path, or a folder of it.
-        is_of_machine: it looks at what the machine has, as `tempfile` and `pkgutil` do.
-        selection: of a listing; see `listings`.
+        by_library: A library uses the path, rather than the program itself.
+        is_given: The program has given that library the path, or a folder of it.
+        is_of_machine: The code looks at what the machine has, as `tempfile` and `pkgutil` do.
+        selection: If a folder is listed, it says which of the names are used; see `listings`.
     """
 
     path: str
@@ -109,10 +109,10 @@ class Observer:
     """Tells a scope what this process uses.
 
     Args:
-        hears_unknown: the process runs nothing but the user's program, so all libraries work for it.
+        hears_unknown: The process runs nothing but the user's program, so all libraries work for it.
 
     Attributes:
-        is_strict_with_packages: a package's variables and programs count as the user's, not as a library's.
+        is_strict_with_packages: A package's variables and programs count as the user's, not as a library's.
     """
 
     def __init__(self, scope: Scope, *, hears_unknown: bool = False) -> None:

@@ -93,8 +93,8 @@ def watch(code: str, origins: Iterable[str] = ()) -> None:
     """Note the uses of variables and files from now on.
 
     Args:
-        code: the directory of the job's files.
-        origins: the submitter's directories from which they came.
+        code: This directory holds the job's files.
+        origins: The files came from these directories on the submitter's machine.
     """
     if _scope:  # the next job of a session
         _scope[0].begin_job()
@@ -114,7 +114,7 @@ def serve_calls(*, is_unedited: bool) -> None:
     """Say that this job's notices go straight to the client.
 
     Args:
-        is_unedited: the program was written for one machine, so an installed package counts as its own code.
+        is_unedited: The program was written for one machine, so an installed package counts as its own code.
     """
     if _scope:
         _scope[0].serves_calls = True
@@ -304,7 +304,7 @@ def note_given(paths: Iterable[str], *, may_open: bool) -> None:
     """Note those of a call's possible paths that are missing, before plain words.
 
     Args:
-        may_open: its code seems to open files.
+        may_open: The call's code seems to open files.
     """
     for path in sorted(map(os.path.expanduser, paths), key=lambda path: os.sep not in path):
         if os.path.lexists(path):

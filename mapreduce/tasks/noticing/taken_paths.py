@@ -1,4 +1,4 @@
-"""Keeps a task away from the files that its host has at the path of a shared place.
+"""Keeps a task away from the files that its host has at the path of a shared file or folder.
 
 Without a mount, a path that the code itself spells leads to those. The task would read other data than the
 script, or overwrite the host's, and nothing would be missed. So Python's file functions and command lines are
@@ -31,7 +31,7 @@ _OF_TWO_PATHS = ("os.link", "os.rename", "os.replace")
 
 
 def refusing_handlers(folder: WorkingFolder, peers_data: str) -> dict[str, Callable[..., None]]:
-    """Return handlers for `mapreduce.tasks.noticing.hooks`; none if text reaches all places."""
+    """Return handlers for `mapreduce.tasks.noticing.hooks`; none if all shared paths work as spelt."""
     shared = folder.shared
     unreached = [shared.location(place) for place in shared.places if not folder.is_reached_by_text(place)]
     if not unreached:

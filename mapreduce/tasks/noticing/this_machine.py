@@ -56,7 +56,7 @@ def host_name() -> str:
 
 
 def from_home(path: str) -> str:
-    """Spell a path in the home folder with `~`, since the user has another home."""
+    """Spell a path in the home folder with `~`, since that folder differs on the user's machine."""
     home = os.path.join(os.path.expanduser("~"), "")
     return f"~/{path.removeprefix(home)}" if path.startswith(home) and path != home != os.sep else path
 

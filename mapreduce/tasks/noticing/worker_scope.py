@@ -8,7 +8,7 @@ An absolute path usually names a location on the worker on purpose. It counts in
   an argument that the program has given to the library.
 - It is written, unless a library writes it in a hidden folder, such as a cache.
 - The code lists the folder of the job's files, to which `__file__` leads. That folder lacks the rest of the
-  project. Paths near it are reported relative to each package, whose original place the submitter knows.
+  project. Paths near it are reported relative to each package, whose original path the submitter knows.
 
 A write into a missing folder counts as a search for that folder. With `share`, what the working folder
 provides does not count, unless it is missed in another spelling. Nor do writes into it, which the peer
@@ -41,11 +41,13 @@ class WorkerScope:
     """The `Scope` of a worker: the working directory in which it began, and that of the job's files.
 
     Attributes:
-        seen: for each kind, the subjects with their marks. A path has its location instead.
-        globs: the `listing_mark` of each folder and selection.
-        has_news: something was noted since this was last set to False.
-        serves_calls: its notices go straight to the client, so they may be many.
-        is_unedited: as in `serve_calls`. The writes of a package then count as the user's do.
+        seen: For each kind of notice, it maps the subjects to their marks. A path has its location instead of
+            a mark.
+        globs: It holds the `listing_mark` of each folder and selection.
+        has_news: Something was noted since this was last set to False.
+        serves_calls: The worker's notices go straight to the client, so there may be many.
+        is_unedited: The program was written for one machine. The writes of a package then count as the user's
+            do.
     """
 
     def __init__(self, code: str, origins: Iterable[str]) -> None:
@@ -176,7 +178,7 @@ class WorkerScope:
         return True
 
     def _keep_for_package(self, path: str) -> None:
-        """A tool tries the same places for each of its inputs."""
+        """A tool tries the same paths for each of its inputs."""
         with suppress(OSError):  # the task may have removed its current directory
             whole = os.path.abspath(path)
             is_of_installation = is_installed(os.path.dirname(whole)) or is_installed(whole)

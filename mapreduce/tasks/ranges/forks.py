@@ -48,9 +48,9 @@ class RangeFork:
     """Forks a copy that reduces the ranges from `start` up to `stop`.
 
     Attributes:
-        ending: a descriptor that becomes readable when the copy exits.
-        exit_code: None while it runs; negative for a signal.
-        range_s: how long it took for a range.
+        ending: This descriptor becomes readable when the copy exits.
+        exit_code: It is None while the copy runs, and negative if a signal has ended it.
+        range_s: The copy took this long for a range, on average.
 
     Raises:
         OSError: there is no room for another process or descriptor.

@@ -1,4 +1,6 @@
-"""Keeps a speculative copy from having effects, and from reading what only the task's process knows.
+"""Keeps a forked copy of a reduce task from having effects, and from reading what only the task knows.
+
+The work of such a copy is speculative, and may be discarded (`mapreduce.tasks.ranges.parallel`).
 
 A copy exits before it writes a file, opens a connection, starts a process, takes a lock or reads a counter.
 It exits instead of raising, because the reducer might catch an exception and yield something else.
@@ -45,7 +47,7 @@ class Guards:
     """Installs the guards for the rest of this process's life.
 
     Attributes:
-        status: the last text given to `task.status`, or None.
+        status: It is the last text given to `task.status`, or None.
     """
 
     def __init__(self) -> None:
@@ -113,7 +115,7 @@ class _AddOnly(_Unreadable):
     """Stands for `task.counters`: supports `counters[name] += n` and `update`, whose order does not matter.
 
     Attributes:
-        unfinished: how many values were taken out and not stored again.
+        unfinished: This many counters were read and not assigned again, as `+=` would have done.
     """
 
     def __init__(self) -> None:

@@ -49,11 +49,11 @@ class Parallel:
     """The copies of one attempt.
 
     Args:
-        step, cores, prefix: as of `RangeReducer`.
+        step, cores, prefix: See `RangeReducer`.
 
     Attributes:
-        pairs: how many came from copies.
-        cpu_s: the copies' processor time, including discarded work.
+        pairs: This many pairs came from copies.
+        cpu_s: It is the copies' processor time, including discarded work.
     """
 
     def __init__(self, step: Step, cores: Cores, prefix: str) -> None:
@@ -74,9 +74,9 @@ class Parallel:
         """Advance `ranges` as far as copies can; the caller reduces what is left.
 
         Args:
-            ranges: at least two are not done.
-            range_s: how long a range has taken lately.
-            on_progress: takes the share of the ranges that are done.
+            ranges: At least two of them must be left to do.
+            range_s: A range has lately taken this long.
+            on_progress: It is called with the share of the ranges that are done.
         """
         if self._has_given_up or self._ask() < 2:
             return

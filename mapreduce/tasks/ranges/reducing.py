@@ -49,7 +49,8 @@ class Cores:
     """A task's way to ask its pool for more cores.
 
     Attributes:
-        ask: returns how many cores the task may use now; takes the pid of a copy that it waits for, if any.
+        ask: It returns how many cores the task may use now. It takes the pid of the copy that the task waits
+            for, if any.
     """
 
     def __init__(self, ask: Callable[..., int]) -> None:
@@ -90,10 +91,10 @@ class RangeReducer:
     """The reducer calls of one attempt.
 
     Args:
-        step: has the reducer; one that is marked with `@batch` is never cut.
-        reduce: calls the reducer for keys and their values; yields checked pairs, a list at a time.
-        cores: the pool; None where there is none.
-        prefix: begins the path of each temporary file.
+        step: If its reducer is marked with `@batch`, the work is never divided among copies.
+        reduce: It calls the reducer for keys and their values, and yields checked pairs, a list at a time.
+        cores: It asks the pool for idle cores. It is None if there is no pool.
+        prefix: The path of each temporary file begins with it.
     """
 
     def __init__(

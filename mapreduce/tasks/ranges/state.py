@@ -85,11 +85,10 @@ class State:
     """The state that some functions and classes can reach now.
 
     Args:
-        roots: the functions and classes.
-        limit_s: the processor time that the digest may take.
+        limit_s: The digest may take this much processor time.
 
     Attributes:
-        may_write_files: their code names a function that could.
+        may_write_files: The reachable code names a function that could write a file.
 
     Raises:
         Unverifiable: there is no such digest.
@@ -151,7 +150,7 @@ class _Walk(pickle.Pickler):
     """Pickles a description of everything that is reachable.
 
     Attributes:
-        names: all names in the code that was seen, and those of the library functions that it uses.
+        names: It holds all names in the code that was seen, and those of the library functions that it uses.
     """
 
     def __init__(self, sink: _Sink, *, only_names: bool = False) -> None:

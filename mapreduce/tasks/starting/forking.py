@@ -1,5 +1,7 @@
 """The parent's end of a template (`mapreduce.tasks.starting.template`), and the children that it forks.
 
+A *template* is a process that has imported modules once, so that its forks start quickly.
+
 On a peer, one idle child, the *standby*, is forked ahead, so a job does not wait for it. The caller chooses
 when it is replaced.
 
@@ -71,15 +73,15 @@ class Template:
     """Starts a template.
 
     Args:
-        modules: to import, in this order, as far as forks may share them.
-        memory_limit_bytes: applies to the template and to each child; 0 means no limit.
-        packages: a directory in which to look for the modules first; "" for none.
-        started: a new child that becomes the template; default: a process of its own.
-        variables: to set before the imports, each as NAME=VALUE without white space.
+        modules: The template imports them in this order, as far as forks may share them.
+        memory_limit_bytes: It applies to the template and to each child; 0 means no limit.
+        packages: The modules are looked for in this directory first; "" means none.
+        started: This new child becomes the template. By default, another process is started.
+        variables: They are set before the imports. Each is NAME=VALUE, without white space.
 
     Attributes:
-        is_ready: it has imported the modules and forked a child.
-        is_dead: it has ended, and forks no more.
+        is_ready: The template has imported the modules and forked a child.
+        is_dead: The template has ended, and forks no more.
 
     Raises:
         OSError: there is no room for another process or descriptor.

@@ -70,11 +70,12 @@ class Started:
     """Starts a child's process, or a template (`mapreduce.tasks.starting.template`).
 
     Attributes:
-        process: the process, which leads a session of its own.
-        output_fd: the pipe that it prints to.
-        inherited: what it has inherited from this process.
-        has_arrow: it was told to import Arrow.
-        is_for_calls: it imports what calls need, instead of what tasks need.
+        process: It leads a session of its own.
+        output_fd: It is our end of the pipe to which the child prints.
+        inherited: It records what the child has inherited from this process, so that a later change can be
+            noticed.
+        has_arrow: The child was told to import Arrow.
+        is_for_calls: The child imports what calls need, instead of what tasks need.
 
     Raises:
         OSError: there is no room for another process or descriptor; nothing is left behind.

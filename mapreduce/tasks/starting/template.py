@@ -3,7 +3,7 @@
 Theory
 ------
 A new interpreter costs more than a small job, and a fork about a millisecond. The peer
-(`mapreduce.tasks.starting.forking`), or an embedded run in its place, and the template share a socket:
+(`mapreduce.tasks.starting.forking`), or else an embedded run, and the template share a socket:
 
 ========  ======================================  ========================================================
 sender    message                                 meaning

@@ -1,4 +1,4 @@
-"""Hears which files `tempfile` makes, and enters them into a list.
+"""Lists the files that `tempfile` makes, so that they can be removed if the task is killed.
 
 Shell: changes the module `tempfile`, and makes links.
 """
@@ -60,7 +60,7 @@ def join_workers_list(unheard: Callable[[], AbstractContextManager[None]] = null
     """In a launched script, list temporary files as those of the task that has started it.
 
     Args:
-        unheard: hides the list from an observer of the script's files.
+        unheard: This context manager hides the list from an observer of the script's files.
     """
     files = FileList(os.environ.pop(LIST_VARIABLE, ""))
 

@@ -1,4 +1,4 @@
-"""The list of the task or call that this worker runs. It is made when it is first needed.
+"""The list of the temporary files of this worker's running task or call. It is made when first needed.
 
 Shell: makes, locks and removes folders.
 """

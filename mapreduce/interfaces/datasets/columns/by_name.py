@@ -1,4 +1,4 @@
-"""What a verb does about the columns that it names, beyond looking them up.
+"""Prepares the columns that a *verb*, a method of `Dataset` such as `sort` or `join`, is given by name.
 
 A column may be in folder names (`in_folders`), hold numbers as text (`numbers_in_text`), or be an optional
 field of JSON (`mapreduce.interfaces.datasets.named_columns`).

@@ -25,11 +25,12 @@ __all__ = ["FolderColumns"]
 @stored_by_name()
 @dataclass(frozen=True, slots=True, eq=False)
 class FolderColumns:
-    """Adds them to a row. A field of the file goes before a folder of its name.
+    """Adds the folders' columns to a row. A field of the file wins over a folder of the same name.
 
     Attributes:
-        names: those that sampled folders have; a file outside such a folder gets None.
-        columns, types: the reader's. It gives None for such a column that the file lacks.
+        names: The sampled folders name these columns. A file outside such a folder gets None.
+        columns, types: They are the reader's options. The reader gives None for a column that they name and
+            the file lacks.
     """
 
     names: Names

@@ -29,8 +29,8 @@ class Columns:
     """The columns of some rows.
 
     Attributes:
-        types: each column's type in words, such as "int" or "int | str".
-        is_complete: no row has others. A sample of JSON may miss some.
+        types: It gives each column's type in words, such as "int" or "int | str".
+        is_complete: No row has further columns. A sample of JSON may miss some.
     """
 
     types: Mapping[str, str]

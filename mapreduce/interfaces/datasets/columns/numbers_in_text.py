@@ -74,8 +74,8 @@ class WithNumberKeys:
     """Adds for some columns a string that sorts as their number does. Words come after all numbers.
 
     Attributes:
-        needed: the columns that the summary names, in its spelling.
-        keeps_text: the key ends with a space and the field.
+        needed: The summary names these columns, and each row's names are changed to this spelling.
+        keeps_text: Each key ends with a space and the original field.
     """
 
     columns: Mapping[str, NumbersInText]

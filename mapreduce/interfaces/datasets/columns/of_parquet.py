@@ -121,8 +121,7 @@ def with_optional_columns(reader: Parquet, paths: Sequence[str], on_peers: Itera
     It also gets its `sampled_schemas`, and the types of Delta partitions.
 
     Args:
-        reader, paths: of a step.
-        on_peers: what `layouts_on_peers` has found. These columns have no known type.
+        on_peers: It holds what `layouts_on_peers` has found. These columns have no known type.
     """
     files = _files(paths)
     with suppress(InputError):  # the action reports it

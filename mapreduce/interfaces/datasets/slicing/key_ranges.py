@@ -1,4 +1,4 @@
-"""Reduces the one partition of a shuffle that may grow on several peers, each with a range of its keys.
+"""Lets several peers reduce a shuffle's only partition, which may grow large: each takes a range of keys.
 
 Theory of operation
 -------------------
@@ -76,9 +76,8 @@ def with_key_ranges(session: Session, job: Job, options: Mapping[str, Any]) -> J
     """Return a job with the same output, whose reduce tasks follow what its functions yield.
 
     Args:
-        session: where it runs.
-        job: must belong to a dataset.
-        options: go to `Job.run`, in addition to the session's.
+        job: It must belong to a dataset.
+        options: They go to `Job.run`, in addition to the session's.
     """
     if len(job.steps) > 1 or session.options.get("partitions"):
         return job

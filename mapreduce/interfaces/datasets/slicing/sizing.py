@@ -1,4 +1,4 @@
-"""Chooses the slices of a step's splits.
+"""Chooses how a step's splits are cut into *slices*: smaller pieces that each get a map task.
 
 Nobody knows beforehand whether a function is slow, so slices must cost a quick one little. Ranges of bytes
 or files are free. A slice of records reads the records before it too, and the client counts them first, so
@@ -40,9 +40,9 @@ class Demand:
     """What a step asks of its slices.
 
     Attributes:
-        slots: that should be busy.
-        busy_share: splits that keep this share of the slots busy are left as they are.
-        multiple: slices begin at multiples of so many records.
+        slots: This many slots should be busy.
+        busy_share: Splits that keep this share of the slots busy are left as they are.
+        multiple: Slices begin at multiples of this many records.
     """
 
     slots: int

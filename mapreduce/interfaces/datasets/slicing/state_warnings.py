@@ -46,8 +46,8 @@ def with_state_warnings(
     """Return a job's steps, in which the functions with state are marked.
 
     Args:
-        steps: each after those that it reads.
-        earlier: for each step that an earlier job has kept, the inputs whose splits are its parts.
+        steps: Each step must come after those that it reads.
+        earlier: It maps each step that an earlier job has kept to the inputs whose splits became its parts.
     """
     marked = dict(steps)
     of_parts: dict[str, str] = {}  # the remedy for a function that reads a step
