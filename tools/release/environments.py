@@ -17,6 +17,7 @@ ROOT = Path(__file__).parents[2]
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
 PROJECT = PYPROJECT["project"]
 COMMAND_TIMEOUT_S = 1800
+_GATE_TOOLS = ROOT / "build" / "tools" / "bin"
 
 
 def requirements(*extras: str) -> list[str]:
@@ -51,7 +52,8 @@ def environment(base_python: str, *packages: str) -> Iterator[Path]:
 
 def _install_with_uv(python: Path, packages: Iterable[str]) -> bool:
     """Try uv, which is much faster than pip. It may be missing, or lack the index that pip is set up for."""
-    uv = shutil.which("uv", path=Path(sys.executable).parent) or shutil.which("uv")
+    folders = (Path(sys.executable).parent, *os.get_exec_path(), _GATE_TOOLS)
+    uv = shutil.which("uv", path=os.pathsep.join(map(str, folders)))
     if uv is None:
         return False
     env = dict(os.environ)
