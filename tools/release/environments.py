@@ -42,10 +42,10 @@ def environment(base_python: str, *packages: str) -> Iterator[Path]:
     """Install packages in a temporary virtual environment, and yield its interpreter."""
     with tempfile.TemporaryDirectory() as directory:
         python = Path(directory, "bin", "python")
-        # Installing pip there, and compiling modules that are never imported, would double the time.
         run(base_python, "-m", "venv", "--without-pip", directory)
         if not _install_with_uv(python, packages):
-            pip = (sys.executable, "-m", "pip", "--python", python, "--disable-pip-version-check")
+            run(base_python, "-m", "venv", directory)  # adds its pip; ours may be too old for that Python
+            pip = (python, "-m", "pip", "--disable-pip-version-check")
             run(*pip, "install", "-qq", "--no-compile", *packages)
         yield python
 
