@@ -47,8 +47,9 @@ def test_every_failpoint_stands_in_the_code_exactly_once_or_is_the_moment_of_a_m
     of_messages = [*hook._BEFORE_SENDING.values(), *hook._ON_HEARING.values()]
     on_tables_too = ["attempt.map", "attempt.reduce"]
     at_urls_too = on_the_ring_too = ["publish.rename", "publish.mark"]
+    from_a_local_file_too = ["push.take"]
     assert Counter([*names_in_the_code(), *of_messages]) == Counter(
-        [*FAILPOINTS, *on_tables_too, *at_urls_too, *on_the_ring_too]
+        [*FAILPOINTS, *on_tables_too, *at_urls_too, *on_the_ring_too, *from_a_local_file_too]
     )
 
 
