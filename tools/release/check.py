@@ -45,10 +45,10 @@ PARTS: Mapping[str, Sequence[str]] = {
     "ray": (*_PYTHON, "tools.checks.engines", "ray"),
     "dask": (*_PYTHON, "tools.checks.engines", "dask"),
     "table": (*_PYTHON, "tools.chaos", "table", "--runs", "1"),
+    "races": (*_PYTHON, "tools.checks.shares", "races"),
     "arm": (*_PYTHON, "tools.checks.arm"),
     "chaos": (*_PYTHON, "tools.chaos", "ci"),
     "upgrade": (*_PYTHON, "tools.release.compat", "upgrade"),
-    "races": (*_PYTHON, "tools.checks.shares", "races"),
     "fields": (*_PYTHON, "tools.release.compat", "fields", "--together"),
     "mac": (*_PYTHON, "tools.checks.mac"),
 }
