@@ -27,7 +27,7 @@ from mapreduce.records.columns.key_index import KeyIndex
 from mapreduce.records.columns.ordering import Sorted, best_rows, changes, check_key, check_sortable, group
 from mapreduce.records.columns.plain_rows import Names, check_columns
 from mapreduce.records.columns.reduction import Observe, Reduction
-from mapreduce.records.columns.schemas import is_blank
+from mapreduce.records.columns.schemas import beyond_floats, is_blank
 from mapreduce.records.columns.shuffle import rounds
 from mapreduce.steps.accumulators import accumulator
 from mapreduce.steps.column_sums import Groups, final_sums, with_room
@@ -111,6 +111,13 @@ class AggregateColumns(Reduction):
         needed = self._operation.needed
         check_columns(needed, table.column_names)
         return super().prepare(table.select(needed) if needed else _nulls(("rows",), len(table)), input_name)
+
+    def large_columns(self, table: pa.Table) -> list[str]:
+        return [
+            f"#{number}.{name}"
+            for number, (_, how, name) in enumerate(self._operation.results)
+            if how in ("min", "max") and beyond_floats(table.select([name]))  # a sum has its own mark
+        ]
 
     def combined(self, tables: Iterator[pa.Table], size_bytes: int, observe: Observe) -> Iterator[pa.Table]:
         state_bytes = max(size_bytes, self._state_bytes if compiled.core else 0)

@@ -53,7 +53,7 @@ def table_spills(tables: Iterable[pa.Table]) -> Iterator[Spill]:
 
 
 def _drained(held: list[pa.Table]) -> Spill:
-    table = concatenated(held, is_output=True).combine_chunks()
+    table = concatenated(held).combine_chunks()
     held.clear()
     sizes = row_sizes(table)
     large_bytes = LARGE_ROW_BYTES if sizes.max(initial=0) >= LARGE_ROW_BYTES else 0

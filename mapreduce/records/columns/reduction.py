@@ -20,7 +20,7 @@ from mapreduce.records.columns.conversion import tables_among
 from mapreduce.records.columns.none_results import count_result, name_of
 from mapreduce.records.columns.ordering import Sorted, check_key, sort
 from mapreduce.records.columns.plain_rows import Names
-from mapreduce.records.columns.schemas import concatenated
+from mapreduce.records.columns.schemas import beyond_floats, concatenated
 from mapreduce.records.columns.shuffle import rounds
 from mapreduce.records.columns.table import Table, is_table
 from mapreduce.records.values.columns import short_repr
@@ -53,6 +53,11 @@ class Reduction:
         """Check a mapper's table and return what is to be shuffled."""
         check_key(table, self.key + self.then)
         return table
+
+    def large_columns(self, table: pa.Table) -> list[str]:
+        """Return the shuffle's columns outside the key for which prepared rows have `large_integers`."""
+        compared = {*self.key, *self.then}
+        return beyond_floats(table.select([name for name in table.column_names if name not in compared]))
 
     def keys(self, table: pa.Table) -> pa.Table:
         """Return a table with the key columns of prepared rows, as they are to be compared."""

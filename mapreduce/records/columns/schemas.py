@@ -12,8 +12,8 @@ that no filter changes the type of a result. It gives way only to values that it
 marks such columns in their fields' metadata (`marked_schema`), which outputs never have. A column without a
 declared type has Arrow's type null, and takes any type.
 
-Integers beyond 2**53 do not mix with floats, so in an output blank floats give way to them. A shuffle refuses
-them: only some partitions get these integers, and the others would choose floats.
+Integers beyond 2**53 do not mix with floats, so blank floats give way to them. For a shuffle, see
+`large_integers`.
 """
 
 from __future__ import annotations
@@ -287,19 +287,16 @@ def empty_table(schema: pa.Schema) -> pa.Table:
     return pa.Table.from_arrays([pa.nulls(0, kind) for kind in schema.types], schema=schema)
 
 
-def concatenated(
-    tables: Sequence[pa.Table], key: Names = (), *, are_marked: bool = False, is_output: bool = False
-) -> pa.Table:
+def concatenated(tables: Sequence[pa.Table], key: Names = (), *, are_marked: bool = False) -> pa.Table:
     """Return the rows of all tables in their common schema.
 
     With `are_marked`, only marked columns are blank, and the result has marks too.
-    With `is_output`, blank floats give way to large integers.
     """
     schemas = [table.schema for table in tables]
     if are_marked or all(schema == schemas[0] for schema in schemas):
         schema = unified(schemas, key)
     else:
-        large = {name for table in tables for name in beyond_floats(table)} if is_output else set()
+        large = {name for table in tables for name in beyond_floats(table)}
         schema = without_marks(unified(map(marked_schema, tables), key, large))
     if any(table.schema != schema for table in tables):
         schema = with_unsigned(schema, [name for table in tables for name in beyond_int64(table)])

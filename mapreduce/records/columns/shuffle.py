@@ -16,7 +16,7 @@ Both ways give (key, map task, position) order, so the memory limit cannot chang
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby, pairwise
 from typing import Any, BinaryIO, NamedTuple
@@ -28,6 +28,7 @@ from mapreduce.job import Partitioner
 from mapreduce.records.columns.arrays import Numbers, offsets_of, row_sizes, size_of, slices, table_of, taken
 from mapreduce.records.columns.blocks import read_tables, spill, write_blocks
 from mapreduce.records.columns.conversion import keys_of
+from mapreduce.records.columns.large_integers import BlankFloats, note_of
 from mapreduce.records.columns.ordering import Sorted, group, sort, stable_order
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.columns.schemas import (
@@ -146,16 +147,17 @@ class _Piece(NamedTuple):
     table: pa.Table
     size_bytes: int
     blank: frozenset[str] = frozenset()
+    is_note: bool = False
 
 
 def _joined(pieces: Iterable[_Piece]) -> Iterator[pa.Table]:
     """Join small pieces of one schema. Otherwise the blocks would grow as rounds times partitions."""
-    for (schema, blank), alike in groupby(pieces, lambda piece: (piece.table.schema, piece.blank)):
+    for (schema, blank, _), alike in groupby(pieces, lambda one: (one.table.schema, one.blank, one.is_note)):
         # Dictionaries may be too many for their index type together, and other types can hold one.
         is_flat = all(pa.types.is_primitive(kind) or kind in _TEXT_TYPES for kind in schema.types)
         held: list[pa.Table] = []
         held_bytes = 0
-        for table, size_bytes, _ in alike:
+        for table, size_bytes, _, _ in alike:
             if held and (held_bytes + size_bytes > BLOCK_BYTES or not is_flat):
                 yield _as_one(held, blank)
                 held.clear()
@@ -224,7 +226,12 @@ class TableOutput:
     def announce(self, table: pa.Table) -> None:
         """Send a table without rows to every partition."""
         for held in self._held:
-            held.append(_Piece(table, 0))
+            held.append(_Piece(table, 0, is_note=True))
+
+    def announce_large(self, names: Collection[str]) -> None:
+        """Tell every partition that these columns have `large_integers`."""
+        if names and self._schema is not None:
+            self.announce(note_of(names, self._schema.names))
 
     def finish(self, file: BinaryIO, path: str, *, is_last: bool = True) -> list[RunRange | None]:
         """Write what is held. Return each partition's range in the file, None where it has no block."""
@@ -279,15 +286,17 @@ class Sorter:
         """
         runs: list[RunRange] = []
         table = None
-        for following in rounds(tables, self._key + self._then, self._size_bytes, are_marked=True):
-            self._schema = unified((self._schema, following.schema), self._key + self._then)
+        compared = self._key + self._then
+        floats = BlankFloats(compared)
+        for following in rounds(floats.held_back(tables), compared, self._size_bytes, are_marked=True):
+            self._schema = unified((self._schema, following.schema), compared)
             if table is not None and len(table):
                 runs.append(self._sorted_run(table))
             table = following
             del following
         if table is None:
             return
-        self._schema = without_marks(self._schema)
+        self._schema = without_marks(floats.added_to(self._schema))
         if not runs:
             table = conformed(table, self._schema)
             yield sort(table, self._key, self._then, only_groups=True) if only_groups else self._sort(table)

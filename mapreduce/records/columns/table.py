@@ -98,4 +98,4 @@ def table_of_result(blocks: Iterable[tuple[int, bytes]]) -> Table:
     from mapreduce.records.columns.blocks import table_of_block
     from mapreduce.records.columns.schemas import concatenated
 
-    return Table(concatenated([table_of_block(codec, payload) for codec, payload in blocks], is_output=True))
+    return Table(concatenated([table_of_block(codec, payload) for codec, payload in blocks]))

@@ -158,6 +158,11 @@ class TableAttempt(RowAttempt):
         heavy = HeavyKeys()
         heavy.describe = short_repr  # the keys of tables are as the user wrote them
         rows = 0
+        large: set[str] = set()
+
+        def watched(table: pa.Table) -> pa.Table:
+            large.update(self._reduction.large_columns(table))  # before combining, which depends on splits
+            return table
 
         def observe(table: pa.Table, counts: Numbers | None) -> None:
             nonlocal rows
@@ -170,9 +175,10 @@ class TableAttempt(RowAttempt):
         tables = _begun(self._tables(order.split))  # `distinct` of whole rows learns its key from the first
         # A user's combiner may round floats, so its rounds must not depend on memory.
         round_bytes = min(MAX_ROUND_BYTES, self._held_bytes) if self._step.combiner is None else CALL_BYTES
-        for table in self._reduction.combined(tables, round_bytes, observe):
+        for table in self._reduction.combined(map(watched, tables), round_bytes, observe):
             if table.num_columns:
                 output.add(table)
+        output.announce_large(large)
         seen = self._evolving.seen if self._evolving else self._seen
         if self._step.operation and seen is not None and not output.is_empty:
             self._watch_columns(seen)

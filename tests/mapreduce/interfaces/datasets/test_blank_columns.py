@@ -196,8 +196,31 @@ def test_floats_with_values_do_not_give_way_to_large_integers() -> None:
 def test_a_shuffle_rounds_no_large_integer_beside_blank_floats() -> None:
     rows = amounts(0, [], "float64").union(amounts(1, [LARGE], "int64"))
     assert rows.sort("id").to_arrow()["amount"].to_pylist() == [LARGE]
-    with pytest.raises(rr.JobError, match="cannot be converted to double"):
-        rows.aggregate({"max": ("max", "amount")}).collect()
+    assert rows.aggregate({"max": ("max", "amount")}).collect() == [{"max": LARGE}]
+
+
+SHUFFLES: dict[str, Callable[[Any, Any], Any]] = {
+    "left": lambda rows, ids: rows.join(ids, "id", partitions=4, broadcast=False),
+    "right": lambda rows, ids: ids.join(rows, "id", partitions=4, broadcast=False),
+    "broadcast": lambda rows, ids: ids.join(rows, "id", broadcast=True),
+    "min": lambda rows, _: rows.aggregate({"amount": ("min", "amount")}, by="id", partitions=4),
+}
+
+
+@pytest.mark.parametrize("shuffle", SHUFFLES)
+@pytest.mark.parametrize("value", [LARGE, pytest.param(LARGE - 1, marks=pytest.mark.slow)])
+def test_partitions_agree_whether_blank_floats_give_way(shuffle: str, value: int) -> None:
+    sources = [amounts(0, [], "float64"), amounts(1, [5], "int64"), amounts(2, [value], "int64")]
+    ids = from_table("ids.parquet", pa.table({"id": [1, 2]}))
+    number = int if value == LARGE else float
+    expected = with_types([{"id": 1, "amount": number(5)}, {"id": 2, "amount": number(value)}])
+    for rows in (sources[0].union(sources[1]).union(sources[2]), rr.read_parquet("?.parquet")):
+        assert with_types(SHUFFLES[shuffle](rows, ids).collect()) == expected
+
+
+def test_a_large_integer_counts_even_if_it_is_not_shuffled() -> None:
+    rows = amounts(0, [], "float64").union(amounts(1, [5, LARGE], "int64"))
+    assert with_types(rows.aggregate({"min": ("min", "amount")}).collect()) == with_types([{"min": 5}])
 
 
 def test_a_blank_column_that_meets_nothing_keeps_its_type() -> None:
