@@ -38,11 +38,8 @@ _WHOLE_RUNS = "tools.benchmarks.whole_runs --rounds {rounds}"
 _LINKS = "tools.benchmarks.links --rounds {rounds} --cache {cache}"
 _OVERLAP = f"{_LINKS} --sources laptop --rate 10 --jobs convert --peers 4 --upload-seconds 60"
 _SORT_SIZE, _LARGE_SIZE, _SQL_SIZE = "1GB", "12GB", "200MB"
-# The tables of the page, with the minutes that each takes on two cores. The long ones come first, so that
-# only short ones are left over if the time runs out.
-PAGE_MINUTES = {"machines": 10, "large-sort": 11, "duckdb": 1.5, "spark": 2, "small-work": 1.5, "losses": 2}
-LIMIT_MINUTES = 30
-_SINGLE_ROUND = PAGE_MINUTES.keys() - {"small-work"}
+PAGE_TABLES = ("machines", "large-sort", "duckdb", "spark", "small-work", "losses")
+_SINGLE_ROUND = ("spark", "losses")  # these mostly wait, for links or for sleeping tasks
 # The commands of each table, as they follow `python -m`.
 TABLES: Mapping[str, Sequence[str]] = {
     "machines": [
@@ -137,7 +134,7 @@ def _prepare(cache: Path) -> None:
 def _parse(arguments: Sequence[str] | None, names: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tools.benchmarks", description=__doc__.splitlines()[0])
     add = parser.add_argument
-    listed = f"{', '.join(names)}  [the first {len(PAGE_MINUTES)}]"
+    listed = f"{', '.join(names)}  [the first {len(PAGE_TABLES)}]"
     add("tables", nargs="*", metavar="TABLE", help=listed)
     add("--prepare", action="store_true", help="only fill --cache for the default tables")
     add("--rounds", type=positive, help="figures are medians of so many  [1 or 3, by the table]")
@@ -166,13 +163,7 @@ def main(arguments: Sequence[str] | None = None, tables: Mapping[str, Sequence[s
     machine = f"{usable_cores()} cores, Python {platform.python_version()}"
     print(f"{time.strftime('%Y-%m-%d')}: {machine}; {state['version']}; bytecode {state['bytecode']}.\n")
     failed = set()
-    has_limit = not options.tables and not options.rounds
-    deadline = time.monotonic() + 60 * LIMIT_MINUTES
-    for name in options.tables or PAGE_MINUTES:
-        if has_limit and time.monotonic() + 60 * PAGE_MINUTES[name] > deadline:
-            print(f"**No time is left for {name}.** `python -m tools.benchmarks {name}` measures it.\n")
-            failed.add(name)
-            continue
+    for name in options.tables or PAGE_TABLES:
         print(f"## {name}, at {checkout.label}\n", flush=True)
         values = vars(options) | {"rounds": options.rounds or (1 if name in _SINGLE_ROUND else 3)}
         for command in tables[name]:

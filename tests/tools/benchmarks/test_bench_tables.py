@@ -23,23 +23,12 @@ def test_a_failed_table_is_named_and_the_next_still_runs(
     assert printed.err == "failed: broken\n"
 
 
-def test_only_the_default_run_skips_a_table_that_would_end_too_late(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(Checkout, "prepare", lambda _: {"version": "1", "bytecode": "cached"})
-    monkeypatch.setattr(command, "PAGE_MINUTES", {"month": command.LIMIT_MINUTES + 1})
-    assert main([], TABLES) == 1
-    assert "No time is left for month" in capsys.readouterr().out
-    assert main(["month"], TABLES) == 0
-
-
-def test_the_default_run_has_time_for_the_tables_of_the_page(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_default_run_measures_the_tables_of_the_page(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Checkout, "prepare", lambda _: {"version": "1", "bytecode": "cached"})
     ran = []
     monkeypatch.setattr(command, "report", lambda words: ran.append(words) or True)
     assert main([]) == 0
-    assert len(ran) == len(command.PAGE_MINUTES)
-    assert sum(command.PAGE_MINUTES.values()) < command.LIMIT_MINUTES
+    assert len(ran) == len(command.PAGE_TABLES)
 
 
 def test_an_unknown_table_is_refused_before_any_runs(capsys: pytest.CaptureFixture[str]) -> None:
