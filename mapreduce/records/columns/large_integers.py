@@ -41,8 +41,8 @@ class BlankFloats:
         self._floats = pa.schema([])
         self._large: set[str] = set()
 
-    def held_back(self, tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
-        """Yield the tables that are no notes, with the type null in place of blank floats."""
+    def untyped(self, tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
+        """Read the notes, and yield the other tables with the type null in place of blank floats."""
         schema = untyped = pa.schema([])
         for table in tables:
             if large := noted_columns(table):
@@ -62,5 +62,5 @@ class BlankFloats:
         return pa.schema(pa.field(one.name, pa.null()) if one.name in floats else one for one in schema)
 
     def added_to(self, schema: pa.Schema) -> pa.Schema:
-        """Return the partition's schema, given the common one of all tables from `held_back`."""
+        """Return the partition's schema, given the common one of all tables from `untyped`."""
         return unified((schema, self._floats), self._key, self._large)

@@ -55,7 +55,7 @@ class Reduction:
         return table
 
     def large_columns(self, table: pa.Table) -> list[str]:
-        """Return the shuffle's columns outside the key for which prepared rows have `large_integers`."""
+        """Return the shuffle's columns outside the key in which these rows have integers beyond 2**53."""
         compared = {*self.key, *self.then}
         return beyond_floats(table.select([name for name in table.column_names if name not in compared]))
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby, pairwise
+from operator import attrgetter
 from typing import Any, BinaryIO, NamedTuple
 
 import numpy as np
@@ -147,12 +148,12 @@ class _Piece(NamedTuple):
     table: pa.Table
     size_bytes: int
     blank: frozenset[str] = frozenset()
-    is_note: bool = False
+    is_announced: bool = False
 
 
 def _joined(pieces: Iterable[_Piece]) -> Iterator[pa.Table]:
     """Join small pieces of one schema. Otherwise the blocks would grow as rounds times partitions."""
-    for (schema, blank, _), alike in groupby(pieces, lambda one: (one.table.schema, one.blank, one.is_note)):
+    for (schema, blank, _), alike in groupby(pieces, attrgetter("table.schema", "blank", "is_announced")):
         # Dictionaries may be too many for their index type together, and other types can hold one.
         is_flat = all(pa.types.is_primitive(kind) or kind in _TEXT_TYPES for kind in schema.types)
         held: list[pa.Table] = []
@@ -226,10 +227,10 @@ class TableOutput:
     def announce(self, table: pa.Table) -> None:
         """Send a table without rows to every partition."""
         for held in self._held:
-            held.append(_Piece(table, 0, is_note=True))
+            held.append(_Piece(table, 0, is_announced=True))
 
     def announce_large(self, names: Collection[str]) -> None:
-        """Tell every partition that these columns have `large_integers`."""
+        """Tell every partition that these columns have integers beyond 2**53; see `large_integers`."""
         if names and self._schema is not None:
             self.announce(note_of(names, self._schema.names))
 
@@ -288,7 +289,7 @@ class Sorter:
         table = None
         compared = self._key + self._then
         floats = BlankFloats(compared)
-        for following in rounds(floats.held_back(tables), compared, self._size_bytes, are_marked=True):
+        for following in rounds(floats.untyped(tables), compared, self._size_bytes, are_marked=True):
             self._schema = unified((self._schema, following.schema), compared)
             if table is not None and len(table):
                 runs.append(self._sorted_run(table))

@@ -161,7 +161,8 @@ class TableAttempt(RowAttempt):
         large: set[str] = set()
 
         def watched(table: pa.Table) -> pa.Table:
-            large.update(self._reduction.large_columns(table))  # before combining, which depends on splits
+            """Sees rows before `min` or `top` drops some, and again if a combiner may have made others."""
+            large.update(self._reduction.large_columns(table))
             return table
 
         def observe(table: pa.Table, counts: Numbers | None) -> None:
@@ -177,7 +178,7 @@ class TableAttempt(RowAttempt):
         round_bytes = min(MAX_ROUND_BYTES, self._held_bytes) if self._step.combiner is None else CALL_BYTES
         for table in self._reduction.combined(map(watched, tables), round_bytes, observe):
             if table.num_columns:
-                output.add(table)
+                output.add(table if self._step.combiner is None else watched(table))
         output.announce_large(large)
         seen = self._evolving.seen if self._evolving else self._seen
         if self._step.operation and seen is not None and not output.is_empty:

@@ -6,8 +6,11 @@ from contextlib import closing
 from itertools import permutations
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
+import ringreduce as rr
 
+from mapreduce.job import identity
 from mapreduce.records.columns.large_integers import note_of
 from mapreduce.records.columns.reduction import Reduction
 from mapreduce.records.columns.schemas import concatenated, conformed, marked_schema
@@ -30,3 +33,16 @@ def test_neither_order_nor_memory_changes_which_floats_give_way(tmp_path, size_b
 
 def test_a_note_changes_nothing_for_a_task_that_takes_it_for_rows():
     assert concatenated([SMALL, NOTE], ("k",), are_marked=True).equals(SMALL, check_metadata=True)
+
+
+def test_blank_floats_give_way_in_a_column_that_a_combiner_makes(tmp_path):
+    @rr.batch("arrow")
+    def greatest(table):
+        return pa.table(table).group_by("k", use_threads=False).aggregate([("id", "max")])
+
+    paths = [tmp_path / "blank.parquet", tmp_path / "large.parquet"]
+    pq.write_table(pa.table({"k": [1], "id": pa.nulls(1, "float64")}), paths[0])
+    pq.write_table(pa.table({"k": [2], "id": [2**53 + 1]}), paths[1])
+    job = rr.Job(None, identity, reader=rr.Parquet(), key="k", combiner=greatest, partitions=2)
+    table = pa.table(job.run(paths, split_bytes=64, inline=True).to_arrow())
+    assert set(table["id_max"].to_pylist()) == {None, 2**53 + 1}
