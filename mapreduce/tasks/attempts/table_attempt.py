@@ -180,6 +180,12 @@ class TableAttempt(RowAttempt):
             if table.num_columns:
                 output.add(table if self._step.combiner is None else watched(table))
         output.announce_large(large)
+        self._announce_absent(output)
+        heavy.pairs = rows
+        self._write_runs(output, self._splitter(), heavy)
+
+    def _announce_absent(self, output: TableOutput) -> None:
+        """Tell every partition which of the needed columns this task has not met."""
         seen = self._evolving.seen if self._evolving else self._seen
         if self._step.operation and seen is not None and not output.is_empty:
             self._watch_columns(seen)
@@ -187,8 +193,6 @@ class TableAttempt(RowAttempt):
             if absent:
                 names = absent + [_PRESENT + name for name in seen]
                 output.announce(table_of({name: pa.nulls(0) for name in names}))
-        heavy.pairs = rows
-        self._write_runs(output, self._splitter(), heavy)
 
     def _divide(self, table: pa.Table) -> list[pa.Table]:
         count = self._setup.partitions
