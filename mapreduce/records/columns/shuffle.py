@@ -19,7 +19,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby, pairwise
-from operator import attrgetter
 from typing import Any, BinaryIO, NamedTuple
 
 import numpy as np
@@ -148,17 +147,17 @@ class _Piece(NamedTuple):
     table: pa.Table
     size_bytes: int
     blank: frozenset[str] = frozenset()
-    is_announced: bool = False
 
 
 def _joined(pieces: Iterable[_Piece]) -> Iterator[pa.Table]:
     """Join small pieces of one schema. Otherwise the blocks would grow as rounds times partitions."""
-    for (schema, blank, _), alike in groupby(pieces, attrgetter("table.schema", "blank", "is_announced")):
+    for (schema, blank), alike in groupby(pieces, lambda piece: (piece.table.schema, piece.blank)):
         # Dictionaries may be too many for their index type together, and other types can hold one.
+        # The type null is not primitive either, so announced tables stay apart.
         is_flat = all(pa.types.is_primitive(kind) or kind in _TEXT_TYPES for kind in schema.types)
         held: list[pa.Table] = []
         held_bytes = 0
-        for table, size_bytes, _, _ in alike:
+        for table, size_bytes, _ in alike:
             if held and (held_bytes + size_bytes > BLOCK_BYTES or not is_flat):
                 yield _as_one(held, blank)
                 held.clear()
@@ -227,7 +226,7 @@ class TableOutput:
     def announce(self, table: pa.Table) -> None:
         """Send a table without rows to every partition."""
         for held in self._held:
-            held.append(_Piece(table, 0, is_announced=True))
+            held.append(_Piece(table, 0))
 
     def announce_large(self, names: Collection[str]) -> None:
         """Tell every partition that these columns have integers beyond 2**53; see `large_integers`."""

@@ -11,10 +11,12 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.job import identity
-from mapreduce.records.columns.large_integers import note_of
+from mapreduce.records.columns.blocks import read_tables
+from mapreduce.records.columns.large_integers import note_of, noted_columns
 from mapreduce.records.columns.reduction import Reduction
 from mapreduce.records.columns.schemas import concatenated, conformed, marked_schema
-from mapreduce.records.columns.shuffle import Sorter
+from mapreduce.records.columns.shuffle import Sorter, TableOutput
+from mapreduce.records.shuffle.run_ranges import Spills
 from mapreduce.tasks.task_files import TaskFiles
 
 SMALL = pa.table({"k": [1], "id": [5], "price": [7]})
@@ -33,6 +35,17 @@ def test_neither_order_nor_memory_changes_which_floats_give_way(tmp_path, size_b
 
 def test_a_note_changes_nothing_for_a_task_that_takes_it_for_rows():
     assert concatenated([SMALL, NOTE], ("k",), are_marked=True).equals(SMALL, check_metadata=True)
+
+
+def test_a_note_is_not_joined_with_rows_that_have_no_types(tmp_path):
+    with closing(TaskFiles(str(tmp_path), "test")) as files:
+        output = TableOutput(1, lambda table: [table], Spills(files), "", spill_bytes=1 << 20)
+        output.add(pa.table({"id": pa.nulls(1)}))
+        output.announce_large(["id"])
+        path, file = files.create()
+        with file:
+            (run,) = output.finish(file, path)
+        assert list(map(noted_columns, read_tables(run, files))) == [[], ["id"]]
 
 
 def test_blank_floats_give_way_in_a_column_that_a_combiner_makes(tmp_path):
