@@ -43,7 +43,7 @@ __all__ = [
     "upgrade_advice",
 ]
 
-RELEASE: Final = "0.10.0"
+RELEASE: Final = "0.11.0"
 LEVEL: Final = 30
 """Of this code."""
 PREVIOUS_LEVEL: Final = 29
