@@ -383,6 +383,10 @@ class Confirming:
                 return True
         return False
 
+    def _has_parted(self) -> bool:
+        """Return whether a member has dropped us as a voter since we last caught up."""
+        return any(self._is_new(report.parting) for report in self._reports.values())
+
     def _is_new(self, parting: Parting | None) -> bool:
         return parting is not None and parting.dropped_at_s > self.voters.returned_s
 
@@ -420,9 +424,8 @@ class Confirming:
     def _needs_change(self) -> bool:
         own = self.voters.own
         is_missing = self._context.me not in own.nodes and self._may_change_list()
-        has_parted = any(self._is_new(report.parting) for report in self._reports.values())
         is_old = self._latest_known() != own or bool(self._gone(own.nodes))
-        return not self.voters.is_settled or is_missing or has_parted or is_old
+        return not self.voters.is_settled or is_missing or self._has_parted() or is_old
 
     def _check_soon(self) -> None:
         self._due_at = min(self._due_at, self._checked_at + PAUSE_S)
@@ -433,6 +436,10 @@ class Confirming:
         lists = self._counting(check)
         if check.prefix is None:
             return found is not None
+        # Voters drop us at different times, and each refuses our entries until we have caught up with it.
+        # A quick majority would end every check before a slow voter counts.
+        if self._has_parted() and not self.has_all_answers(check, now):
+            return False
         is_sole = found is None and self.has_all_answers(check, now) and self._may_shrink(lists)
         if found is None and not is_sole:
             return False

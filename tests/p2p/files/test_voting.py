@@ -6,6 +6,7 @@ import errno
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from p2p.files.catalogue import REMOVAL_KEPT_S
 from p2p.files.history import CONFLICTS
@@ -305,6 +306,28 @@ def test_a_peer_that_was_away_for_weeks_brings_no_old_name_back(ring: MemorySwar
     assert (read(ring, "c", "removed"), read(ring, "c")) == ("", "7")
     ring.run(11)
     assert [listed(ring, one) for one in "abcd"] == [["kept", "x"]] * 4
+
+
+def test_a_returning_peer_catches_up_with_a_slow_voter_that_dropped_it_later(
+    ring: MemorySwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start(ring, "abc")
+    stop(ring, "c")
+    settle(ring)
+    restart(ring, "c")
+    settle(ring)
+    slow, returning = (ring.nodes[one].engine.parts.ring_files.confirming for one in "bc")
+    parting = slow.voters.partings["c"]
+    slow.voters.partings["c"] = later = replace(parting, dropped_at_s=parting.dropped_at_s + 0.002)
+    answer = slow.on_check
+    delayed = []
+    monkeypatch.setattr(slow, "on_check", lambda message, sender, _now: delayed.append((message, sender)))
+    for _ in range(60):
+        due, delayed[:] = list(delayed), []
+        ring.run(0.2)
+        for message, sender in due:
+            answer(message, sender, ring.now)
+    assert returning.voters.returned_s == later.dropped_at_s
 
 
 def test_after_weeks_apart_two_peers_keep_what_each_has_put_and_removed(ring: MemorySwarm) -> None:
