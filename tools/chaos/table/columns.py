@@ -73,7 +73,7 @@ def _cut(trial: Trial) -> str:
 
 def _lose_all(trial: Trial) -> str:
     midway = _Midway(trial)
-    # A launch must not run twice, so it waits for its own peers: see docs/concepts/guarantees.md.
+    # A launch must not run twice, so it waits for its own peers: see docs/rings/lost-machines.md.
     trial.ring.kill_all(data_to=None if trial.way.is_launched else trial.folder)
     trial.until("all running items have died", lambda: not trial.held())
     trial.ring.heal()
