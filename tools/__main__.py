@@ -17,7 +17,6 @@ _PARTS_OF_OTHERS = (
     "tools.benchmarks.links.",
     "tools.benchmarks.public.data",
     "tools.benchmarks.public.rivals",
-    "tools.benchmarks.public.sql_in_tasks",
     "tools.benchmarks.scripts",
     "tools.benchmarks.standard.",
     "tools.benchmarks.warm_client",

@@ -15,7 +15,6 @@
 ``tables``         Markdown and text
 ``plots``          pictures
 ``standard/``      ten standard jobs of Python functions, beside a script, PySpark, Dask and Ray Data
-``whole_runs/``    a real project on separate machines: its first, an unchanged and an edited run
 ``cost/``          CPU time and bytes of four large jobs, beside the best tool for one machine
 ``speedup``        time against machines, each with a share of a core
 ``links/``         six jobs on separate machines over slow links, beside the least that two copies need

@@ -1,8 +1,8 @@
-"""Measure the tables of docs/reference/benchmarks.md, and print each as Markdown when it is complete.
+"""Measure the tables of docs/reference/benchmarks.md, print each when it is complete, and draw the plots.
 
     python -m tools.benchmarks --prepare
     python -m tools.benchmarks > figures.md
-    python -m tools.benchmarks scripts public --rounds 5
+    python -m tools.benchmarks pools columns --rounds 5
 
 Each command runs alone, in a process of its own. If one fails, the others still run, and the exit code is 1.
 Progress goes to standard error. tools/benchmarks/README.md has the methods, and lists the other tables.
@@ -23,48 +23,77 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from mapreduce.system.machine import usable_cores
+from tools.benchmarks import speedup
 from tools.benchmarks.arguments import positive, size
 from tools.benchmarks.checkouts import Checkout
-from tools.benchmarks.cost.data import input_fingerprint, make_inputs
+from tools.benchmarks.cost.data import make_inputs
 from tools.benchmarks.environments import ENGINES, EngineMissing, interpreter_of
+from tools.benchmarks.public import __main__ as public
 from tools.benchmarks.sides import REPOSITORY
+from tools.benchmarks.standard import data as standard
 
-_PUBLIC_OPTIONS = "--rounds {rounds} --rows {rows} --cache {cache}"
-_WHOLE_RUNS = "tools.benchmarks.whole_runs --rounds {rounds}"
 _LINKS = "tools.benchmarks.links --rounds {rounds} --cache {cache}"
 _OVERLAP = f"{_LINKS} --sources laptop --rate 10 --jobs convert --peers 4 --upload-seconds 60"
-_SORT_SIZE, _LARGE_SIZE, _SQL_SIZE = "1GB", "12GB", "200MB"
-PAGE_TABLES = ("machines", "large-sort", "duckdb", "spark", "small-work", "losses")
-_SINGLE_ROUND = ("spark", "losses")  # these mostly wait, for links or for sleeping tasks
+_STANDARD = "tools.benchmarks.standard --cache {cache} --json {cache}/standard-{commit}.jsonl"
+_JOIN_SCALE, _SQL_SIZE = 11, "100MB"
+_COLUMN_QUESTIONS = ("q1-csv", "q3", "tpch-q3", "shuffled-join")
+# The tables of the page, with their rounds. All others have three.
+PAGE_TABLES = {
+    "standard": 3,
+    "large-join": 1,
+    "machines": 1,
+    "standard-others": 1,
+    "join-bytes": 1,
+    "duckdb": 1,
+    "columns": 1,
+    "spark": 1,
+    "small-work": 3,
+    "pools": 3,
+    "ray-tasks": 1,
+    "losses": 1,
+}
 # The commands of each table, as they follow `python -m`.
 TABLES: Mapping[str, Sequence[str]] = {
-    "machines": [
-        f"tools.benchmarks.speedup --size {_SORT_SIZE} "
-        "--rounds {rounds} --cache {cache} --plot docs/images/machines.svg"
+    "standard": [f"{_STANDARD} --rounds {{rounds}} --sides spark embedded ring"],
+    "large-join": [
+        f"{_STANDARD} --rounds {{rounds}} --sides spark embedded ring "
+        f"--jobs join --scale {_JOIN_SCALE} --memory 512M"
     ],
-    "large-sort": [f"tools.benchmarks.large_sort --sizes {_LARGE_SIZE} --cache {{cache}}"],
+    "machines": [
+        "tools.benchmarks.speedup --rounds {rounds} --cache {cache} --plot docs/images/machines.svg"
+    ],
+    # Dask and Ray use CPU time even while idle, so neither runs beside another engine.
+    "standard-others": [
+        f"{_STANDARD} --rounds {{rounds}} --sides script dask --limit 30",
+        f"{_STANDARD} --rounds {{rounds}} --sides ray --limit 20 --plot docs/images/standard.svg",
+    ],
+    "join-bytes": [f"{_LINKS} --jobs join-sum join-sum-lines --sources ring --peers 4 --size 96MB"],
     "duckdb": [
         f"tools.benchmarks.cost --jobs convert group join --sides rival ring --size {_SQL_SIZE} "
         "--rounds {rounds} --cache {cache}"
+    ],
+    "columns": [
+        f"tools.benchmarks.public --questions {','.join(_COLUMN_QUESTIONS)} --rows {{rows}} "
+        "--rounds {rounds} --cache {cache} --markdown"
     ],
     "spark": [
         f"{_LINKS} --sides ringreduce spark --jobs sort --sources ring --peers 2 --size 64MB --rate 20 "
         "--label ringreduce"
     ],
     "small-work": ["tools.benchmarks.small_work --rounds {rounds} --rows one call calls"],
+    "pools": [
+        "tools.benchmarks.whole_scripts --rounds {rounds} --sides forked embedded peers "
+        "--scripts tiny arrays rounds"
+    ],
+    "ray-tasks": [
+        "tools.benchmarks.bench compare --sides embedded --swarm none --apart 2x2 --with ray "
+        "--rows sort,similarity --rounds {rounds} --cache {cache} --markdown"
+    ],
     "losses": ["tools.chaos churn --runs {rounds} --ways killed,silent --tasks 480"],
+    "large-sort": ["tools.benchmarks.large_sort --sizes 12GB --cache {cache}"],
     # More peers than eight only show how many cores the machine has.
     "busy-slots": ["tools.benchmarks.busy_slots --rounds {rounds} --at-least 0 --peers 2 4 8"],
     "slow-rows": ["tools.benchmarks.busy_slots --rounds {rounds} --at-least 0 --dataset"],
-    "calls": ["tools.benchmarks.call_rounds --rounds {rounds}"],
-    "scripts": ["tools.benchmarks.whole_scripts --rounds {rounds}"],
-    "whole-runs": [
-        f"{_WHOLE_RUNS} --sides ringreduce --links lan",
-        f"{_WHOLE_RUNS} --sides ringreduce --links wifi vpn --runs unchanged",
-        f"{_WHOLE_RUNS} --sides ringreduce --links lan --peers 1 2 8 --runs unchanged",
-        f"{_WHOLE_RUNS} --sides ringreduce --links lan --slowdown 3 --runs unchanged",
-        f"{_WHOLE_RUNS} --sides python ray --runs unchanged",
-    ],
     "cost": ["tools.benchmarks.cost --rounds {rounds} --cache {cache} --jobs sort"],
     "unlike": [
         f"{_LINKS} --sources ring --rate 30 --rings slow-link --size 48MiB",
@@ -78,18 +107,6 @@ TABLES: Mapping[str, Sequence[str]] = {
         f"{_LINKS} --peers 4 --sources laptop --size 96MiB --rate 200 --jobs search sort index",
     ],
     "overlap": [f"{_OVERLAP} --peer-factor 5", _OVERLAP],
-    "standard": ["tools.benchmarks.standard --rounds {rounds} --cache {cache}"],
-    "parsed-log": ["tools.benchmarks.parsed_log --rounds {rounds} --at-most inf"],
-    "public": [f"tools.benchmarks.public {_PUBLIC_OPTIONS} --markdown"],
-    "verbs": [
-        f"tools.benchmarks.public {_PUBLIC_OPTIONS} --markdown "
-        "--questions distinct,sort --sides duckdb,embedded"
-    ],
-    "public-warm": [
-        f"tools.benchmarks.public.warm {_PUBLIC_OPTIONS} --markdown "
-        "--questions q1,q3,q5,q8,1brc,tpch-q1,tpch-q3,tpch-q5"
-    ],
-    "sql": [f"tools.benchmarks.public.sql_recipe {_PUBLIC_OPTIONS}"],
 }
 
 
@@ -112,14 +129,18 @@ def report(arguments: Sequence[str]) -> bool:
     return finished.returncode == 0
 
 
-def _prepare(cache: Path) -> None:
-    """Generate the page's large inputs and install Spark, which the tables would otherwise do themselves."""
+def _prepare(cache: Path, rows: int) -> None:
+    """Generate the page's large inputs and install the engines, which the tables would otherwise do."""
+    standard.make_inputs(cache, standard.INPUTS, 1)
+    standard.make_inputs(cache, ["join"], _JOIN_SCALE)
+    for job, (_, size_bytes) in speedup.JOBS.items():
+        speedup.inputs_of(job, cache, size_bytes)
     make_inputs(cache, size(_SQL_SIZE), None)
-    make_inputs(cache, size(_SORT_SIZE), None)
-    lines, _ = make_inputs(cache, size(_LARGE_SIZE), None)
-    input_fingerprint(lines)
+    for question in _COLUMN_QUESTIONS:
+        public.inputs_of(question, rows, cache)
     try:
-        interpreter_of(ENGINES["spark"], cache)
+        for name in ("spark", "dask", "ray"):
+            interpreter_of(ENGINES[name], cache)
     except EngineMissing as error:
         sys.exit(str(error))
 
@@ -131,7 +152,7 @@ def _parse(arguments: Sequence[str] | None, names: Sequence[str]) -> argparse.Na
     add("tables", nargs="*", metavar="TABLE", help=listed)
     add("--prepare", action="store_true", help="only fill --cache for the default tables")
     add("--rounds", type=positive, help="figures are medians of so many  [1 or 3, by the table]")
-    add("--rows", type=positive, default=10_000_000, help="of the public questions  [10000000]")
+    add("--rows", type=positive, default=10_000_000, help="of the table `columns`  [10000000]")
     add("--cache", type=Path, default=REPOSITORY / ".bench", help="where inputs are kept  [.bench]")
     options = parser.parse_args(arguments)
     for name in options.tables:
@@ -146,7 +167,7 @@ def main(arguments: Sequence[str] | None = None, tables: Mapping[str, Sequence[s
     """Run the command line; return its exit code."""
     options = _parse(arguments, list(tables))
     if options.prepare:
-        _prepare(options.cache)
+        _prepare(options.cache, options.rows)
         return 0
     checkout = Checkout()
     state = checkout.prepare()
@@ -155,7 +176,10 @@ def main(arguments: Sequence[str] | None = None, tables: Mapping[str, Sequence[s
     failed = set()
     for name in options.tables or PAGE_TABLES:
         print(f"## {name}, at {checkout.label}\n", flush=True)
-        values = vars(options) | {"rounds": options.rounds or (1 if name in _SINGLE_ROUND else 3)}
+        values = vars(options) | {
+            "rounds": options.rounds or PAGE_TABLES.get(name, 3),
+            "commit": checkout.label,
+        }
         for command in tables[name]:
             words = [word.format_map(values) for word in command.split()]
             if not report(words):

@@ -49,10 +49,10 @@ _TABLES_ONLY = frozenset({"sort", "wordcount-pairs", "similarity"})
 ENGINES = {
     engine.name: engine
     for engine in (
-        Engine(name="dask", requirements=("dask[dataframe,distributed]==2026.8.0",)),
+        Engine(name="dask", requirements=("dask[dataframe,distributed]==2026.11.0",)),
         Engine(
             name="ray",
-            requirements=("ray[data]==2.60.0", "polars==2.1.0"),
+            requirements=("ray[data]==2.61.0", "polars==2.2.0"),
             worker="ray::",
             coordinator="gcs_server",
         ),
@@ -66,8 +66,8 @@ ENGINES = {
             cannot=frozenset({"sort", "pagerank", "similarity"}),
             worker="mrjob_forms",
         ),
-        Engine(name="polars", requirements=("polars==2.1.0",), standing=False, cannot=_TABLES_ONLY),
-        Engine(name="duckdb", requirements=("duckdb==2.0.0",), standing=False, cannot=_TABLES_ONLY),
+        Engine(name="polars", requirements=("polars==2.2.0",), standing=False, cannot=_TABLES_ONLY),
+        Engine(name="duckdb", requirements=("duckdb==2.0.1",), standing=False, cannot=_TABLES_ONLY),
     )
 }
 

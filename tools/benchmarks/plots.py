@@ -14,10 +14,19 @@ from tools.benchmarks.growth.strikes import WORKER
 from tools.benchmarks.links.rows import Point, Setting
 from tools.benchmarks.questions import STARTUP
 from tools.benchmarks.results import SINGLE, Line, Recovery, Results
+from tools.benchmarks.standard.results import Cell
 from tools.benchmarks.tables import title_of
 
 FORMATS = ("png", "svg")
 WRAP_CHARS = 100
+STANDARD_SIDES = {  # titles and colours
+    "script": ("plain script", "#777777"),
+    "embedded": ("ringreduce, embedded", "#56b4e9"),
+    "ring": ("ringreduce, three peers", "#004c8c"),
+    "spark": ("PySpark RDDs", "#e69f00"),
+    "dask": ("Dask bag", "#c9b38c"),
+    "ray": ("Ray Data", "#c9b38c"),
+}
 
 
 def why_not(folder: Path | None) -> str:
@@ -100,23 +109,55 @@ def draw_links(curves: Mapping[Setting, Sequence[Point]], folder: Path) -> list[
     return found
 
 
-def draw_speedup(times: Mapping[str, Mapping[int, float]], title: str, file: Path) -> None:
-    """Draw each side's seconds against its machines, as SVG. A side on one machine is a level line."""
+def draw_speedup(panels: Mapping[str, Mapping[str, Mapping[int, float]]], unit: str, file: Path) -> None:
+    """Draw a panel for each job, with each side's seconds by machines. One machine is a level line."""
     pyplot = _pyplot(file.parent)
-    figure, axes = pyplot.subplots(figsize=(7, 4), layout="constrained")
-    for number, (name, points) in enumerate(times.items()):
-        is_alone = list(points) == [1]
-        colour, marker = f"C{number}", "s^oD"[number % 4]
-        style, label = ("--", f"{name}, on one machine") if is_alone else ("-", name)
-        axes.plot(list(points), list(points.values()), marker + style, color=colour, label=label)
-        if is_alone:
-            axes.axhline(points[1], color=colour, linestyle=style, linewidth=1)
-    axes.set(title=title, xlabel="machines", ylabel="seconds (lower is better)")
-    axes.set_xticks(range(1, max(map(max, times.values())) + 1))
-    axes.set_ylim(0, 1.1 * max(max(points.values()) for points in times.values()))
-    figure.legend(loc="outside lower center", ncols=2, frameon=False)
+    figure, grid = pyplot.subplots(ncols=len(panels), figsize=(9, 3.6), layout="constrained", squeeze=False)
+    legend = {}
+    for axes, (title, times) in zip(grid[0], panels.items(), strict=True):
+        for number, (name, points) in enumerate(times.items()):
+            colour, marker = ("#56b4e9", "#004c8c", "#d55e00", "#777777")[number], "soD^"[number]
+            (legend[name],) = axes.plot(list(points), list(points.values()), f"{marker}-", color=colour)
+            if list(points) == [1]:
+                axes.axhline(points[1], color=colour, linestyle="--", linewidth=1)
+        axes.set(title=title, xticks=range(1, max(map(max, times.values())) + 1))
+        axes.set_ylim(0, 1.1 * max(max(points.values()) for points in times.values()))
+    grid[0, 0].set_ylabel("seconds (lower is better)")
+    figure.supxlabel(unit, fontsize="medium")
+    figure.legend(legend.values(), legend.keys(), loc="outside upper center", ncols=4, frameon=False)
+    _save_for_page(pyplot, figure, file)
+
+
+def draw_standard(cells: Mapping[tuple[str, str], Cell], file: Path) -> None:
+    """Draw a panel for each job, with a bar of CPU time for each side. An unfinished run is hatched."""
+    pyplot = _pyplot(file.parent)
+    jobs = list(dict.fromkeys(job for job, _ in cells))
+    sides = [side for side in STANDARD_SIDES if any((job, side) in cells for job in jobs)]
+    figure, grid = pyplot.subplots(2, 5, figsize=(9.5, 4.4), layout="constrained", sharey=True)
+    for axes in grid.flat[len(jobs) :]:
+        axes.set_visible(False)
+    for axes, job in zip(grid.flat, jobs, strict=False):
+        own = {side: cells[job, side] for side in sides if (job, side) in cells}
+        for side, cell in own.items():
+            hatch = "" if cell.is_finished else "///"
+            colour = STANDARD_SIDES[side][1]
+            bar = axes.barh(sides.index(side), cell.cpu_s, color=colour, hatch=hatch, edgecolor="white")
+            axes.bar_label(bar, [cell.shown(cell.cpu_s)], padding=2, fontsize=9)
+        axes.set(title=job, xticks=[], xlim=(0, 1.45 * max(cell.cpu_s for cell in own.values())))
+        axes.spines[["top", "right", "bottom"]].set_visible(False)
+        axes.tick_params(left=False)
+    grid[0, 0].set_yticks(range(len(sides)), [STANDARD_SIDES[side][0] for side in sides])
+    grid[0, 0].invert_yaxis()
+    figure.supxlabel(
+        "CPU seconds of all processes (lower is better). Hatched: stopped at the time limit.",
+        fontsize="medium",
+    )
+    _save_for_page(pyplot, figure, file)
+
+
+def _save_for_page(pyplot: Any, figure: Any, file: Path) -> None:
     # An opaque background keeps the black text legible on a dark page.
-    figure.savefig(file, format="svg", facecolor="white", metadata={"Date": None})
+    figure.savefig(file, facecolor="white", metadata={"Date": None})
     pyplot.close(figure)
 
 

@@ -58,7 +58,13 @@ def running(side: str) -> Iterator[tuple[Map, Map]]:
     if side == "dask":
         from distributed import Client
 
-        with Client(n_workers=2, threads_per_worker=1, dashboard_address=None) as client:
+        with Client(
+            n_workers=2,
+            threads_per_worker=1,
+            host="127.0.0.1",
+            dashboard_address=None,
+            scheduler_kwargs={"dashboard": False, "dashboard_address": "127.0.0.1:0"},
+        ) as client:
             yield (
                 lambda function, values, _: client.gather(client.map(function, values, pure=False)),
                 lambda function, values, _: client.gather(
@@ -68,7 +74,13 @@ def running(side: str) -> Iterator[tuple[Map, Map]]:
     elif side == "ray":
         import ray
 
-        with ray.init(address="local", num_cpus=2, include_dashboard=False, _node_ip_address="127.0.0.1"):
+        with ray.init(
+            address="local",
+            num_cpus=2,
+            resources={"TPU": 0},
+            include_dashboard=False,
+            _node_ip_address="127.0.0.1",
+        ):
             remote: dict[object, Any] = {function: ray.remote(function) for function in (plain, importing)}
 
             def called(function: Callable[[int], int], values: Sequence[int], _: int | None) -> list[int]:

@@ -102,7 +102,7 @@ class Pool(ProcessPoolExecutor):
 import ray
 from ray.util.multiprocessing import Pool
 
-ray.init(address="local", num_cpus=2, include_dashboard=False)
+ray.init(address="local", num_cpus=2, resources={"TPU": 0}, include_dashboard=False)
 """,
     "embedded": "from ringreduce import Pool\n",
     "peers": "from ringreduce import Pool\n",

@@ -28,7 +28,9 @@ def test_the_default_run_measures_the_tables_of_the_page(monkeypatch: pytest.Mon
     ran = []
     monkeypatch.setattr(command, "report", lambda words: ran.append(words) or True)
     assert main([]) == 0
-    assert len(ran) == len(command.PAGE_TABLES)
+    assert len(ran) == sum(len(command.TABLES[name]) for name in command.PAGE_TABLES)
+    plots = {words[words.index("--plot") + 1] for words in ran if "--plot" in words}
+    assert plots == {"docs/images/standard.svg", "docs/images/machines.svg"}
 
 
 def test_an_unknown_table_is_refused_before_any_runs(capsys: pytest.CaptureFixture[str]) -> None:

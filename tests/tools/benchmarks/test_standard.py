@@ -10,7 +10,15 @@ import pytest
 
 from tools.benchmarks.standard.__main__ import main
 from tools.benchmarks.standard.data import INPUTS
-from tools.benchmarks.standard.results import Run, answer_of_parts, answer_of_rows, differences, load, table
+from tools.benchmarks.standard.results import (
+    Run,
+    answer_of_parts,
+    answer_of_rows,
+    differences,
+    load,
+    save,
+    table,
+)
 
 RUN = Run(
     job="join", side="spark", scale=1, build="", cpu_s=4, wall_s=2, largest_process_bytes=1, answer=(0, 0)
@@ -43,6 +51,14 @@ def test_the_table_has_medians_and_no_mean_while_a_job_is_missing() -> None:
     runs = [RUN, *(replace(RUN, side="ring", cpu_s=cpu_s) for cpu_s in (1, 2, 9))]
     assert table(runs, ["join"], ["spark", "ring"]).count("| 0.50 |") == 2
     assert table(runs, ["join", "index"], ["spark", "ring"]).endswith("| - |")
+
+
+def test_a_stopped_run_is_kept_as_a_lower_bound_without_a_ratio(tmp_path: Path) -> None:
+    for run in (replace(RUN, cpu_s=4.9, answer=None), replace(RUN, side="ring")):
+        save(run, tmp_path / "runs")
+    runs = load(tmp_path / "runs")
+    assert "| join | > 4 | 4.0 | - |" in table(runs, ["join"], ["spark", "ring"])
+    assert differences(runs) == []
 
 
 @pytest.mark.slow

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import xxhash
 
-__all__ = ["fingerprint", "input_fingerprint", "make_inputs"]
+__all__ = ["fingerprint", "input_fingerprint", "make_inputs", "make_twins"]
 
 LETTERS = string.ascii_letters + string.digits + "+/"
 BATCH_LINES = 10_000
@@ -37,6 +37,17 @@ def make_inputs(cache: Path, size_bytes: int, log: Path | None) -> list[Path]:
         _write_lines(folder / "partial", size_bytes, logged.splitlines())
         (folder / "partial").rename(lines)
     return [lines, names]
+
+
+def make_twins(cache: Path, size_bytes: int) -> list[Path]:
+    """Return two files of half this size each, whose lines have the same ids and different texts."""
+    lines, _ = make_inputs(cache, size_bytes // 2, None)
+    twin, partial = lines.with_name("twin"), lines.with_name("partial")
+    if not twin.exists():
+        with lines.open("rb") as source, partial.open("wb") as file:
+            file.writelines(b"%s %s\n" % (key, text[::-1]) for key, text in map(bytes.split, source))
+        partial.rename(twin)
+    return [lines, twin]
 
 
 def _write_lines(path: Path, size_bytes: int, logged: Sequence[bytes]) -> None:

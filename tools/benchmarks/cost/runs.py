@@ -66,10 +66,11 @@ def measure(
         prefix = "ring:" if side == "ring" else ""
         if prefix:
             run("-m", "ringreduce", "put", "in", "in")
+        names = ["out", *(f"in/{path.name}" for path in inputs)]
         before = _totals(made, pids)
         with peaks([host.disk for host in made.peers] or [home]) as figures, quotas.enforced():
             began = time.monotonic()
-            run("project/script.py", job, *(prefix + name for name in ("out", "in/lines", "in/names")))
+            run("project/script.py", job, *(prefix + name for name in names))
             figures["wall_s"] = time.monotonic() - began
         used = {name: total - before[name] for name, total in _totals(made, pids).items()}
         figures |= used

@@ -6,14 +6,25 @@ This file is copied to the laptop, and uses only public names, so that any check
 
 from __future__ import annotations
 
+import shlex
 import sys
 
 import ringreduce as rr
 
 
+def keyed(line: str) -> tuple[str, str]:
+    key, text = line.split(" ", 1)
+    return key, text
+
+
 def result(job: str, lines: rr.Dataset[str], names: str) -> rr.Dataset[str]:
     if job == "sort":
         return lines.sort(lambda line: line[:10])
+    if job == "parse":
+        return lines.map(lambda line: ",".join(shlex.split(line)))
+    if job == "large-join":
+        joined = lines.map(keyed).join(rr.read(names).map(keyed))
+        return joined.map(lambda key, texts: f"{key} {texts[0]} {texts[1]}")
     pairs = lines.map(lambda line: (line[:3], line))
     if job == "group":
         return pairs.group(lambda _key, group: [max(group)])

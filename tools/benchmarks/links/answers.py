@@ -21,7 +21,7 @@ from xxhash import xxh3_64_intdigest, xxh3_128
 from p2p.transfers.packing import pack
 from tools.benchmarks.links.files import lines_of
 from tools.benchmarks.links.least import Volumes
-from tools.benchmarks.links.script import DAMPING, KEY_LENGTH, ROUNDS
+from tools.benchmarks.links.script import DAMPING, KEY_LENGTH, ROUNDS, scored
 
 __all__ = ["Expected", "expect", "is_right"]
 
@@ -111,6 +111,16 @@ def _join(inputs: Sequence[Path]) -> _Solution:
     return _Solution(lines=text.getvalue().split("\n")[:-1], shuffles_input=True)
 
 
+def _join_sum(inputs: Sequence[Path]) -> _Solution:
+    customers, orders = (csv.DictReader(lines_of(path)) for path in inputs)
+    known = {row["customer"]: row for row in customers}
+    sums = Counter[str]()
+    for order in orders:
+        row = scored(order | known[order["customer"]])
+        sums[row["letter"]] += row["score"]
+    return _Solution(lines=[f"{letter}\t{score}" for letter, score in sums.items()], shuffles_input=True)
+
+
 def _pagerank(inputs: Sequence[Path]) -> _Solution:
     edges = {tuple(line.split()) for line in _lines(inputs) if line.strip() and not line.startswith("#")}
     outdegrees = Counter(source for source, _ in edges)
@@ -135,6 +145,7 @@ SOLVERS: dict[str, Callable[[Sequence[Path]], _Solution]] = {
     "sort-again": partial(_sort, key=slice(-KEY_LENGTH, None)),
     "index": _index,
     "join": _join,
+    "join-sum": _join_sum,
     "pagerank": _pagerank,
     "slow-map": _convert,
     "slow-reduce": _regroup,

@@ -32,6 +32,8 @@ JOBS = {  # in the order in which they run, each with its kind of input
     "index": "text",
     "join": "tables",
     "join-job": "tables",
+    "join-sum": "twins",
+    "join-sum-lines": "twins",
     "pagerank": "graph",
     "slow-map": "lines",
     "slow-reduce": "lines",
@@ -88,7 +90,7 @@ def prepare(job: str, recipe: Recipe, cache: Path) -> Case:
         files.write(recipe, unfinished)
         unfinished.rename(folder)
     inputs = sorted(folder.iterdir())
-    question = job.removesuffix("-job")
+    question = job.removesuffix("-job").removesuffix("-lines")
     answer = folder.with_suffix(f".{question}.json")
     if not answer.exists():
         unfinished = answer.with_suffix(".unfinished")

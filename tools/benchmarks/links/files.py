@@ -33,7 +33,7 @@ class Recipe:
     """How to make an input.
 
     Attributes:
-        kind: "lines", "tables", "text" or "graph".
+        kind: "lines", "tables", "twins" (two tables of one size), "text" or "graph".
         own: the user's files to take instead: a log for lines and tables, documents, or a list of edges.
     """
 
@@ -55,6 +55,8 @@ def write(recipe: Recipe, folder: Path) -> None:
             shutil.copyfile(path, folder / f"{recipe.kind}-{number:04}.txt")
     elif recipe.kind == "tables":
         _write_tables(folder, *_tables(recipe, rng))
+    elif recipe.kind == "twins":
+        _write_tables(folder, *_twins(recipe, rng))
     elif recipe.kind == "lines":
         with (folder / "lines.txt").open("w") as file:
             rows = islice(_random_texts(recipe.row_bytes - 1, rng), recipe.size_bytes // recipe.row_bytes)
@@ -97,6 +99,13 @@ def _tables(recipe: Recipe, rng: random.Random) -> tuple[Table, Table]:
     buyers = (0 if rng.random() < HOT_SHARE else rng.randrange(known) for _ in range(rows))
     customers = ((f"c{number:08}", next(names)) for number in range(known))
     return customers, ((f"c{number:08}", next(notes)) for number in buyers)
+
+
+def _twins(recipe: Recipe, rng: random.Random) -> tuple[Table, Table]:
+    rows = recipe.size_bytes // recipe.row_bytes // 2
+    texts = _random_texts(recipe.row_bytes - 11, rng)
+    customers = ((f"c{number:08}", next(texts)) for number in range(rows))
+    return customers, ((f"c{rng.randrange(rows):08}", next(texts)) for _ in range(rows))
 
 
 def _tables_of_log(log: Path) -> tuple[Table, Table]:

@@ -9,6 +9,7 @@ import os
 import shutil
 import signal
 import subprocess
+import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -17,9 +18,8 @@ from typing import NamedTuple
 
 from p2p.client.process_faults import signal_all
 from tools.benchmarks.processes import CommandFailed, TookTooLong
-from tools.benchmarks.whole_runs.network import Link, Network, network
 from tools.chaos import proc
-from tools.chaos.injectors.hosts import Host
+from tools.chaos.injectors.hosts import LAPTOP, Host, Hosts
 
 __all__ = ["Machines", "Server", "Traffic", "machines", "place"]
 
@@ -65,9 +65,14 @@ class Server(NamedTuple):
 class Machines:
     """What runs on the machines ends with `stack`."""
 
-    def __init__(self, made: Network, stack: ExitStack) -> None:
-        self.laptop, self.peers, self.hosts = made.laptop, made.peers, made.hosts
-        self.variables = made.environment()
+    def __init__(self, hosts: Hosts, peers: int, stack: ExitStack) -> None:
+        self.hosts = hosts
+        self.laptop = hosts.add(LAPTOP)
+        self.peers = [hosts.add(number) for number in range(peers)]
+        unwanted = ("XDG_", "PYTHONDONTWRITEBYTECODE")  # so caches lie in each machine's home
+        self.variables = {
+            name: text for name, text in hosts.environment().items() if not name.startswith(unwanted)
+        }
         self._stack = stack
         self._counters = [self._open_counters(host) for host in (self.laptop, *self.peers)]
 
@@ -131,13 +136,18 @@ class Machines:
 @contextmanager
 def machines(peers: int, logs: Path | None) -> Iterator[Machines]:
     """Make new machines with empty disks and unshaped links. At their end, all logs are copied to `logs`."""
-    with network(peers, Link(0, 0.0)) as made, ExitStack() as stack:
+    with (
+        tempfile.TemporaryDirectory(dir="/tmp", prefix="") as directory,
+        Hosts(Path(directory)) as hosts,
+        ExitStack() as stack,
+    ):
+        made = Machines(hosts, peers, stack)
         if logs is not None:
             stack.callback(_save_logs, made, logs)
-        yield Machines(made, stack)
+        yield made
 
 
-def _save_logs(made: Network, folder: Path) -> None:
+def _save_logs(made: Machines, folder: Path) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     for host in (made.laptop, *made.peers):
         for log in host.disk.glob("*.log"):

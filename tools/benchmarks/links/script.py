@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from math import fsum
+from typing import Any
 
 import ringreduce as rr
 
@@ -79,6 +80,31 @@ def join_job(inputs: list[str], output: str) -> None:
     job = rr.steps.join("*orders.csv", "*customers.csv", on="customer", reader=rr.Csv())
     with rr.session() as session:
         session.run(job, inputs=inputs, output=output, out_format="csv-header")
+
+
+def scored(row: dict[str, str]) -> dict[str, Any]:
+    """It needs both texts in full, so no plan can leave them out of the shuffle."""
+    both = row["name"] + row["note"]
+    return {"letter": both[0], "score": both.count(both[0]) + both.count(both[-1])}
+
+
+def write_scores(customers: rr.Dataset[Any], orders: rr.Dataset[Any], output: str) -> None:
+    sums = orders.join(customers, "customer").map(scored).aggregate({"score": ("sum", "score")}, by="letter")
+    sums.map(lambda row: (row["letter"], row["score"])).write(output)
+
+
+def join_sum(inputs: list[str], output: str) -> None:
+    customers, orders = map(rr.read_csv, inputs)
+    write_scores(customers, orders, output)
+
+
+def parsed(path: str, column: str) -> rr.Dataset[Any]:
+    lines = rr.read(path).filter(lambda line: not line.startswith("customer,"))
+    return lines.map(lambda line: dict(zip(("customer", column), line.split(","), strict=True)))
+
+
+def join_sum_lines(inputs: list[str], output: str) -> None:
+    write_scores(parsed(inputs[0], "name"), parsed(inputs[1], "note"), output)
 
 
 def ends(line: str) -> Iterator[tuple[str, str | None]]:
@@ -152,6 +178,8 @@ JOBS: dict[str, Callable[[list[str], str], None]] = {
     "index": index,
     "join": join,
     "join-job": join_job,
+    "join-sum": join_sum,
+    "join-sum-lines": join_sum_lines,
     "pagerank": pagerank,
     "slow-map": slow_map,
     "slow-reduce": slow_reduce,

@@ -1,7 +1,8 @@
 """Measure the CPU time of ten standard jobs, beside a plain script, PySpark, Dask and Ray Data.
 
 The sides take turns job by job, and all answers are compared. The exit code is 1 if two differ, or if a run
-fails. Each run goes to stderr, and the medians to stdout. It needs Linux.
+fails. Another engine's run may be stopped at --limit, and then gives a lower bound.
+Each run goes to stderr, and the medians to stdout. It needs Linux.
 """
 
 from __future__ import annotations
@@ -15,12 +16,13 @@ from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 
+from tools.benchmarks import plots
 from tools.benchmarks.arguments import positive, size
 from tools.benchmarks.checkouts import Checkout
 from tools.benchmarks.environments import ENGINES, EngineMissing, interpreter_of
 from tools.benchmarks.rounds import in_turns
 from tools.benchmarks.standard.data import INPUTS, make_inputs
-from tools.benchmarks.standard.results import Run, differences, load, save, table
+from tools.benchmarks.standard.results import FIGURES, Run, differences, load, medians, save, table
 from tools.benchmarks.standard.sides import SIDES, Setup, Side, SideFailed
 
 WARM_UP_SCALE = 0.025
@@ -37,6 +39,7 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     add("--json", type=Path, help="append each run to this file, and do not repeat those that it has")
     add("--memory", type=size, default=0, help="the limit of each of our workers, such as 512M")
     add("--limit", type=positive, default=600, help="give a run up after so many seconds  [600]")
+    add("--plot", type=Path, metavar="FILE.svg", help="draw the CPU times")
     add("--port", type=int, default=0, help="the first peer's  [any]")
     add("--cache", type=Path, default=Path(".bench"), help="where inputs and engines are kept  [.bench]")
     for name in RIVALS:
@@ -44,6 +47,8 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     options = parser.parse_args(arguments)
     if not 0.001 <= options.scale <= 100:
         parser.error("--scale must be between 0.001 and 100")
+    if reason := plots.why_not(options.plot):
+        parser.error(reason)
     options.cache = options.cache.absolute()
     return options
 
@@ -87,8 +92,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if options.json:
             save(run, options.json)
         largest = f"largest process {run.largest_process_bytes / 1e6:.0f} MB"
-        print(f"{job}, {side.name}: {run.cpu_s:.2f} CPU s in {run.wall_s:.2f} s, {largest}", file=sys.stderr)
-        return run
+        times = f"{'' if run.answer else 'stopped after '}{run.cpu_s:.2f} CPU s in {run.wall_s:.2f} s"
+        print(f"{job}, {side.name}: {times}, {largest}", file=sys.stderr)
+        return run if run.answer else None
 
     with ExitStack() as stack:
         sides = [Side(name, _python_of(name, options), setup) for name in options.sides]
@@ -96,7 +102,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
             stack.enter_context(closing(side))
         for job in options.jobs:
             in_turns(sides, options.rounds, partial(measure, job))
-    print(table(runs, options.jobs, [side for side in SIDES if any(run.side == side for run in runs)]))
+    shown = [side for side in SIDES if any(run.side == side for run in runs)]
+    print("\n\n".join(table(runs, options.jobs, shown, figure) for figure in FIGURES))
+    if options.plot:
+        plots.draw_standard(medians(runs), options.plot)
+    problems += [
+        f"{run.job}: {run.side} was stopped" for run in runs if not run.answer and run.side not in RIVALS
+    ]
     problems += differences(runs)
     for problem in problems:
         print(f"\n{problem}")

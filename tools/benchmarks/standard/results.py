@@ -12,21 +12,36 @@ from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from statistics import geometric_mean, median
-from typing import Any
+from typing import Any, NamedTuple
 from zlib import crc32
 
-__all__ = ["Answer", "Run", "answer_of_parts", "answer_of_rows", "differences", "load", "save", "table"]
+__all__ = [
+    "Answer",
+    "Cell",
+    "Run",
+    "answer_of_parts",
+    "answer_of_rows",
+    "differences",
+    "load",
+    "medians",
+    "save",
+    "table",
+]
 
 # A checksum of all but the floats, and a weighted sum of these: engines add them in different orders.
 Answer = tuple[int, float]
 OURS = ("embedded", "ring")
+FIGURES = {"cpu_s": "CPU s", "wall_s": "wall s", "largest_mb": "largest process, MB"}
 _NAMES_AND_ESCAPES = re.compile(rb'"[a-z()]+":|\\')
 _CELL = re.compile(rb"[\w./-]+")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Run:
-    """One run of a job. `build` names the commit and memory limit of our sides, and is empty for others."""
+    """One run of a job. `build` names the commit and memory limit of our sides, and is empty for others.
+
+    A run that was stopped at the time limit has no `answer`.
+    """
 
     job: str
     side: str
@@ -35,7 +50,20 @@ class Run:
     cpu_s: float
     wall_s: float
     largest_process_bytes: int
-    answer: Answer
+    answer: Answer | None
+
+
+class Cell(NamedTuple):
+    """The median times of one job on one side, and its largest process in any round."""
+
+    cpu_s: float
+    wall_s: float
+    largest_mb: float
+    is_finished: bool
+
+    def shown(self, figure: float) -> str:
+        """Return one of its figures, as a lower bound if a run was stopped."""
+        return f"{figure:.1f}" if self.is_finished else f"> {int(figure)}"
 
 
 def answer_of_parts(folder: Path, *, is_ordered: bool) -> Answer:
@@ -63,21 +91,21 @@ def answer_of_rows(rows: Iterable[Sequence[Any]]) -> Answer:
 
 def differences(runs: Iterable[Run]) -> list[str]:
     """Name the runs whose answer is not that of their job's first run."""
-    firsts: dict[str, Run] = {}
+    firsts: dict[str, tuple[str, Answer]] = {}
     found = []
     for run in runs:
-        first = firsts.setdefault(run.job, run)
-        if run.answer[0] != first.answer[0] or not math.isclose(
-            run.answer[1], first.answer[1], rel_tol=1e-11
-        ):
-            found.append(f"{run.job}: the answers of {first.side} and {run.side} differ")
+        if run.answer is None:
+            continue
+        side, (checksum, floats) = firsts.setdefault(run.job, (run.side, run.answer))
+        if run.answer[0] != checksum or not math.isclose(run.answer[1], floats, rel_tol=1e-11):
+            found.append(f"{run.job}: the answers of {side} and {run.side} differ")
     return found
 
 
 def load(path: Path) -> list[Run]:
     """Return the runs in a file, which need not exist."""
     rows = map(json.loads, path.read_text().splitlines() if path.exists() else ())
-    return [Run(**row | {"answer": tuple(row["answer"])}) for row in rows]
+    return [Run(**row | {"answer": row["answer"] and tuple(row["answer"])}) for row in rows]
 
 
 def save(run: Run, path: Path) -> None:
@@ -86,27 +114,40 @@ def save(run: Run, path: Path) -> None:
         file.write(json.dumps(asdict(run)) + "\n")
 
 
-def table(runs: Sequence[Run], jobs: Sequence[str], sides: Sequence[str]) -> str:
-    """Return the medians of CPU time as Markdown, with our ratios to Spark."""
-    cpu_s = {
-        cell: median(run.cpu_s for run in runs if (run.job, run.side) == cell)
-        for cell in {(run.job, run.side) for run in runs}
-    }
+def medians(runs: Sequence[Run]) -> dict[tuple[str, str], Cell]:
+    """Return the figures by job and side."""
+    cells = {}
+    for key in dict.fromkeys((run.job, run.side) for run in runs):
+        rounds = [run for run in runs if (run.job, run.side) == key]
+        cells[key] = Cell(
+            cpu_s=median(run.cpu_s for run in rounds),
+            wall_s=median(run.wall_s for run in rounds),
+            largest_mb=max(run.largest_process_bytes for run in rounds) / 1e6,
+            is_finished=all(run.answer for run in rounds),
+        )
+    return cells
+
+
+def table(runs: Sequence[Run], jobs: Sequence[str], sides: Sequence[str], figure: str = "cpu_s") -> str:
+    """Return one of `FIGURES` as Markdown, with our ratios to Spark."""
+    cells = medians(runs)
+    texts = {key: cell.shown(getattr(cell, figure)) for key, cell in cells.items()}
+    known = {key: getattr(cell, figure) for key, cell in cells.items() if cell.is_finished}
     ratios = {
-        (job, side): cpu_s[job, side] / cpu_s[job, "spark"] for job, side in cpu_s if (job, "spark") in cpu_s
+        (job, side): known[job, side] / known[job, "spark"] for job, side in known if (job, "spark") in known
     }
     compared = [side for side in OURS if side in sides and "spark" in sides]
-    rows = [["CPU s", *sides, *(f"{side} / spark" for side in compared)]]
+    rows = [[FIGURES[figure], *sides, *(f"{side} / spark" for side in compared)]]
     for job in jobs:
-        seconds = [_shown(cpu_s.get((job, side)), 1) for side in sides]
-        rows.append([job, *seconds, *(_shown(ratios.get((job, side)), 2) for side in compared)])
+        figures = [texts.get((job, side), "-") for side in sides]
+        rows.append([job, *figures, *(_shown(ratios.get((job, side))) for side in compared)])
     if compared:
         columns = ([ratios.get((job, side), 0) for job in jobs if job != "sort"] for side in compared)
-        means = [_shown(geometric_mean(column) if column and all(column) else None, 2) for column in columns]
+        means = [_shown(geometric_mean(column) if column and all(column) else None) for column in columns]
         rows.append(["geometric mean, without the sort", *[""] * len(sides), *means])
     head, *body = (f"| {' | '.join(row)} |" for row in rows)
     return "\n".join([head, "|---|" + "--:|" * (len(rows[0]) - 1), *body])
 
 
-def _shown(figure: float | None, digits: int) -> str:
-    return "-" if figure is None else f"{figure:.{digits}f}"
+def _shown(figure: float | None) -> str:
+    return "-" if figure is None else f"{figure:.2f}"

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from tools.benchmarks.standard.meter import Meter, family
-from tools.benchmarks.standard.results import OURS, Run, answer_of_parts, answer_of_rows
+from tools.benchmarks.standard.results import OURS, Answer, Run, answer_of_parts, answer_of_rows
 from tools.checks.engines.clusters import offline_ray
 
 __all__ = ["SIDES", "Setup", "Side", "SideFailed"]
@@ -28,12 +28,13 @@ __all__ = ["SIDES", "Setup", "Side", "SideFailed"]
 SIDES = ("script", "spark", "dask", "ray", *OURS)
 PEERS = 3
 WARM_UPS = 2
+PREPARING_LIMIT_S = 600.0  # for each step that is not measured
 SAMPLE_EVERY_S = 0.25
 SHOWN_LOG_CHARS = 2000
 
 
 class SideFailed(Exception):
-    """A side has ended, or has run out of time."""
+    """A side has ended, or has not started."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,10 +61,10 @@ class Side:
         self._pids: list[int] = []
 
     def measure(self, job: str) -> Run:
-        """Run a job, or raise `SideFailed`."""
+        """Run a job, or raise `SideFailed`. A run that exceeds the time limit closes the side."""
         if not self._pids:
             self._start()
-        return self._run(job, self._setup.inputs[0].parent)
+        return self._run(job, self._setup.inputs[0].parent, self._setup.limit_s)
 
     def close(self) -> None:
         """End all processes, and remove their files."""
@@ -88,7 +89,8 @@ class Side:
         with os.fdopen(writing, "w"):
             self._client = self._spawn("programs", module, str(writing), stdout=self._log, pass_fds=[writing])
         for _ in range(WARM_UPS):
-            self._run("wordcount", self._setup.warm_up_text.parent)
+            if not self._run("wordcount", self._setup.warm_up_text.parent, PREPARING_LIMIT_S).answer:
+                raise SideFailed("its warm-up did not end")
 
     def _environment(self) -> dict[str, str]:
         dropped = ("RINGREDUCE_", "PYTHONDONTWRITEBYTECODE")
@@ -122,7 +124,7 @@ class Side:
                 raise self._failure("a peer did not start")
             self._variables.setdefault("RINGREDUCE_PEER", ready[1])
             options.append(f"--join={ready[1]}")
-        deadline = time.monotonic() + setup.limit_s
+        deadline = time.monotonic() + PREPARING_LIMIT_S
         while self._command("members", "--format=json").count('"alive"') < PEERS:
             if time.monotonic() > deadline:
                 raise self._failure("the peers did not meet")
@@ -151,24 +153,20 @@ class Side:
                 env=self._variables,
                 stderr=self._log,
                 text=True,
-                timeout=self._setup.limit_s,
+                timeout=PREPARING_LIMIT_S,
             )
         except subprocess.SubprocessError as error:
             raise self._failure(str(error)) from None
 
-    def _run(self, job: str, data: Path) -> Run:
+    def _run(self, job: str, data: Path, limit_s: float) -> Run:
         out = self._home / "out"
         paths = [f"ring:{data.name}", "ring:out"] if self.name == "ring" else [str(data), str(out)]
         meter = Meter(self._pids)
         began = time.monotonic()
-        self._ask(json.dumps([job, *paths]), meter)
+        has_ended = self._ask(json.dumps([job, *paths]), meter, limit_s)
         wall_s = time.monotonic() - began
-        rows = json.loads(self._ask("rows", Meter(())))
-        if rows is None and self.name == "ring":
-            self._command("get", "out/", "-o", str(out))
-            self._command("rm", "out/")
-        answer = answer_of_parts(out, is_ordered=job == "sort") if rows is None else answer_of_rows(rows)
-        shutil.rmtree(out, ignore_errors=True)
+        if not has_ended:
+            self.close()
         return Run(
             job=job,
             side=self.name,
@@ -177,17 +175,29 @@ class Side:
             cpu_s=meter.cpu_s,
             wall_s=round(wall_s, 2),
             largest_process_bytes=meter.largest_process_bytes,
-            answer=answer,
+            answer=self._answer(job, out) if has_ended else None,
         )
 
-    def _ask(self, request: str, meter: Meter) -> str:
-        deadline = time.monotonic() + self._setup.limit_s
+    def _answer(self, job: str, out: Path) -> Answer:
+        if not (reply := self._ask("rows", Meter(()), PREPARING_LIMIT_S)):
+            raise self._failure("the client has sent no rows")
+        rows = json.loads(reply)
+        if rows is None and self.name == "ring":
+            self._command("get", "out/", "-o", str(out))
+            self._command("rm", "out/")
+        answer = answer_of_parts(out, is_ordered=job == "sort") if rows is None else answer_of_rows(rows)
+        shutil.rmtree(out, ignore_errors=True)
+        return answer
+
+    def _ask(self, request: str, meter: Meter, limit_s: float) -> str:
+        """Return the client's reply, or "" if there is none in time."""
+        deadline = time.monotonic() + limit_s
         with suppress(BrokenPipeError):  # the missing reply reports it
             print(request, file=self._client.stdin, flush=True)
         while not select.select([self._replies], [], [], SAMPLE_EVERY_S)[0]:
             meter.sample()
             if time.monotonic() > deadline:
-                raise SideFailed(f"it took longer than {self._setup.limit_s:g} s")
+                return ""
         meter.sample()
         if not (reply := self._replies.readline()):
             with suppress(subprocess.TimeoutExpired):

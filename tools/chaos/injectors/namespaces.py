@@ -5,8 +5,7 @@
     ...                              ┘
 
 ``ip rule add from A to B type blackhole`` in the router drops all packets of one direction without a word, in
-the midst of connections too, which is what a real cut does.  A link is slowed with ``tc``, and
-delayed by `tools.chaos.injectors.delay_line`.
+the midst of connections too, which is what a real cut does.  A link is slowed with ``tc``.
 
 This process moves into the clients' namespace while the network exists, as it asks the peers, too, and moves
 back when it is removed.  Nothing outside the namespaces is changed; each bears the process id in its name.
@@ -28,7 +27,6 @@ from typing import Final
 
 from p2p.transport.keys import DEFAULT_CLUSTER, load_or_generate
 from p2p.transport.zmq_transport import new_key_pair
-from tools.chaos.injectors import delay_line
 from tools.chaos.injectors.faults import FaultUnavailable, Place
 from tools.chaos.injectors.links import Links
 
@@ -80,7 +78,6 @@ class Namespaces(Links):
         self._tag = f"ringreduce-{os.getpid()}"
         self._made: list[str] = []
         self._slowed: set[int] = set()
-        self._delay_line: subprocess.Popen[bytes] | None = None
         self._home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         _remove_leftovers()
         load_or_generate(directory / "keys", DEFAULT_CLUSTER, new_key_pair)
@@ -122,9 +119,6 @@ class Namespaces(Links):
 
     def close(self) -> None:
         """See `Surroundings.close`."""
-        if self._delay_line is not None:
-            self._delay_line.communicate()
-            self._delay_line = None
         if self._home >= 0:
             self._enter_descriptor(self._home)
             os.close(self._home)
@@ -163,33 +157,6 @@ class Namespaces(Links):
         self._slowed.discard(number)
         if bytes_per_s:
             self._slowed.add(number)
-
-    def delay_clients(self, seconds: float) -> None:
-        """Delay each packet from and to the clients, for good."""
-        router, device, table = self._router, "delay", "100"
-        command = [
-            "ip",
-            "netns",
-            "exec",
-            router,
-            sys.executable,
-            "-I",
-            delay_line.__file__,
-            device,
-            str(seconds),
-        ]
-        self._delay_line = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        assert self._delay_line.stdout is not None
-        if not self._delay_line.stdout.readline():
-            raise FaultUnavailable("links cannot be delayed here: there is no /dev/net/tun")
-        # Packets come back from a device that does not lead to their source.
-        accept = "for file in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 > $file; done"
-        _ip("netns", "exec", router, "sh", "-c", accept)
-        _ip("-n", router, "link", "set", device, "txqueuelen", "10000", "up")
-        _ip("-n", router, "route", "add", "default", "dev", device, "table", table)
-        for direction in ("from", "to"):
-            _ip("-n", router, "rule", "add", direction, address(CLIENTS), "table", table)
-        _ip("-n", router, "rule", "add", "iif", device, "table", "main")  # a later rule comes first
 
     def close_data_port(self, source: int, target: int, *, rejects: bool) -> None:
         """Drop, or reject, what one peer sends to another's data port."""
