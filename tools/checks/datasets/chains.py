@@ -37,7 +37,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import ringreduce as rr
 
-from mapreduce.interfaces.datasets.planning import RULES
 from mapreduce.interfaces.datasets.verb_functions import Sampled
 from tools.benchmarks.processes import tree_cpu_s
 from tools.checks.datasets import evolving, stateful
@@ -98,6 +97,12 @@ def shown(row: Any) -> str:
 class Chain:
     """Builds the program of a seed; `steps` says what it has done, and `answer` has its rows as they came."""
 
+    EVOLVING_SHARE = 0.25
+    EVOLVING: tuple[str, ...] = ("csv", "many csv", "json", "parquet")
+    ROWS: tuple[int, ...] = (0, 1, 3, 8, 14)
+    PER_TASK: tuple[int | None, ...] = (None, 1, 4, 99)
+    SPLIT_BYTES: tuple[int | None, ...] = (None, None, 120, 1 << 20)
+
     def __init__(self, seed: int, folder: Path) -> None:
         self._random, self._plan = Random(f"program {seed}"), Random(f"plan {seed}")
         self._folder = folder
@@ -128,16 +133,16 @@ class Chain:
 
     def _source(self, kind: str) -> Both:
         random, plan = self._random, self._plan
-        count = random.choice([0, 1, 3, 8, 14])
+        count = random.choice(self.ROWS)
         if kind != "dicts":
             numbers = [
                 random.choice([random.randint(-3, 3), random.randint(-6, 6) / 2]) for _ in range(count)
             ]
             rows: list[Any] = numbers if kind == "numbers" else [(random.choice(KEYS), n) for n in numbers]
             self._note(f"items {rows}")
-            return Both(rr.items(rows, per_task=plan.choice([None, 1, 4, 99])), rows, kind)
-        if random.random() < 0.25:
-            dataset, rows, text = evolving.source(random, plan, self._path())
+            return Both(rr.items(rows, per_task=plan.choice(self.PER_TASK)), rows, kind)
+        if random.random() < self.EVOLVING_SHARE:
+            dataset, rows, text = evolving.source(random, plan, self._path(), self.EVOLVING)
             self._note(text)
             return Both(dataset, rows, kind)
         is_typed = random.random() < 0.6
@@ -178,7 +183,7 @@ class Chain:
 
     def _stored(self, rows: list[Any], reader: str) -> rr.Dataset[Any]:
         if reader == "items":
-            return rr.items(rows, per_task=self._plan.choice([None, 1, 4, 99]))
+            return rr.items(rows, per_task=self._plan.choice(self.PER_TASK))
         folder, cut = self._path(), self._plan.choice([0, self._plan.randint(0, len(rows))])
         folder.mkdir()
         times: dict[str, type] = {"t": datetime} if rows and "t" in rows[0] else {}
@@ -198,7 +203,7 @@ class Chain:
             "csv": rr.Csv(types=TYPES | times, nulls=["NULL"]),
         }
         source = folder if cut or self._plan.random() < 0.3 else folder / "b"  # one file may be a side file
-        split_bytes = self._plan.choice([None, None, 120, 1 << 20])
+        split_bytes = self._plan.choice(self.SPLIT_BYTES)
         if reader == "parquet" and self._plan.random() < 0.7:  # behind it, verbs keep tables
             return rr.read_parquet(source, split_bytes=split_bytes)
         return rr.read(source, readers[reader], split_bytes=split_bytes)
@@ -350,16 +355,16 @@ class Chain:
         dataset = both.dataset.group(reducer, partitions=self._partitions())
         return Both(dataset, rows, "dicts" if gives_dicts else "pairs", False, gives_dicts)
 
-    def _how(self) -> tuple[Any, bool]:
+    def _how(self) -> tuple[Any, dict[str, Any]]:
         how = self._random.choice(["inner", "left", "right", "outer", "anti"])
         broadcast = how not in ("right", "outer") and self._plan.random() < 0.5
         self._note(f"{how} {broadcast=}")
-        return how, broadcast
+        return how, {"broadcast": broadcast}
 
     def _join_pairs(self, both: Both) -> Both:
-        other, (how, broadcast) = self._planned(self._source("pairs")), self._how()
+        other, (how, options) = self._planned(self._source("pairs")), self._how()
         found = _matches(both.rows, other.rows, operator.itemgetter(0), how)
-        dataset = both.dataset.join(other.dataset, how=how, broadcast=broadcast)
+        dataset = both.dataset.join(other.dataset, how=how, **options)
         if how == "anti":
             return Both(dataset, [left for left, _ in found], "pairs", False)
         rows = [((left or right)[0], (left and left[1], right and right[1])) for left, right in found]
@@ -373,15 +378,18 @@ class Chain:
             else both
         )
         is_sure = all(_is_sure(both.rows, name) for name in TYPES)
-        other, (how, broadcast) = self._planned(self._source("dicts")), self._how()
+        other, (how, options) = self._planned(self._source("dicts")), self._how()
         if not is_sure:
             both = self._map(both, _with_values, "dicts", is_typed=both.is_typed)
+        return self._joined(both, other, how, options)
+
+    def _joined(self, both: Both, other: Both, how: Any, options: dict[str, Any]) -> Both:
         taken = {name for row in both.rows for name in row}
         rows = []
         for left, right in _matches(both.rows, other.rows, lambda row: row.get("k"), how):
             row = {"k": (left or right).get("k"), **(left or {})}
             rows.append(row | {_free(name, taken): one for name, one in (right or {}).items() if name != "k"})
-        dataset = both.dataset.join(other.dataset, "k", how=how, broadcast=broadcast)
+        dataset = both.dataset.join(other.dataset, "k", how=how, **options)
         return Both(dataset, rows, "dicts", False, both.is_typed and other.is_typed)
 
     def _aggregate(self, both: Both) -> Both:
@@ -448,10 +456,13 @@ class Chain:
 
     # -- actions -----------------------------------------------------------------------------------------
 
-    def _action(self, both: Both) -> tuple[Any, Any]:
-        action = self._random.choice(
+    def _action_name(self) -> str:
+        return self._random.choice(
             ["collect", "collect", "iter", "take", "count", "reduce", "jsonl", "csv", "arrow"]
         )
+
+    def _action(self, both: Both) -> tuple[Any, Any]:
+        action = self._action_name()
         self._note(action)
         arranged: Callable[[Any], list[str]] = list if both.is_ordered else sorted
         dataset, rows = both.dataset, both.rows
@@ -533,6 +544,8 @@ def problem_of(seed: int) -> str | None:
 
 def main() -> int:
     """Run many chains, and print those that are wrong."""
+    from mapreduce.interfaces.datasets.planning import RULES  # earlier releases import this file too
+
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--count", type=int, default=2000)

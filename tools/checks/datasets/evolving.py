@@ -16,8 +16,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import ringreduce as rr
 
-from mapreduce.interfaces.datasets.sources.sample_positions import SAMPLE_FILES, evenly_spaced
-
 Row = dict[str, Any]
 EARLY = pa.schema([("id", pa.int64()), ("k", pa.int64()), ("x", pa.int64())])
 LATE = pa.schema([("id", pa.int64()), ("s", pa.string()), ("k", pa.int64()), ("x", pa.float64())])
@@ -34,7 +32,9 @@ NAMING: Mapping[str, Callable[[rr.Dataset[Row]], rr.Dataset[Row]]] = {
 }
 
 
-def source(random: Random, plan: Random, folder: Path) -> tuple[rr.Dataset[Row], list[Row], str]:
+def source(
+    random: Random, plan: Random, folder: Path, kinds: tuple[str, ...]
+) -> tuple[rr.Dataset[Row], list[Row], str]:
     """Write such files. Return their dataset, its rows, in which "x" is a float, and what was chosen."""
     early = [
         {"id": at, "k": random.choice([None, 1, 2]), "x": random.choice([None, 1, -2])}
@@ -44,7 +44,7 @@ def source(random: Random, plan: Random, folder: Path) -> tuple[rr.Dataset[Row],
         {"id": len(early) + at, "s": text, "k": random.choice([None, 1, 3]), "x": at + 0.5}
         for at, text in enumerate(["a", *random.sample([None, "b,c", "é"], random.randrange(3))])
     ]
-    kind, verb = plan.choice(["csv", "many csv", "json", "parquet"]), plan.choice(list(NAMING))
+    kind, verb = plan.choice(kinds), plan.choice(list(NAMING))
     if kind == "json" and verb == "filter":  # a function gets an object with its own fields
         verb = "select"
     folder.mkdir()
@@ -59,9 +59,13 @@ def _with_float(row: Row) -> Row:
 
 
 def _stored(kind: str, early: list[Row], late: list[Row], folder: Path) -> rr.Dataset[Row]:
-    paths = [folder / f"{number:03d}" for number in range(SAMPLE_FILES + 2 if kind == "many csv" else 2)]
-    chosen = evenly_spaced(paths)
-    late_path = next((path for path in paths if path not in chosen), paths[-1])
+    paths = [folder / "000", folder / "001"]
+    late_path = paths[-1]
+    if kind == "many csv":  # earlier releases run the other kinds too, and lack this module
+        from mapreduce.interfaces.datasets.sources.sample_positions import SAMPLE_FILES, evenly_spaced
+
+        paths = [folder / f"{number:03d}" for number in range(SAMPLE_FILES + 2)]
+        late_path = min(set(paths).difference(evenly_spaced(paths)))
     for path in paths:
         rows, schema = (late, LATE) if path == late_path else (early if path == paths[0] else [], EARLY)
         if kind == "parquet":

@@ -1,21 +1,27 @@
 """Random programs that join and loop, with all rules of the planner and with each switched off.
 
     python -m tools.checks.datasets.rules [--first SEED] [--count N] [--on inline|embedded|peers]
+        [--released PYTHON]
 
-Each run must give the rows of plain Python; see `tools.checks.datasets.chains`. The inputs are small, so it
-must also give the order and the columns of `optimize=False`. But under odd seeds the planner takes its files
-for large ones, and the order is free. A rule is switched off only where it has applied.
+A program of `rule_programs` runs with all rules, without each one that has applied, and without all that
+optimize. Each run must give the rows of plain Python. The runs must also agree in order and columns, unless
+the inputs count as large. Even then they must pick the same rows, as a `top` does among ties.
+
+`--released` names a Python that has ringreduce 0.10.0. Its answer must be exactly that of `optimize=False`.
+A long run also fails if a rule has hardly ever applied.
 """
 
 from __future__ import annotations
 
 import argparse
-import operator
+import json
+import subprocess
 import sys
 import tempfile
 import time
 from collections import Counter
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -23,66 +29,20 @@ from unittest import mock
 import ringreduce as rr
 
 from mapreduce.interfaces.datasets.planning import RULES, Plan, plan
-from mapreduce.interfaces.datasets.rules import join_partitions
 from mapreduce.interfaces.datasets.running import groundwork
-from tools.checks.datasets.chains import ENGINES, Both, Chain
+from tools.checks.datasets import rule_programs
+from tools.checks.datasets.chains import ENGINES
+from tools.checks.datasets.rule_programs import Program, checked, is_large
 
 OPTIMIZING = frozenset(rule.name for rule in RULES if rule.optimizes)
+# The fewest for which the rules that follow the slots apply.
+PEERS = 3
+# A rule must apply to one of so many programs.
+RAREST = 200
 
 
-class Joins(Chain):
-    """Programs of the shapes that the rules look for, with some other verbs among them."""
-
-    def _program(self) -> Both:
-        random = self._random
-        if random.random() < 0.3:
-            both = self._source("pairs")
-            verbs = [self._sum, self._join_pairs] * random.randint(1, 2) + [self._sum]
-        else:
-            both = self._source("dicts")
-            verbs = [random.choice([*[self._join] * 5, self._sort, self._distinct])]
-            verbs += random.sample([self._filter, self._twice, self._select], random.choice([0, 0, 1, 2]))
-            verbs += [self._aggregate] * (random.random() < 0.6)
-        for verb in verbs + [self._verb] * (random.random() < 0.2):
-            self._note(verb.__name__.lstrip("_"))
-            both = self._planned(verb(both))
-        return both
-
-    def _planned(self, both: Both) -> Both:
-        return super()._planned(both) if self._plan.random() < 0.15 else both
-
-    def _stored(self, rows: list[Any], reader: str) -> rr.Dataset[Any]:
-        fits_json = reader == "items" and not any("t" in row for row in rows)
-        return super()._stored(rows, "jsonl" if fits_json else reader)
-
-    def _with_state(self, rows: list[Any]) -> Both:
-        if self._plan.random() < 0.2:
-            return super()._with_state(rows)
-        return Both(self._stored(rows, "parquet"), rows, "dicts", is_typed=True)
-
-    def _how(self) -> tuple[Any, bool]:
-        how = self._random.choice(["inner", "left", "right", "outer", "anti"])
-        self._note(how)
-        return how, False
-
-    def _select(self, both: Both) -> Both:
-        both = self._with_columns(both)
-        if not all({"k", "x"} <= row.keys() for row in both.rows):
-            return both
-        names = ["k", "x", *["id_right"] * any(row.get("id_right") for row in both.rows)]
-        rows = [{name: row.get(name) for name in names} for row in both.rows]
-        return Both(both.dataset.select(names), rows, "dicts", both.is_ordered, both.is_typed)
-
-    def _sum(self, both: Both) -> Both:
-        both = self._map(both, lambda pair: (len(repr(pair[0])) % 3, pair[1]), "pairs")
-        sums: dict[int, Any] = {}
-        for key, value in both.rows:
-            sums[key] = sums.get(key, 0) + value
-        return Both(both.dataset.reduce_by_key(operator.add), list(sums.items()), "pairs", False)
-
-
-def _run(session: rr.Session, seed: int, without: frozenset[str]) -> tuple[str, set[str]]:
-    """Check a program; return its answer, and the rules that have applied."""
+def _run(session: rr.Session, seed: int, without: frozenset[str]) -> tuple[Program, set[str]]:
+    """Check a program; return it, and the rules that have applied."""
     applied: set[str] = set()
 
     def noted(*arguments: Any) -> Plan[Any]:
@@ -91,31 +51,50 @@ def _run(session: rr.Session, seed: int, without: frozenset[str]) -> tuple[str, 
         return planned
 
     with ExitStack() as stack:
-        program = Joins(seed, Path(stack.enter_context(tempfile.TemporaryDirectory())))
         stack.enter_context(mock.patch.object(session, "rules_off", without))
         stack.enter_context(mock.patch.object(groundwork, "plan", noted))
-        if seed % 2:
-            stack.enter_context(mock.patch.object(join_partitions, "default_partitions", return_value=3))
+        if session.options.get("inline"):  # plan as for a ring
+            stack.enter_context(mock.patch.object(session, "slots_for_slices", return_value=PEERS))
+            stack.enter_context(mock.patch.object(session.engine, "peers_for_ranges", return_value=PEERS))
         try:
-            program.check()
-        except (AssertionError, rr.JobError) as error:
-            lines = [f"without {sorted(without)}", *program.steps, f"{type(error).__name__}: {error}"]
-            raise AssertionError("\n  ".join(lines)) from error
-    return program.answer, applied
+            return checked(seed), applied
+        except AssertionError as error:
+            raise AssertionError(f"without {sorted(without)}\n  {error}") from error
 
 
-def check(session: rr.Session, seed: int) -> set[str]:
+def check(session: rr.Session, seed: int, released: Callable[[int], str] | None = None) -> set[str]:
     """Return the rules that apply to the program of a seed. Raise `AssertionError` if one shows."""
-    answer, applied = _run(session, seed, frozenset())
-    others = [frozenset({name}) for name in sorted(applied)]
-    if len(applied & OPTIMIZING) > 1:
-        others.append(OPTIMIZING)
-    for without in others:
-        other, _ = _run(session, seed, without)
-        assert other == answer or "join-partitions" in applied, (
-            f"{answer}\nwithout {sorted(without)}: {other}"
-        )
+    program, applied = _run(session, seed, frozenset())
+    runs = {"all rules": (program, applied)}
+    runs |= {f"without {name}": _run(session, seed, frozenset({name})) for name in sorted(applied)}
+    if all(rules & OPTIMIZING for _, rules in runs.values()):
+        runs["optimize=False"] = _run(session, seed, OPTIMIZING)
+    has_free_order = is_large(seed) and not program.picks
+    answers = {
+        name: run.answer for name, (run, rules) in runs.items() if not (has_free_order and rules & OPTIMIZING)
+    }
+    if released:
+        answers["released"] = released(seed)
+    lines = [*program.steps, *(f"{name}: {answer}" for name, answer in answers.items())]
+    assert len(set(answers.values())) == 1, "\n  ".join(lines)
     return applied
+
+
+@contextmanager
+def _release(python: Path) -> Iterator[Callable[[int], str]]:
+    """Lend a function that gives a seed's answer under another Python, which gets only our `tools`."""
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "tools").symlink_to(Path(__file__).parents[2])
+        command = [str(python.absolute()), "-E", "-m", rule_programs.__name__]
+        pipe = subprocess.PIPE
+        with subprocess.Popen(command, cwd=folder, stdin=pipe, stdout=pipe, text=True) as process:
+
+            def answer(seed: int) -> str:
+                assert process.stdout
+                print(seed, file=process.stdin, flush=True)
+                return str(json.loads(process.stdout.readline()))
+
+            yield answer
 
 
 def main() -> int:
@@ -124,26 +103,35 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--count", type=int, default=2000)
     parser.add_argument("--on", choices=ENGINES, default="inline")
+    parser.add_argument("--released", type=Path, metavar="PYTHON", help="compare with its ringreduce too")
     parser.add_argument("--seconds", type=float, default=float("inf"), help="begin no program after so long")
     given = parser.parse_args()
     ends_s = time.monotonic() + given.seconds
-    applied: Counter[str] = Counter()
+    applied = Counter({rule.name: 0 for rule in RULES})
     done = wrong = 0
+    # Peers count their partitions themselves, so no input is large there.
+    seeds = (seed for seed in range(given.first, sys.maxsize) if given.on != "peers" or not is_large(seed))
     with ExitStack() as stack:
-        on = stack.enter_context(rr.LocalSwarm(2, slots=1)) if given.on == "peers" else "local"
+        released = stack.enter_context(_release(given.released)) if given.released else None
+        on = stack.enter_context(rr.LocalSwarm(PEERS, slots=1)) if given.on == "peers" else "local"
         options: dict[str, Any] = (
             {} if given.on == "peers" else {"history": False, "inline": given.on == "inline"}
         )
         session = stack.enter_context(rr.session(on, on_message=lambda _: None, **options))
         while done < given.count and time.monotonic() < ends_s:
+            seed = next(seeds)
             try:
-                applied.update(check(session, given.first + done))
+                applied.update(check(session, seed, released))
             except AssertionError as error:
-                print(f"seed {given.first + done}: {error}", flush=True)
+                print(f"seed {seed}: {error}", flush=True)
                 wrong += 1
             done += 1
-    print(f"{done:,} programs from seed {given.first}: {wrong} wrong; rules applied: {dict(applied)}")
-    return int(wrong > 0)
+    rare = [name for name, count in applied.items() if given.on == "inline" and count < done // RAREST]
+    for name, count in applied.items():
+        advice = "; give it a shape in rule_programs.py" if name in rare else ""
+        print(f"{name:20} applied to {count:,}{advice}")
+    print(f"{done:,} programs from seed {given.first}: {wrong} wrong")
+    return int(bool(wrong or rare))
 
 
 if __name__ == "__main__":
