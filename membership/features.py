@@ -1,12 +1,18 @@
-"""The rule for releases, and how members say which one they run.
-
-A ring of the previous release upgrades peer by peer. Meanwhile its peers gossip, serve files, and run the
-jobs of that release's clients. **New work of this release needs this release on every peer.** Otherwise it
-is refused, with the advice to run `ringreduce up`. No code falls back to the ways of an older peer.
+"""Levels: which releases work together, and which rules a job follows.
 
 Code is told apart by its *level*, since the version number stays the same between two releases. Raise `LEVEL`
-and `p2p.messages.specs.SPEC_FORMAT` together, once in each release. Three guards keep new work from an older
-peer:
+and `p2p.messages.specs.SPEC_FORMAT` together, once in each release. Release 0.8.0 has level 27, 0.9.0 has 28,
+0.10.0 has 29, and 0.11.0 has 30. Both peers and jobs have a level.
+
+A peer's level
+--------------
+It is stored in `Member.meta`, which every release passes on as it is. Older peers and clients use a feature
+only if every member's level is high enough, so the level never falls.
+
+A ring of the previous release upgrades peer by peer. Meanwhile its peers gossip, serve files, and run the
+jobs of that release's clients. They are not sent the messages that are new in this release.
+**New work of this release needs this release on every peer.** Otherwise it is refused, with the advice to run
+`ringreduce up`. Three guards keep new work from an older peer:
 
 ======================  =====================================================================================
 the older peer          guard
@@ -16,11 +22,19 @@ joins later             it cannot read the job's spec, so it does not lead; the 
 could store outputs     the leader leaves out each member below `JobPlan.level`
 ======================  =====================================================================================
 
-Beside a peer that is still older, ours take neither jobs nor files (`p2p.peer.cut_off`), and `up` stops all
-peers before it starts any.
+A peer before the previous release `is_too_old`. We refuse to work with it, rather than follow its rules:
 
-Level and release are stored in `Member.meta`, which every release passes on as it is. Older peers and clients
-use a feature only if every member's level is high enough, so the level never falls.
+- Our peers take neither jobs nor files beside it (`p2p.peer.cut_off`).
+- They send it no copies of files or results, and drop no surplus copy (`p2p.files.replication`).
+- Our client refuses to handle files in batches, which includes packs (`p2p.client.releases`).
+- `up` stops all peers before it starts any.
+
+A job's level
+-------------
+`JobPlan.level` is the level of the client that submitted the job, and is stored with it. A job follows the
+rules of its level to its end, on peers of any later release, since its task numbers, runs and record were
+made by those rules. So the constants below stay for as long as such a job may be on a disk. Compare them only
+with a plan's level, never with a peer's.
 """
 
 from __future__ import annotations
@@ -32,7 +46,15 @@ if TYPE_CHECKING:  # an embedded run needs only `RELEASE`
     from membership.view import Member
 
 __all__ = [
+    "DIVISION_LEVEL",
+    "ENTRY_DIGESTS_LEVEL",
+    "FORESEEING_LEVEL",
+    "FREEING_LEVEL",
+    "JOINING_LEVEL",
+    "KEY_RANGES_LEVEL",
     "LEVEL",
+    "OWN_PARTS_LEVEL",
+    "OWN_RUNS_LEVEL",
     "PAGES_LEVEL",
     "PREVIOUS_LEVEL",
     "RELEASE",
@@ -48,8 +70,26 @@ LEVEL: Final = 30
 """Of this code."""
 PREVIOUS_LEVEL: Final = 29
 """Of release 0.10.0, the oldest whose peers may be in one ring with ours."""
+
+# What holds for a job from each level on.
+OWN_PARTS_LEVEL: Final = 27
+"""The peer that writes a part keeps one of its copies."""
+OWN_RUNS_LEVEL: Final = 28
+"""The peer that writes a run keeps one of its copies (`mapreduce.engines.ring.replicas.run_targets`)."""
+JOINING_LEVEL: Final = 28
+"""A step with too many input pieces joins them into fewer tasks (`mapreduce.engines.protocol.stages`)."""
+FORESEEING_LEVEL: Final = 29
+"""It also joins them if a later step would get too many tasks."""
 PAGES_LEVEL: Final = 29
-"""From this level on, records and messages may be longer than a frame (`p2p.messages.pages`)."""
+"""Records and messages may be longer than a frame (`p2p.messages.pages`)."""
+FREEING_LEVEL: Final = 29
+"""Runs are freed before their step ends (`mapreduce.engines.ring.replicas.spent_runs`)."""
+ENTRY_DIGESTS_LEVEL: Final = 29
+"""Each run has its own digest, and may be compressed (`p2p.storage.segments`)."""
+KEY_RANGES_LEVEL: Final = 29
+"""Reduce tasks cut what does not fit in memory into ranges of keys, so large runs need not be sorted."""
+DIVISION_LEVEL: Final = 30
+"""A slow task may hand rows to idle slots (`mapreduce.tasks.division`)."""
 
 MAX_NAMED = 4
 

@@ -33,9 +33,8 @@ where it is, although holders trim their copies at different times.
 *Damaged bytes are never used.* Tasks verify the segment, and clients the digest in the entry. A segment is
 verified before a part of it is copied.
 
-*Release 0.9* would drop a pack as unnamed. So clients pack only if all peers are upgraded. If an older peer
-joins later, it is sent loose copies only, and a pack on its disk does not count. A peer that goes back to
-0.9 cannot read its groups of entries, and therefore drops no block.
+*Release 0.9* would drop a pack as unnamed. So it is sent none (`membership.features`), and a pack on its disk
+does not count. A peer that goes back to 0.9 cannot read its groups of entries, and therefore drops no block.
 
 *A ring comes to rest.* Trimming only removes files from a copy, and each repair adds a missing copy.
 
@@ -49,7 +48,6 @@ from typing import Final
 
 __all__ = [
     "MAX_PACKED_FILES",
-    "PACKS_LEVEL",
     "by_pack",
     "index_of",
     "is_pack",
@@ -58,9 +56,6 @@ __all__ = [
     "pack_of",
     "packed_id",
 ]
-
-PACKS_LEVEL: Final = 29
-"""From this level on, peers hold packs and handle many names in one message."""
 
 MAX_PACKED_FILES: Final = 250
 

@@ -16,14 +16,14 @@ from msgspec.structs import replace
 
 from mapreduce.errors import InputError
 from mapreduce.system.warning_lines import warn
-from membership.features import level_of
 from p2p.bounds import MAX_NAME_CHARS
 from p2p.client.jobs import JobClient
+from p2p.client.releases import refuse_too_old
 from p2p.errors import FileRefused, NoPeerReached, PeerError
 from p2p.files.catalogue import INPUTS, why_no_name
 from p2p.messages import files as f
 from p2p.messages.entries import Entry, Parting
-from p2p.packs import MAX_PACKED_FILES, PACKS_LEVEL
+from p2p.packs import MAX_PACKED_FILES
 from p2p.reasons import FileReason
 
 __all__ = ["FileLookups", "FileUnknown"]
@@ -113,11 +113,15 @@ class FileLookups(JobClient):
         return entries
 
     def may_batch(self, count: int) -> bool:
-        """Return whether so many names are to share their questions. Even absent peers must be upgraded."""
+        """Return whether so many names are to share their questions.
+
+        Raises:
+            UsageError: a peer is too old. It would not know these questions, and would drop a pack.
+        """
         if count < LEAST_BATCH:
             return False
-        members = self.ask_members().members
-        return all(level_of(member) >= PACKS_LEVEL for member in members)
+        refuse_too_old(self.ask_members().members)
+        return True
 
     def look_up(
         self, names: Sequence[str], *, is_raw: bool = False, is_for_put: bool = False

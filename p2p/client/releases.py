@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterable, Sequence
 
 from mapreduce.errors import UsageError
 from mapreduce.plan import LAUNCH_VARIABLE
-from membership.features import LEVEL, level_of, upgrade_advice
+from membership.features import LEVEL, is_too_old, level_of, upgrade_advice
 from membership.view import Member
 
-__all__ = ["current_members", "outwait_upgrade", "require_this_release"]
+__all__ = ["current_members", "outwait_upgrade", "refuse_too_old", "require_this_release"]
 
 ASK_EVERY_S = 2.0
 
@@ -21,6 +21,11 @@ def require_this_release(members: Iterable[Member], refusal: str) -> None:
     """Raise `UsageError` if a living member runs an earlier release. The message begins with `refusal`."""
     if advice := upgrade_advice(members):
         raise UsageError(f"{refusal}: {advice}")
+
+
+def refuse_too_old(members: Iterable[Member]) -> None:
+    """Raise `UsageError` if a living member runs a release before the previous one."""
+    require_this_release(filter(is_too_old, members), "the ring is too old for this client")
 
 
 def outwait_upgrade(members: Sequence[Member], ask: Callable[[], Sequence[Member]]) -> Sequence[Member]:

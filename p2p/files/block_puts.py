@@ -209,7 +209,7 @@ class BlockPuts:
         """Link a block, or else open its segment. A link needs no room."""
         comes_alone = not put.data and not put.packed
         if comes_alone and put.origin is not None:
-            upload.incoming = link_to_part(self._store, self._context.view, header, put.origin)
+            upload.incoming = link_to_part(self._store, header, put.origin)
         if upload.incoming is None:
             upload.incoming = self._store.receive(put.header, parsed=header)
         else:

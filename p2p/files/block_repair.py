@@ -25,18 +25,15 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
-from msgspec.structs import replace
-
-from membership.features import level_of
 from membership.view import NodeId
 from p2p.blocks import attempt_of, run_key
 from p2p.core.context import Context
 from p2p.files.holdings import blocks_in, in_at_least
 from p2p.files.job_inputs import JobInputs
-from p2p.files.replication import Copy, Drop, Item, Peers, Wait, decide
+from p2p.files.replication import Copy, Drop, Item, Wait, decide
 from p2p.messages.entries import Entry
 from p2p.messages.files import FileInUse
-from p2p.packs import PACKS_LEVEL, index_of, is_pack, pack_of, packed_id
+from p2p.packs import index_of, is_pack, pack_of, packed_id
 from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store
 from p2p.transfers.repair_share import RepairShare
@@ -178,7 +175,7 @@ class BlockRepair:
         peers = replicator.peers
         pack = entry.file
         short = self._short_blocks(entry, peers.present)
-        has_taker = any(not replicator.holdings.bits(node, pack) for node in self._peers_for(pack).takers)
+        has_taker = any(not replicator.holdings.bits(node, pack) for node in peers.takers)
         if has_taker or not short & 1:
             yield from ((entry, block) for block in self._blocks_to_examine(entry, now))
         if has_taker and short & 1:
@@ -187,19 +184,6 @@ class BlockRepair:
         everywhere = replicator.holdings.with_copies(pack, len(peers.takers), peers.takers)
         for index in blocks_in(replicator.wanted_in(pack) & short & ~everywhere):
             yield FileInUse(file=packed_id(pack, index), blocks=1, replicas=entry.replicas), 0
-
-    def _peers_for(self, file: str) -> Peers:
-        """Describe the peers to the rule.
-
-        Those of release 0.9 take no packs. Nor do they see into packs, so they would send a loose copy back.
-        """
-        peers = self._replicator.peers
-        if not is_pack(pack_of(file)):
-            return peers
-        older = {one.id for one in self._context.view.ring_members if level_of(one) < PACKS_LEVEL}
-        if is_pack(file):
-            return replace(peers, takers=peers.takers - older)
-        return replace(peers, is_mixed=bool(older))
 
     def _blocks_to_examine(self, entry: _File, now: float) -> Iterator[int]:
         """Yield our blocks of a file for which something may be due; those that can pause come last."""
@@ -248,7 +232,7 @@ class BlockRepair:
     # -- one block -------------------------------------------------------------------------------------
 
     def _examine(self, entry: _File, block: int, now: float) -> None:
-        peers = self._peers_for(entry.file)
+        peers = self._replicator.peers
         me = self._context.me
         file = entry.file
         if not self._replicator.holds(file, block):  # it has gone since this look began

@@ -175,7 +175,7 @@ class BlockReplicator:
         """Handle a peer's report of its blocks."""
         rows = [(row.file, int.from_bytes(row.blocks, "little")) for row in message.rows]
         self._follow_members(now)
-        if 0 < message.session < self._sessions.get(sender, 0):  # delayed, from before the sender's restart
+        if message.session < self._sessions.get(sender, 0):  # delayed, from before the sender's restart
             return
         before = self.holdings.of_peer(sender)
         for file, bits in rows:

@@ -111,7 +111,7 @@ def _bits(held: Mapping[str, int], file: str) -> int:
     bits = held.get(file, 0)
     if index := index_of(file):
         return bits | held.get(pack_of(file), 0) >> index & 1
-    if bits == 1 and is_pack(file):  # release 0.9 reports no files, and will drop the pack
+    if bits == 1 and is_pack(file):  # its holder sees no file in it, and will drop it
         return 0
     return bits
 

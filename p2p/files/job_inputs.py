@@ -117,13 +117,8 @@ class JobInputs:
 
     def hear(self, message: FilesInUse, sender: NodeId, now: float) -> list[str]:
         """Take another peer's notice; return the files that are new."""
-        # Release 0.9 announces packed files one by one.
-        rows = [
-            replace(row, file=pack_of(row.file), blocks=1) if is_packed(row.file) else row
-            for row in message.rows
-        ]
-        new = [row.file for row in rows if not self.is_read(row.file)]
-        for row in rows:
+        new = [row.file for row in message.rows if not self.is_read(row.file)]
+        for row in message.rows:
             self._notices.setdefault(row.file, {})[sender, row] = now + NOTICE_S
             if message.is_lease:
                 self._leases[row.file] = now + NOTICE_S

@@ -1,7 +1,7 @@
 """Lets many namings share their messages: those between peers, and the answer to their client.
 
 A bundle means the same as its messages would one by one, so the protocol of `p2p.files.catalogue` is
-unchanged. A peer of release 0.9 gets them one by one.
+unchanged.
 
 Pure: no clock, socket, file or process.
 """
@@ -14,11 +14,9 @@ from typing import Any, Final
 
 from msgspec import msgpack
 
-from membership.features import level_of
 from membership.view import NodeId
 from p2p.core.context import Context
 from p2p.messages import files as f
-from p2p.packs import PACKS_LEVEL
 from p2p.transport.interface import Connection
 
 __all__ = ["SharedAnswer", "send_bundled"]
@@ -41,15 +39,10 @@ def send_bundled(context: Context, messages: Iterable[tuple[NodeId, Any]]) -> No
     for to, message in messages:
         by_peer.setdefault(to, []).append(message)
     for to, waiting in by_peer.items():
-        if len(waiting) >= LEAST_BUNDLED and _reads_bundles(context, to):
+        if len(waiting) >= LEAST_BUNDLED:
             waiting = [one for _, alike in groupby(waiting, type) for one in _bundled(list(alike))]
         for message in waiting:
             context.send(to, message)
-
-
-def _reads_bundles(context: Context, node: NodeId) -> bool:
-    member = context.swim.get(node)
-    return member is not None and level_of(member) >= PACKS_LEVEL
 
 
 def _bundled(alike: Sequence[Any]) -> Iterator[object]:

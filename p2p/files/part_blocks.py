@@ -16,17 +16,12 @@ lacks it, or its copy fails that check   sent by the publisher, or by the first 
 *A link has the right bytes.* The publisher has made the header for bytes with the record's digest, and the
 holder has stored its part under that digest. The attempt's number would not do: the two sides of a cut may
 have given it to different outputs. A part that has rotted since is found as a rotted block would be.
-
-Nothing is linked beside a peer of release 0.9, because that upgrade may still be undone.
 """
 
 from __future__ import annotations
 
 from itertools import pairwise
-from typing import Final
 
-from membership.features import level_of
-from membership.view import View
 from p2p.messages.files import BlockOrigin
 from p2p.storage.file_ranges import FileRange
 from p2p.storage.linked_blocks import Linking
@@ -34,8 +29,6 @@ from p2p.storage.segments import Header, known_digest
 from p2p.storage.store import Store
 
 __all__ = ["link_to_part", "ranges_in_part"]
-
-LINKS_LEVEL: Final = 29
 
 
 def ranges_in_part(store: Store, origin: BlockOrigin) -> list[FileRange]:
@@ -46,9 +39,9 @@ def ranges_in_part(store: Store, origin: BlockOrigin) -> list[FileRange]:
     return [FileRange(located.path, located.offset + offset, length) for offset, length in origin.ranges]
 
 
-def link_to_part(store: Store, view: View, header: Header, origin: BlockOrigin) -> Linking | None:
+def link_to_part(store: Store, header: Header, origin: BlockOrigin) -> Linking | None:
     """Begin to link a block; None if it must be copied or sent. Raises like `Store.find_own`."""
-    if not origin.digest or any(0 < level_of(member) < LINKS_LEVEL for member in view.ring_members):
+    if not origin.digest:
         return None
     if origin.stage < 0 or store.find_own(origin.job, origin.stage, origin.attempt) is None:
         return None

@@ -15,7 +15,7 @@ the item                                                        verdict
 is short, even if the awaited peers return                      `Copy`, to present peers with room; or `Wait`
 is short, and a job reads it or no copy counts                  the same
 is short only until the awaited peers return                    `Wait`
-has more than R copies that count                               `Drop`; `Wait` if a member runs release 0.8.0
+has more than R copies that count                               `Drop`; `Wait` if a member is too old
 ==============================================================  ==============================================
 
 Why drops are safe
@@ -34,10 +34,9 @@ whatever the others do.
 *Zones.* The retained holders are in R zones, or in all zones that had a copy. So drops cost no zone that is
 needed.
 
-*Release 0.8.0* drops a copy once the R peers that hashing names in its view have one, so it may rely on any
-of ours. We never rely on one of its copies: we drop nothing while such a peer is in the ring, and one outside
-the ring does not count. So after any drop of ours, R peers of this release keep the item. Waiting also
-prevents a cycle, since that release would send the copy back.
+*A peer that is too old* (`membership.features`) may drop its copies by other rules. We never rely on one of
+them: we drop nothing while such a peer is in the ring, and one outside the ring does not count. Nor do we
+send it a copy.
 
 *Not covered.* A retained holder may lose its copy, begin to leave, or restart with another weight or zone,
 just after its report. That counts as the loss of a peer. Callers keep this window short: they drop only on
@@ -60,14 +59,13 @@ from msgspec import Struct
 
 from mapreduce.engines.ring.replicas.broken_disks import without_broken
 from mapreduce.engines.ring.replicas.placement import can_hold, can_work, failing_disks
-from membership.features import level_of
+from membership.features import is_too_old
 from membership.ring import Ring
 from membership.ring_types import RingPeer, key_position
 from membership.view import NodeId, View
 
 __all__ = ["IN_USE_S", "Copy", "Drop", "Item", "Peers", "Wait", "decide"]
 
-RANKS_LEVEL: Final = 28  # from this level on, peers drop by rank
 IN_USE_S: Final = 120.0  # a surplus copy stays this long after a job has read it, for the next job
 
 _ring_of = lru_cache(maxsize=8)(Ring.of)
@@ -84,7 +82,7 @@ class Peers(Struct, frozen=True, kw_only=True):
         failing: The disks of these peers are failing, so no other peer relies on them when it drops a copy.
         awaited: These peers are absent or leaving, and are expected back.
         retiring: These peers are leaving, and are not expected back.
-        is_mixed: Some member runs release 0.8.0, so no copy is dropped.
+        has_too_old_peer: Some member is too old to follow this rule, so no copy is dropped.
     """
 
     ring: Ring
@@ -94,7 +92,7 @@ class Peers(Struct, frozen=True, kw_only=True):
     failing: frozenset[NodeId]
     awaited: frozenset[NodeId]
     retiring: frozenset[NodeId]
-    is_mixed: bool
+    has_too_old_peer: bool
 
     @classmethod
     def of(cls, view: View, reported: Iterable[NodeId], awaited: Iterable[NodeId]) -> Peers:
@@ -107,11 +105,11 @@ class Peers(Struct, frozen=True, kw_only=True):
             ring=_ring_of(tuple([RingPeer(one.id, one.weight, one.zone) for one in members if one.weight])),
             zones={one.id: one.zone for one in view if one.zone},
             present=present,
-            takers=frozenset(one.id for one in heard if can_hold(one)),
+            takers=frozenset(one.id for one in heard if can_hold(one) and not is_too_old(one)),
             failing=frozenset(failing_disks(view)),
             awaited=expected,
             retiring=frozenset(one.id for one in heard if not can_work(one)) - expected,
-            is_mixed=any(0 < level_of(one) < RANKS_LEVEL for one in view.ring_members),
+            has_too_old_peer=any(map(is_too_old, view.ring_members)),
         )
 
     def may_keep(self, node: NodeId) -> bool:
@@ -186,7 +184,7 @@ def decide(item: Item, peers: Peers, has_room: Callable[[NodeId], bool]) -> Copy
         wait = repair
     if len(counted) <= item.replicas:
         return wait
-    if peers.is_mixed:
+    if peers.has_too_old_peer:
         return wait or Wait.FOR_PEERS
     ranked = [node for node in dict.fromkeys((*item.recorded, *clockwise)) if node in counted]
     surplus = tuple([node for node in sorted(counted) if _is_surplus(node, ranked, item.replicas, peers)])
@@ -212,7 +210,7 @@ def _repair(
         return Wait.FOR_ROOM
     if not counted:  # a leaving peer has little time, so the receiver makes the further copies
         targets = targets[:1]
-    # Release 0.8.0 chooses the same sender for a block, so neither waits for the other.
+    # All holders must choose the same sender, or each would wait for another.
     senders = counted or item.holders
     sender = next((node for node in item.targets if node in senders), min(senders))
     return Copy(sender, targets, is_calm)

@@ -145,7 +145,7 @@ class OpenFolder(Struct, frozen=True, array_like=True, tag=1):
         patterns, same_path, project_name, aliases, home, readonly, holes: See `SharedPaths`.
         landmarks: For each location outside the project, they give the nearest folder that exists on the
             client.
-        wants_stock: It is always set, because a peer of 0.9.0 sends no `Stock` without it.
+        wants_stock: Unused. It keeps its place, since earlier clients set it.
     """
 
     share: Hex

@@ -27,7 +27,6 @@ from typing import assert_never
 
 from mapreduce.engines.protocol.messages import Offer
 from membership.consensus.messages import Accept, Birth, Promise
-from membership.features import PAGES_LEVEL, level_of
 from membership.swim.effects import (
     Announce,
     ConflictingIdentity,
@@ -416,9 +415,9 @@ class Peer:
 
     def _say(self, say: Say, now: float) -> None:
         member = self.swim.get(say.to)
-        if member is None or level_of(member) < PAGES_LEVEL:
+        if member is None:
             frame = self._framed(say.message)
-        elif isinstance(say.message, REPETITIVE) and self._can_all_relay_pages():
+        elif isinstance(say.message, REPETITIVE):
             frame = self._framed_or_paged(say.message, REPETITIVE_BYTES, now)
         else:
             frame = self._framed_or_paged(say.message, MAX_CONTROL_BYTES - FORWARD_ROOM, now)
@@ -432,10 +431,6 @@ class Peer:
             self.transport.send(relay.address, wrapped)
         elif not self._large_frames.take(self.swim.me, member, frame, now):
             self.transport.send(say.address, frame)
-
-    def _can_all_relay_pages(self) -> bool:
-        """A peer of 0.9.0 forwards no message that it does not know, and may be the relay for either way."""
-        return all(level_of(member) >= PAGES_LEVEL for member in self.swim.view.ring_members)
 
     def _reply(self, reply: Reply, now: float) -> None:
         frame = self._framed_or_paged(reply.message, MAX_CONTROL_BYTES, now)

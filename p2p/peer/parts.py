@@ -302,7 +302,12 @@ class EngineParts:
         under_way = OpenSubmissions()
         catalogue = self.ring_files.catalogue
         code = CodeCache(
-            self.files, store, self.ring_files, self._unfinished_jobs, self._environment_of, self._is_mixed
+            self.files,
+            store,
+            self.ring_files,
+            self._unfinished_jobs,
+            self._environment_of,
+            self._has_too_old_peer,
         )
         packages = JobPackages(context, self.files, catalogue, self.extent_copies, code)
         self.vetting = JobVetting(
@@ -453,8 +458,8 @@ class EngineParts:
     def _environment_of(self, job: str) -> JobEnvironment | None:
         return self.vetting.environment_of(job)
 
-    def _is_mixed(self) -> bool:
-        return self.ring_files.blocks.peers.is_mixed
+    def _has_too_old_peer(self) -> bool:
+        return self.ring_files.blocks.peers.has_too_old_peer
 
     def _readonly_cache_bytes(self) -> int:
         """The other half lets the store grow while that cache shrinks."""

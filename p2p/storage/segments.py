@@ -54,7 +54,6 @@ from p2p.storage.file_ranges import FileRange, read_ranges
 
 __all__ = [
     "COPY_BYTES",
-    "ENTRY_DIGESTS_LEVEL",
     "FILE_STAGE",
     "HEAD_BYTES",
     "SPEC_STAGE",
@@ -85,8 +84,6 @@ __all__ = [
 
 SPEC_STAGE: Final = -1
 FILE_STAGE: Final = -2
-ENTRY_DIGESTS_LEVEL: Final = 29
-"""Jobs from this level on have a digest for each entry, and may have compressed runs."""
 
 MAX_HEADER_BYTES: Final = 8 << 20
 MAX_ENTRIES: Final = 1 << 18

@@ -44,18 +44,15 @@ from mapreduce.tasks.orders import (
     StepSetup,
     TaskStaging,
 )
+from membership.features import DIVISION_LEVEL, ENTRY_DIGESTS_LEVEL, KEY_RANGES_LEVEL
 from p2p.blocks import RingPath
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.pieces import pieces_here, pieces_of_blocks
-from p2p.storage.segments import ENTRY_DIGESTS_LEVEL, HEAD_BYTES
+from p2p.storage.segments import HEAD_BYTES
 from p2p.storage.store import Store
 from p2p.tasks.events import BlockWanted
 
 __all__ = ["CannotBegin", "TaskOrders"]
-
-# From this level on, reduce tasks cut what does not fit in memory into ranges of keys.
-KEY_RANGES_LEVEL = 29
-DIVISION_LEVEL = 30
 
 
 class CannotBegin(Exception):

@@ -31,8 +31,9 @@ from mapreduce.packing.specs.spec import PackedColumn
 from mapreduce.records.shuffle.run_table import RunTable
 from mapreduce.tasks.noticing import notices
 from mapreduce.tasks.orders import TaskDone
+from membership.features import ENTRY_DIGESTS_LEVEL
 from p2p.storage.entries import WHOLE, Entries, Entry
-from p2p.storage.segments import ENTRY_DIGESTS_LEVEL, HEAD_BYTES, EntrySource, OwnFile
+from p2p.storage.segments import HEAD_BYTES, EntrySource, OwnFile
 from p2p.storage.store import Store
 
 __all__ = ["TaskOutputs"]

@@ -30,14 +30,11 @@ from mapreduce.packing.specs.spec import InputSplit, JobPlan, KeptPart
 from mapreduce.packing.specs.task_counts import foreseen_excess
 from mapreduce.plan import GROWN_TASKS, MAX_TASKS, default_partitions, joined_pieces, sampled
 from mapreduce.records.inputs.sample_plan import quotas_of_pieces
+from membership.features import FORESEEING_LEVEL, JOINING_LEVEL
 
 __all__ = ["Stage", "StageGraph", "TaskInput", "dropped_stages", "tape_stage"]
 
 TaskInput = InputSplit | Piece
-
-# A peer of 0.8.0 may take over an older job, and would number its tasks without joining pieces.
-JOINING_LEVEL = 28
-FORESEEING_LEVEL = 29  # likewise, a peer of 0.9.0 joins pieces only if they exceed `MAX_TASKS`
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -365,7 +365,6 @@ def _opening(share: str, shared: SharedPaths) -> q.OpenFolder:
             ReadonlyPath(os.fsencode(name), os.path.isdir(shared.location(name))) for name in shared.readonly
         ),
         tuple(map(os.fsencode, shared.holes)),
-        wants_stock=True,
     )
 
 

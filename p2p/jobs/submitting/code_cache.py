@@ -24,7 +24,7 @@ spec. Later only its keepers may know it, so they *lease* its archives: they kee
 are in use (`p2p.files.job_inputs`).
 
 This peer drops no blocks while it may have missed a lease: while it may lack names or jobs (`is_behind`),
-just after its start, or while a member runs release 0.8.0, which sends none. Each removal checks again what
+just after its start, or while a member is too old, and so may send none. Each removal checks again what
 is needed, and an unfinished job whose spec cannot be read needs everything.
 
 A folder's last use is its modification time, which survives a restart.
@@ -100,7 +100,7 @@ class CodeCache:
         ring: It names the archives.
         unfinished_jobs: It returns the unfinished jobs that have a spec here.
         environment_of: It reads what a job needs, and returns None if that is not known.
-        is_mixed: It tells whether some member runs release 0.8.0.
+        has_too_old_peer: It tells whether some member is too old (`membership.features`).
     """
 
     _files: JobFiles
@@ -108,7 +108,7 @@ class CodeCache:
     _ring: RingArchives
     _unfinished_jobs: Callable[[], Iterable[str]]
     _environment_of: Callable[[str], JobEnvironment | None]
-    _is_mixed: Callable[[], bool]
+    _has_too_old_peer: Callable[[], bool]
 
     def __post_init__(self) -> None:
         self._folders: dict[_Folder, _Facts] = {}
@@ -277,7 +277,7 @@ class CodeCache:
 
     @property
     def _knows_leases(self) -> bool:
-        if self._ring.is_behind or self._is_mixed():
+        if self._ring.is_behind or self._has_too_old_peer():
             return False
         return self._reviewed_at >= self._began_at + self._listens_s
 

@@ -24,7 +24,7 @@ def test_staged_parts_are_removed_together() -> None:
 
 
 @pytest.mark.parametrize(("folder", "may_batch"), [("out", True), (FOLDER, False)])
-def test_visible_files_and_those_of_an_older_ring_are_removed_by_name(folder: str, may_batch: bool) -> None:
+def test_visible_files_and_a_few_staged_ones_are_removed_by_name(folder: str, may_batch: bool) -> None:
     client = Mock(may_batch=lambda _count: may_batch)
     RingStorage(client, f"ring:{folder}", is_staging=folder == FOLDER).remove("a")
     client.remove.assert_called_once_with(f"{folder}/a")

@@ -13,7 +13,9 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
+from mapreduce.errors import UsageError
 from mapreduce.packing.specs.spec import InputSplit
+from membership.features import PREVIOUS_LEVEL
 from p2p.client.files import FileClient, FileExists, FileRefused
 from p2p.client.sending.inputs import ring_path_of
 from p2p.client.storing import many_files
@@ -22,7 +24,7 @@ from p2p.client.storing.many_files import ToPut, put_all
 from p2p.files import block_repair, block_replicator, service
 from p2p.files.job_room import JobRoom
 from p2p.messages import files as f
-from p2p.packs import PACKS_LEVEL, index_of, is_pack, is_packed, pack_of
+from p2p.packs import index_of, pack_of
 from p2p.storage.packed_blocks import PACK_ATTEMPT, find_in_pack, sources_of
 from p2p.storage.segments import FILE_STAGE
 from tests.p2p.memory_swarm import KEYS, STEP_S
@@ -306,7 +308,7 @@ def test_surplus_loose_copies_go_unless_an_older_peer_would_send_them_back(ring,
     first, second = holders(ring, files[0])
     (third,) = set(ring.nodes.values()) - {first, second}
     if is_mixed:
-        meta["level"] = str(PACKS_LEVEL - 1)
+        meta["level"] = str(PREVIOUS_LEVEL - 1)
         join(ring, "old")
     for file in files:
         sources = sources_of(first.engine.parts.store, file, FILE_STAGE, PACK_ATTEMPT)
@@ -332,14 +334,14 @@ def test_a_repeated_put_restores_the_files_of_a_lost_pack(ring, client):
     assert read_all(client) == FILES
 
 
-def test_beside_an_older_peer_nothing_is_packed_and_it_gets_loose_copies(ring, client, meta, monkeypatch):
-    monkeypatch.setattr("membership.features.PREVIOUS_LEVEL", PACKS_LEVEL - 1)
-    files = put(client, replicas=4)
-    meta["level"] = str(PACKS_LEVEL - 1)
-    older = files_of(join(ring, "old")).blocks
-    assert ring.run(30, lambda: older.mine.keys() == set(files.values()) - {files["d/0"]})
-    assert not any(map(is_pack, older.mine))
-    assert not any(map(is_packed, put(client, replaces=True).values()))
+def test_a_peer_that_is_too_old_gets_no_copies_and_the_client_names_it(ring, client, meta):
+    put(client, replicas=4)
+    meta["level"] = str(PREVIOUS_LEVEL - 1)
+    older = join(ring, "old")
+    ring.run(30)
+    assert not files_of(older).blocks.mine
+    with pytest.raises(UsageError, match=f"too old .* peer {older.end.address} .* 'ringreduce up'"):
+        put(client, replaces=True)
 
 
 def test_a_peer_that_has_missed_one_of_many_names_catches_up_before_it_answers(ring, client):

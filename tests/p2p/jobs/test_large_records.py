@@ -188,7 +188,7 @@ def test_a_new_keeper_gets_its_pages_through_a_relay(swarm: MemorySwarm) -> None
     assert counted(swarm.nodes[relay], "frames_forwarded")
 
 
-def test_what_fits_a_frame_has_no_pages_while_a_relay_may_refuse_them(
+def test_a_repetitive_message_has_pages_although_it_fits_a_frame(
     swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a, b = swarm.nodes["a"], swarm.nodes["b"]
@@ -205,6 +205,3 @@ def test_what_fits_a_frame_has_no_pages_while_a_relay_may_refuse_them(
         return type(WIRE.decode(frames[0]).message)
 
     assert sent_kind() is PagedFrame
-    swarm.meta[LEVEL_META] = str(PAGES_LEVEL - 1)
-    start(swarm, "d")
-    assert sent_kind() is Birth

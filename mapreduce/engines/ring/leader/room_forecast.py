@@ -30,9 +30,9 @@ from mapreduce.engines.protocol.record import JobRecord, StageKind
 from mapreduce.engines.protocol.stages import Stage, StageGraph
 from mapreduce.engines.ring.leader.room_watch import ADVICE
 from mapreduce.engines.ring.replicas.placement import can_work
-from mapreduce.engines.ring.replicas.spent_runs import FREEING_LEVEL
 from mapreduce.plan import default_partitions
 from mapreduce.system.plain_text import size_text
+from membership.features import FREEING_LEVEL
 from membership.view import NodeId, View
 
 __all__ = ["NOTHING_STORED", "RoomForecast", "StoredInputs"]

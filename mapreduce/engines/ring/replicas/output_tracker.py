@@ -51,15 +51,13 @@ from mapreduce.engines.ring.replicas.placement import (
 )
 from mapreduce.engines.ring.replicas.restoring import Copies, StageOutputs
 from mapreduce.engines.ring.replicas.run_targets import run_duties, with_ample_room
-from mapreduce.engines.ring.replicas.spent_runs import FREEING_LEVEL, spent_bitmap
+from mapreduce.engines.ring.replicas.spent_runs import spent_bitmap
 from mapreduce.packing.specs.bounds import FIRST_TAPE_STAGE
 from mapreduce.system.plain_text import counted
+from membership.features import FREEING_LEVEL, OWN_PARTS_LEVEL, OWN_RUNS_LEVEL
 from membership.view import NodeId, View
 
 __all__ = ["OutputTracker"]
-
-OWN_PARTS_LEVEL = 27  # workers of 0.7.0 do not keep their parts, and may run the jobs of that release
-OWN_RUNS_LEVEL = 28  # the same for the runs of 0.8.0
 
 
 @dataclass(slots=True)

@@ -34,7 +34,6 @@ from msgspec.structs import replace
 from mapreduce.engines.ring.replicas.broken_disks import FAILING, why_broken
 from mapreduce.engines.ring.replicas.closed_ports import CLOSED, is_slow
 from mapreduce.engines.ring.replicas.link_shares import shares_of
-from membership.features import level_of
 from membership.ring import Ring
 from membership.ring_loads import assign
 from membership.ring_types import RingPeer, zone_of
@@ -68,8 +67,6 @@ __all__ = [
 
 ROWS = 256
 NAMED = 4
-RESERVES_LEVEL = 28
-SHARES_LEVEL = 28
 # Flags in a member's meta, which membership gossips.
 DRAINING = "draining"
 FULL = "full"
@@ -137,8 +134,6 @@ def avoided_links(view: View, replicas: int) -> list[NodeId]:
 def blocks_ring(view: View, replicas: int) -> Ring:
     """Return the ring on which new copies of blocks are placed: that of the holders, weighted by links."""
     holders = holders_ring(view)
-    if any(level_of(one) < SHARES_LEVEL for one in view.ring_members):
-        return holders  # release 0.8.0 would move each block to its unweighted targets
     shares = shares_of(view)
     avoided = avoided_links(view, replicas)
     used = [peer for peer in holders.peers if peer.id not in avoided]
@@ -162,8 +157,6 @@ def keepers_ring(view: View) -> Ring:
 
 
 def _unmarked(member: Member) -> Member:
-    if level_of(member) < RESERVES_LEVEL:
-        return member
     return replace(member, meta=tuple(pair for pair in member.meta if pair[0] != FULL))
 
 

@@ -46,9 +46,7 @@ from collections.abc import Iterable
 from mapreduce.engines.ring.replicas.holdings import WHOLE, bits_of, in_at_least, tasks_in
 from mapreduce.engines.ring.replicas.restoring import StageOutputs
 
-__all__ = ["FREEING_LEVEL", "spent_bitmap", "spent_partitions"]
-
-FREEING_LEVEL = 29
+__all__ = ["spent_bitmap", "spent_partitions"]
 
 
 def spent_bitmap(runs: StageOutputs, parts: StageOutputs, copies: int, in_transit: Iterable[int]) -> bytes:

@@ -69,7 +69,7 @@ from mapreduce.engines.protocol.report_limits import exceeded_limit, plain, repo
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.replicas.eligibility import resources_of
 from mapreduce.engines.ring.replicas.placement import can_hold
-from mapreduce.engines.ring.replicas.spent_runs import FREEING_LEVEL, spent_partitions
+from mapreduce.engines.ring.replicas.spent_runs import spent_partitions
 from mapreduce.engines.ring.worker.claiming import Claiming
 from mapreduce.engines.ring.worker.copy_orders import CopyOrders
 from mapreduce.engines.ring.worker.held import Held, HeldAttempts, InputWait
@@ -84,6 +84,7 @@ from mapreduce.needs import Amounts, most_at_once
 from mapreduce.packing.specs.job_sizes import is_small
 from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.plan import LAUNCH_STEP
+from membership.features import FREEING_LEVEL
 from membership.view import NodeId, View
 
 __all__ = ["WorkerJob"]

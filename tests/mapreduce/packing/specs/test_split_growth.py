@@ -11,7 +11,7 @@ from msgspec import structs
 from mapreduce import Job, Step, Text, identity, task
 from mapreduce.engines.local import job_run
 from mapreduce.engines.protocol.record import StageKind, StageRecord, Winner
-from mapreduce.engines.protocol.stages import JOINING_LEVEL, StageGraph
+from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.leader.openings import warnings_of
 from mapreduce.errors import UsageError
 from mapreduce.packing.specs.batch_splits import packed_for_batches
@@ -21,6 +21,7 @@ from mapreduce.packing.specs.step_inputs import sample_splits
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, GROWN_TASKS, MAX_TASKS, Split, joined_pieces, sampled
 from mapreduce.records.inputs.split_planning import InputSource, outline_splits
 from mapreduce.records.inputs.stretches import LazySplits
+from membership.features import JOINING_LEVEL
 from p2p.messages.leader_worker import MAX_RECORD_BYTES, pack_record
 from tests.mapreduce.conftest import Place
 from tests.mapreduce.engines.protocol.test_record import led

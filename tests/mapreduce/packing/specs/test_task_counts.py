@@ -12,8 +12,9 @@ from mapreduce.engines.protocol.changes import Commit, CommitTasks, OpenStage, c
 from mapreduce.engines.protocol.messages import AttemptResult
 from mapreduce.engines.protocol.record import StageKind, StageUses
 from mapreduce.engines.protocol.report_limits import reportable_cuts
-from mapreduce.engines.protocol.stages import FORESEEING_LEVEL, StageGraph
+from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.plan import MAX_TASKS
+from membership.features import FORESEEING_LEVEL
 from membership.view import NodeId
 from tests.mapreduce.engines.protocol.test_record import led
 from tests.mapreduce.packing.specs.test_split_growth import GIB, files, finished, keyed, plan_of

@@ -12,11 +12,10 @@ from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import CancelPush, Push, RunTask, TaskOutput
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.ring.leader.reducers import Reducers
-from mapreduce.engines.ring.replicas.output_tracker import OWN_RUNS_LEVEL
 from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.reports.traces.journal import MEASURES
 from mapreduce.reports.traces.live import Live
-from membership.features import LEVEL, said_of_us
+from membership.features import LEVEL, OWN_RUNS_LEVEL, said_of_us
 from membership.view import NodeId
 from tests.mapreduce.fake_swarm import PUSH_S, FakeSwarm, changed, node, output_of, plan
 

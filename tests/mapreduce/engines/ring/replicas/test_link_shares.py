@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from msgspec.structs import replace
 
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.ring.replicas.closed_ports import SLOW
@@ -63,11 +62,9 @@ def test_a_slow_peer_gets_copies_if_a_copy_or_a_zone_needs_it() -> None:
     assert avoided_links(View.of([*fast, member(2, 1, key=SLOW, zone="away")]), 2) == []
 
 
-def test_new_blocks_follow_links_except_beside_an_earlier_release() -> None:
+def test_new_blocks_follow_links() -> None:
     members = [*view_of(10, 10, 5), member(3, 1, key=SLOW)]
     assert [peer.weight for peer in blocks_ring(View.of(members), 2).peers] == [1, 1, 0.5]
-    older = replace(member(4, 0), meta=(("level", "27"),))
-    assert [peer.weight for peer in blocks_ring(View.of([*members, older]), 2).peers] == [1] * 5
 
 
 def swarm_with_outputs(size_bytes: int, task_s: float) -> FakeSwarm:

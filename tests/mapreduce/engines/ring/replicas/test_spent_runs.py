@@ -9,8 +9,7 @@ from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
-from mapreduce.engines.ring.replicas.spent_runs import FREEING_LEVEL
-from membership.features import said_of_us
+from membership.features import FREEING_LEVEL, said_of_us
 from membership.view import Status
 from tests.mapreduce.fake_swarm import FakeSwarm, changed, node, output_of, plan
 
