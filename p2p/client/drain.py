@@ -39,7 +39,7 @@ def member_of(members: Sequence[Member], wanted: str) -> Member:
     """Return the member that the user means.
 
     Args:
-        members: They come from one peer's view.
+        members: The members in one peer's view.
         wanted: It is a host, a node id or its prefix, or an address. Members in the ring are preferred.
 
     Raises:

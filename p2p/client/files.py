@@ -26,6 +26,11 @@ from typing import Any, BinaryIO, Self
 import xxhash
 from msgspec.structs import replace
 
+from mapreduce.bitmaps import (
+    all_below,
+    bitmap_from,
+    numbers_in,
+)
 from mapreduce.errors import Cause
 from mapreduce.records.outputs.listed_files import outputs_around
 from p2p.blocks import (
@@ -390,8 +395,8 @@ class FileClient(FileReader, BlockSender):
                 _check(answer)
                 return []
             if time.monotonic() >= began_at + LACKING_WAIT_S:
-                bits = int.from_bytes(answer.lacking, "little")
-                lacking = [number for number in range(entry.blocks) if bits >> number & 1]
+                bits = bitmap_from(answer.lacking)
+                lacking = list(numbers_in(bits & all_below(entry.blocks)))
                 if not lacking:
                     raise FileRefused(answer.text)
                 return lacking

@@ -20,6 +20,11 @@ from dataclasses import dataclass
 from functools import cache
 from math import inf
 
+from mapreduce.bitmaps import (
+    all_below,
+    any_set,
+    in_at_least,
+)
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.packing.specs.spec import InputSplit, JobPlan
@@ -28,7 +33,6 @@ from p2p.blobs import is_blob
 from p2p.blocks import RingPath
 from p2p.core.context import Context
 from p2p.files.block_replicator import BlockReplicator
-from p2p.files.holdings import in_at_least
 from p2p.files.split_holders import block_ranges
 from p2p.packs import index_of, is_pack, pack_of
 
@@ -65,7 +69,7 @@ def absent_for(
         if is_blob(row.file) and replicator.is_leased(row.file, now):
             continue
         # Find the blocks that no answering peer holds, and then the absent peers that had them.
-        lacking = ((1 << row.blocks) - 1) & ~replicator.holdings.with_copies(row.file, 1, answering)
+        lacking = all_below(row.blocks) & ~replicator.holdings.with_copies(row.file, 1, answering)
         is_missing_pack = bool(lacking) and is_pack(row.file)
         if is_missing_pack:  # all its files are lacking, except those that an answering peer has loose
             lacking = ~1 & ~in_at_least(1, (loose(node).get(row.file, 0) for node in answering))
@@ -99,4 +103,4 @@ def _took_part(context: Context, replicator: BlockReplicator, record: JobRecord)
 def _has_any(by_file: dict[str, int], path: RingPath, blocks: range) -> bool:
     # A packed file's only block is the bit at its index. Any other file has index 0.
     away = by_file.get(pack_of(path.file), 0) >> index_of(path.file)
-    return bool(away >> blocks.start & (1 << len(blocks)) - 1)
+    return any_set(away, blocks)

@@ -25,10 +25,15 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
+from mapreduce.bitmaps import (
+    all_below,
+    in_at_least,
+    is_set,
+    numbers_in,
+)
 from membership.view import NodeId
 from p2p.blocks import attempt_of, run_key
 from p2p.core.context import Context
-from p2p.files.holdings import blocks_in, in_at_least
 from p2p.files.job_inputs import JobInputs
 from p2p.files.replication import Copy, Drop, Item, Wait, decide
 from p2p.messages.entries import Entry
@@ -182,7 +187,7 @@ class BlockRepair:
             return
         # No further copy of the pack will be made, so a file that still lacks one goes loose.
         everywhere = replicator.holdings.with_copies(pack, len(peers.takers), peers.takers)
-        for index in blocks_in(replicator.wanted_in(pack) & short & ~everywhere):
+        for index in numbers_in(replicator.wanted_in(pack) & short & ~everywhere):
             yield FileInUse(file=packed_id(pack, index), blocks=1, replicas=entry.replicas), 0
 
     def _blocks_to_examine(self, entry: _File, now: float) -> Iterator[int]:
@@ -190,7 +195,7 @@ class BlockRepair:
         replicator = self._replicator
         peers = replicator.peers
         held = partial(replicator.holdings.with_copies, entry.file)
-        mine = replicator.mine.get(entry.file, 0) & ((1 << entry.blocks) - 1)
+        mine = replicator.mine.get(entry.file, 0) & all_below(entry.blocks)
         short = mine & self._short_blocks(entry, peers.present)
         if released := short & replicator.mapped.of(entry.file):
             short &= ~released
@@ -201,9 +206,9 @@ class BlockRepair:
         if surplus and replicator.is_in_use(entry.file, now):
             surplus = 0
             self._settled.pop(entry.file, None)  # the use ends without an event
-        yield from blocks_in(last)
-        yield from blocks_in((urgent | surplus) & ~last)
-        for block in blocks_in(short & ~(last | urgent | surplus)):
+        yield from numbers_in(last)
+        yield from numbers_in((urgent | surplus) & ~last)
+        for block in numbers_in(short & ~(last | urgent | surplus)):
             if self._is_pausing:
                 self._settled.pop(entry.file, None)
                 return
@@ -215,7 +220,7 @@ class BlockRepair:
         if self._context.me in holders:  # a leaving peer has no time to wait for a report
             holders |= peers.awaited & peers.takers
         entry = self._replicator.wanted(file)
-        return entry is not None and not self._short_blocks(entry, holders) >> block & 1
+        return entry is not None and not is_set(self._short_blocks(entry, holders), block)
 
     def _short_blocks(self, entry: _File, among: Iterable[NodeId]) -> int:
         """Return the bitmap of the blocks with too few copies, or with copies in too few zones."""

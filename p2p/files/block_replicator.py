@@ -26,6 +26,13 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import InitVar, dataclass
 from math import inf
 
+from mapreduce.bitmaps import (
+    all_below,
+    bitmap_bytes,
+    bitmap_from,
+    is_set,
+    numbers_in,
+)
 from mapreduce.engines.ring.replicas.broken_disks import broken_disks, without_broken
 from mapreduce.engines.ring.replicas.link_shares import shares_of
 from mapreduce.engines.ring.replicas.placement import blocks_ring, can_work, holders_ring
@@ -42,7 +49,7 @@ from p2p.files.block_repair import LOOK_PAUSE_S, BlockRepair
 from p2p.files.catalogue import Catalogue
 from p2p.files.copies import BlockCopies
 from p2p.files.duplicates import Duplicates
-from p2p.files.holdings import Holdings, blocks_in
+from p2p.files.holdings import Holdings
 from p2p.files.job_inputs import JobInputs
 from p2p.files.outputs import new_files
 from p2p.files.pack_trimming import PackTrimming
@@ -173,7 +180,7 @@ class BlockReplicator:
 
     def on_holds(self, message: f.HoldsBlocks, sender: NodeId, now: float) -> None:
         """Handle a peer's report of its blocks."""
-        rows = [(row.file, int.from_bytes(row.blocks, "little")) for row in message.rows]
+        rows = [(row.file, bitmap_from(row.blocks)) for row in message.rows]
         self._follow_members(now)
         if message.session < self._sessions.get(sender, 0):  # delayed, from before the sender's restart
             return
@@ -287,7 +294,7 @@ class BlockReplicator:
         for member in self._context.view.ring_members:
             if member.id in among and can_work(member):
                 held |= self.holdings.bits(member.id, entry.file)
-        return ((1 << entry.blocks) - 1) & ~held
+        return all_below(entry.blocks) & ~held
 
     def use(self, file: str, now: float) -> None:
         """A task of this peer reads the file: its blocks stay here for a while."""
@@ -318,7 +325,7 @@ class BlockReplicator:
         if job not in self._single:
             heard = self._context.member_ids() - self._context.view.silent
             self._single[job] = any(
-                ((1 << row.blocks) - 1)
+                all_below(row.blocks)
                 & ~self.mapped.of(row.file)
                 & ~self.holdings.with_copies(row.file, 2, heard)
                 for row in self.inputs.of(job)
@@ -361,7 +368,7 @@ class BlockReplicator:
         for stage, covers in self._store.held(file):
             if stage == FILE_STAGE:
                 for attempt in covers.attempts:
-                    if bits >> block_of(attempt) & 1:
+                    if is_set(bits, block_of(attempt)):
                         self._duplicates.add(file, attempt)
                     bits |= 1 << block_of(attempt)
         return bits
@@ -402,7 +409,7 @@ class BlockReplicator:
 
     def _count_unreported(self, file: str, block: int, node: NodeId) -> None:
         """Count a copy that a peer has taken from us, unless its report was quicker."""
-        if self.holdings.bits(node, file) >> block & 1:
+        if is_set(self.holdings.bits(node, file), block):
             return
         if is_pack(file):
             self.holdings.set(node, [(file, self.mine.get(file, 0))], is_all=False)
@@ -457,7 +464,7 @@ class BlockReplicator:
             copies = min(entry.replicas, len(others))
             short = mine & ~self.holdings.with_copies(file, copies, others)
             if is_pack(file):
-                packed = (packed_id(file, index) for index in blocks_in(short & self.wanted_in(file)))
+                packed = (packed_id(file, index) for index in numbers_in(short & self.wanted_in(file)))
                 count += sum(not self.holdings.with_copies(one, copies, others) for one in packed)
             else:
                 count += short.bit_count()
@@ -561,7 +568,7 @@ def _in_frames(held: dict[str, int]) -> Iterator[tuple[f.HeldFile, ...]]:
     rows: list[f.HeldFile] = []
     size = 0
     for file, bits in held.items():
-        packed = bits.to_bytes((bits.bit_length() + 7) // 8, "little")
+        packed = bitmap_bytes(bits)
         rows.append(f.HeldFile(file=file, blocks=packed))
         size += len(packed) + ROW_BYTES
         if size >= MAX_ROW_BYTES or len(rows) >= f.FILES_AT_A_TIME:

@@ -19,6 +19,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from math import inf
 
+from mapreduce.bitmaps import (
+    is_set,
+)
 from membership.view import NodeId
 from p2p.blocks import attempt_of
 from p2p.core.context import Context
@@ -123,7 +126,7 @@ class BlockCopies:
         """End the copies whose bytes a peer no longer needs."""
         if (lane := self._lanes.get(node)) is None:
             return
-        for block in [block for one, block in lane.copies if one == file and bits >> block & 1]:
+        for block in [block for one, block in lane.copies if one == file and is_set(bits, block)]:
             if (file, block) in lane.waiting:
                 lane.waiting.remove((file, block))
             elif self._offered.pop((file, block, node), None) is None:

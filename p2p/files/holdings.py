@@ -7,15 +7,20 @@ Pure: no clock, socket, file or process.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from hashlib import blake2b
 
+from mapreduce.bitmaps import (
+    all_below,
+    in_at_least,
+    is_set,
+)
 from membership.view import NodeId
 from p2p.messages.entries import Entry
 from p2p.messages.files import FileInUse
 from p2p.packs import by_pack, index_of, is_pack, pack_of
 
-__all__ = ["Holdings", "blocks_in", "in_at_least", "state_of"]
+__all__ = ["Holdings", "state_of"]
 
 
 class Holdings:
@@ -59,7 +64,7 @@ class Holdings:
 
     def may_hold(self, node: NodeId, file: str, block: int) -> bool:
         """Whether an absent peer had a block when it last reported, or has never reported."""
-        return bool(self.last_bits(node, file) >> block & 1)
+        return is_set(self.last_bits(node, file), block)
 
     def last_bits(self, node: NodeId, file: str) -> int:
         """The blocks of a file that an absent peer has last reported; all if it has never reported."""
@@ -90,13 +95,13 @@ class Holdings:
 
     def of(self, file: str, block: int, among: Collection[NodeId]) -> list[NodeId]:
         """The holders of a block, in order of their ids."""
-        return sorted(node for node in among if self.bits(node, file) >> block & 1)
+        return sorted(node for node in among if is_set(self.bits(node, file), block))
 
     def copies(self, entry: Entry | FileInUse, among: Collection[NodeId]) -> int:
         """Return the lowest copy count of a file's blocks; the intended count if it has no blocks."""
         if not entry.blocks:
             return entry.replicas
-        all_blocks = (1 << entry.blocks) - 1
+        all_blocks = all_below(entry.blocks)
         copies = 0
         while not all_blocks & ~self.with_copies(entry.file, copies + 1, among):
             copies += 1
@@ -110,7 +115,7 @@ class Holdings:
 def _bits(held: Mapping[str, int], file: str) -> int:
     bits = held.get(file, 0)
     if index := index_of(file):
-        return bits | held.get(pack_of(file), 0) >> index & 1
+        return bits | is_set(held.get(pack_of(file), 0), index)
     if bits == 1 and is_pack(file):  # its holder sees no file in it, and will drop it
         return 0
     return bits
@@ -122,21 +127,3 @@ def state_of(held: Mapping[str, int]) -> bytes:
     for file in sorted(held):
         state.update(f"{file}:{held[file]:x};".encode())
     return state.digest()
-
-
-def in_at_least(count: int, bitmaps: Iterable[int]) -> int:
-    """Return the bits that are set in at least so many of the bitmaps."""
-    # Bit i of the n-th number: it is set in at least n of the bitmaps examined so far.
-    found = [-1] + [0] * count
-    for bits in bitmaps:
-        for least in range(count, 0, -1):
-            found[least] |= found[least - 1] & bits
-    return found[count]
-
-
-def blocks_in(bits: int) -> Iterator[int]:
-    """Yield the blocks of a bitmap, in order."""
-    while bits:
-        low = bits & -bits
-        yield low.bit_length() - 1
-        bits ^= low

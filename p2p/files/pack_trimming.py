@@ -23,6 +23,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
 
+from mapreduce.bitmaps import (
+    is_set,
+)
 from p2p.files.catalogue import Catalogue
 from p2p.packs import index_of, pack_of
 from p2p.storage.packed_blocks import PACK_ATTEMPT, sources_of
@@ -149,7 +152,9 @@ class PackTrimming:
             return
         old = store.paths(pack, FILE_STAGE)
         kept = [
-            one for one in sources if one.entry.partition == WHOLE or ~unwanted >> one.entry.partition & 1
+            one
+            for one in sources
+            if one.entry.partition == WHOLE or not is_set(unwanted, one.entry.partition)
         ]
         with suppress(OSError, DamagedSegment):  # the store has removed a damaged segment
             yield from store.taking(pack, FILE_STAGE, kept, is_rewrite=True)

@@ -23,6 +23,9 @@ from typing import Any, assert_never
 
 from msgspec.structs import astuple, replace
 
+from mapreduce.bitmaps import (
+    is_set,
+)
 from mapreduce.engines.ring.replicas.broken_disks import BROKEN
 from mapreduce.engines.ring.replicas.placement import (
     DRAINING,
@@ -339,7 +342,7 @@ class RingFiles(JobPart):
             related = [
                 node
                 for node in dict.fromkeys([*nodes, *held])
-                if held.get(node, 0) >> block & 1 and node in self.blocks.ring
+                if is_set(held.get(node, 0), block) and node in self.blocks.ring
             ]
             scarce.append(
                 f.ScarceBlock(

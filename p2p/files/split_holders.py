@@ -13,6 +13,9 @@ from collections.abc import Sequence
 from functools import cache
 from typing import TYPE_CHECKING
 
+from mapreduce.bitmaps import (
+    is_set,
+)
 from mapreduce.engines.ring.leader.locality import StoredInput
 from mapreduce.packing.specs.spec import InputSplit
 from membership.view import NodeId
@@ -44,7 +47,9 @@ def locate_splits(
         held_bytes: dict[NodeId, int] = {}
         for path, blocks in ranges:
             index = index_of(path.file)
-            if index and (nodes := [node for node, bits in of_pack(pack_of(path.file)) if bits >> index & 1]):
+            if index and (
+                nodes := [node for node, bits in of_pack(pack_of(path.file)) if is_set(bits, index)]
+            ):
                 for node in nodes:
                     held_bytes[node] = held_bytes.get(node, 0) + path.size_bytes
                 continue

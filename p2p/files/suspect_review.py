@@ -21,6 +21,10 @@ from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING
 
+from mapreduce.bitmaps import (
+    all_below,
+    is_set,
+)
 from p2p.blocks import block_of, is_file_id
 from p2p.packs import MAX_PACKED_FILES, is_pack, packed_id
 from p2p.storage.store import Store
@@ -128,7 +132,7 @@ class SuspectReview:
         short = self._short(file)
         if suspect.header is None:  # it may be any block
             return not short
-        return not any(short >> block_of(attempt) & 1 for attempt in suspect.header.covers.attempts)
+        return not any(is_set(short, block_of(attempt)) for attempt in suspect.header.covers.attempts)
 
     def _short(self, file: str) -> int:
         """Return the bitmap of a file's blocks that lack copies."""
@@ -136,4 +140,4 @@ class SuspectReview:
         if (entry := replicator.wanted(file)) is None:
             return 0
         whole = replicator.holdings.with_copies(file, entry.replicas, replicator.peers.present)
-        return ((1 << entry.blocks) - 1) & ~whole
+        return all_below(entry.blocks) & ~whole

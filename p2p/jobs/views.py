@@ -11,6 +11,10 @@ from itertools import accumulate, pairwise
 from msgspec.structs import replace
 from xxhash import xxh3_128_digest
 
+from mapreduce.bitmaps import (
+    all_below,
+    is_set,
+)
 from mapreduce.engines.protocol.messages import HeldAttempt
 from mapreduce.engines.protocol.record import JobRecord, JobStatus, StageRecord, Totals, Winner
 from mapreduce.engines.protocol.stages import StageGraph
@@ -232,7 +236,7 @@ def parts_of(
 
 
 def _wanted(parts: Sequence[int], first: int, had: int) -> list[int]:
-    return [part for part in parts[first:] if not had >> part & 1][:ROWS_AT_A_TIME]
+    return [part for part in parts[first:] if not is_set(had, part)][:ROWS_AT_A_TIME]
 
 
 def _joined(part: int, rows: Sequence[PartRow]) -> PartRow:
@@ -310,7 +314,7 @@ def _stages(record: JobRecord, plan: JobPlan | None) -> tuple[StageView, ...]:
 
 def _committed(stage: StageRecord) -> bytes:
     if stage.is_complete:
-        tasks = (1 << stage.tasks) - 1
+        tasks = all_below(stage.tasks)
     else:
         tasks = int("".join(["0" if winner is None else "1" for winner in reversed(stage.winners)]), 2)
     return tasks.to_bytes((stage.tasks + 7) // 8, "little")

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from math import inf
 
+from mapreduce.bitmaps import numbers_in
 from mapreduce.engines.ring.replicas.placement import DRAINING, can_hold
 from mapreduce.system.plain_text import some_of
 from membership.view import NodeId, Status
 from p2p.core.service import LeftHere
 from p2p.files.catalogue import INPUTS
-from p2p.files.holdings import blocks_in
 from p2p.jobs.groups import is_needed
 from p2p.packs import is_pack, packed_id
 from p2p.peer.parts import EngineParts
@@ -96,7 +96,7 @@ class Handover:
         mine = dict(files.blocks.mine)
         for pack in filter(is_pack, files.blocks.mine):
             only_here = mine.pop(pack) & ~1 & ~files.blocks.holdings.with_copies(pack, 1, others)
-            mine.update({packed_id(pack, index): 1 for index in blocks_in(only_here)})
+            mine.update({packed_id(pack, index): 1 for index in numbers_in(only_here)})
         for file, bits in mine.items():
             for node in others:
                 bits &= ~files.blocks.holdings.bits(node, file)

@@ -39,6 +39,9 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from functools import partial
 from typing import BinaryIO, Final
 
+from mapreduce.bitmaps import (
+    is_set,
+)
 from p2p.blobs import CACHE_BYTES, is_blob
 from p2p.blocks import is_file_id
 from p2p.packs import is_pack, packed_id
@@ -542,7 +545,9 @@ class Store(SegmentIndex):
             return
         held = files_in(self, pack)
         indexes = [entry.partition for entry in header.entries if entry.partition != WHOLE]
-        digests = {one: self.digest_of_packed(packed_id(pack, one)) for one in indexes if not held >> one & 1}
+        digests = {
+            one: self.digest_of_packed(packed_id(pack, one)) for one in indexes if not is_set(held, one)
+        }
         with contextlib.suppress(OSError):
             if files := intact_files(path, header, digests):
                 smaller, body = whole_output(pack, header.stage, 0, PACK_ATTEMPT, {WHOLE: b"", **files})

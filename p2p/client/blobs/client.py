@@ -31,6 +31,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from mapreduce.bitmaps import (
+    is_set,
+)
 from mapreduce.system.changes.contents import FileChanged
 from mapreduce.system.changes.digest_cache import forget_digests
 from p2p.blocks import AFTER_BYTES, NoRoom, RingPath, block_count
@@ -127,7 +130,7 @@ class BlobClient(FileClient):
         questions = _questions(blobs.values(), replicas, self._job)
         scarce = [row for question in questions for row in self.ask(question, BlobsLack).rows]
         mapped = {} if self.mapped is None else self.mapped.blocks  # afterwards, so that it covers all drops
-        return [row for row in scarce if not mapped.get(row.file, 0) >> row.block & 1]
+        return [row for row in scarce if not is_set(mapped.get(row.file, 0), row.block)]
 
     @property
     def _job(self) -> str:

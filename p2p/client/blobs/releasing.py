@@ -20,6 +20,12 @@ from functools import cached_property
 from math import inf
 from typing import Any
 
+from mapreduce.bitmaps import (
+    bitmap_bytes,
+    bitmap_from,
+    bits_of_range,
+    is_set,
+)
 from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.job import Step
@@ -83,9 +89,9 @@ class MappedInput:
         done: set[_Span] = set()
         held = set(_whole_files(one.path for one in self._plan.side_inputs))
         for stage, tasks in self._spans.items():
-            committed = int.from_bytes(self._committed[stage], "little")
+            committed = bitmap_from(self._committed[stage])
             for task, spans in enumerate(tasks):
-                (done if committed >> task & 1 else held).update(spans)
+                (done if is_set(committed, task) else held).update(spans)
         needed = _bitmaps(held)
         mapped = {file: blocks & ~needed[file] for file, blocks in _bitmaps(done).items()}
         return {file: blocks for file, blocks in mapped.items() if blocks}
@@ -138,9 +144,9 @@ def _blobs(paths: Iterable[str]) -> Iterator[RingPath]:
 def _bitmaps(spans: Iterable[_Span]) -> defaultdict[str, int]:
     bitmaps: defaultdict[str, int] = defaultdict(int)
     for file, blocks in spans:
-        bitmaps[file] |= ((1 << len(blocks)) - 1) << blocks.start
+        bitmaps[file] |= bits_of_range(blocks)
     return bitmaps
 
 
 def _row(file: str, blocks: int) -> tuple[str, bytes]:
-    return (file, blocks.to_bytes((blocks.bit_length() + 7) // 8, "little"))
+    return (file, bitmap_bytes(blocks))

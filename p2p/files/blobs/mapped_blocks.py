@@ -44,9 +44,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
+from mapreduce.bitmaps import (
+    bitmap_from,
+    numbers_in,
+)
 from p2p.blobs import is_blob
 from p2p.blocks import attempt_of
-from p2p.files.holdings import blocks_in
 from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store
 
@@ -82,7 +85,7 @@ class MappedBlocks:
         """Replace the releases of these files."""
         for file, bitmap in rows:
             if is_blob(file):
-                blocks = int.from_bytes(bitmap, "little")
+                blocks = bitmap_from(bitmap)
                 self._releases[file] = _Release(job, blocks, now + RELEASE_S)
                 self._undropped[file] = blocks
 
@@ -104,7 +107,7 @@ class MappedBlocks:
         for file, blocks in list(self._undropped.items()):
             if not (self.of(file) and self._may_drop(file)):
                 continue
-            for block in blocks_in(blocks):
+            for block in numbers_in(blocks):
                 if (located := self._store.find(file, FILE_STAGE, attempt_of(block))) is not None:
                     self._store.remove_segment(located.path, is_damaged=False)
                     self._undropped[file] = blocks >> block << block

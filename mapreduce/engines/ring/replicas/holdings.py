@@ -12,14 +12,18 @@ A loss is detected when the output is read, and reported with `Missing`.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
-from functools import reduce
 from itertools import count
-from operator import or_
 
+from mapreduce.bitmaps import (
+    union,
+)
 from membership.view import NodeId
 
-__all__ = ["WHOLE", "Coverage", "Holdings", "bits_of", "in_at_least", "tasks_in", "union"]
+__all__ = [
+    "WHOLE",
+    "Coverage",
+    "Holdings",
+]
 
 
 class Coverage:
@@ -136,38 +140,3 @@ class Holdings:
     def somewhere(self, partition: int) -> int:
         """The tasks of which any node holds the partition."""
         return union(self.held(node, partition) for node in self._held)
-
-
-def bits_of(tasks: Iterable[int]) -> int:
-    """Return a set of tasks as bits."""
-    numbers = list(tasks)
-    if len(numbers) < 8:
-        return union(1 << number for number in numbers)
-    data = bytearray((max(numbers) >> 3) + 1)
-    for number in numbers:
-        data[number >> 3] |= 1 << (number & 7)
-    return int.from_bytes(data, "little")
-
-
-def tasks_in(bits: int) -> Iterator[int]:
-    """Yield the tasks in a set, ascending."""
-    data = bits.to_bytes((bits.bit_length() + 7) >> 3, "little")
-    for index, byte in enumerate(data):
-        while byte:
-            low = byte & -byte
-            yield (index << 3) + low.bit_length() - 1
-            byte ^= low
-
-
-def union(sets: Iterable[int]) -> int:
-    """Return the tasks that are in any of the sets."""
-    return reduce(or_, sets, 0)
-
-
-def in_at_least(least: int, sets: Iterable[int]) -> int:
-    """Return the tasks that are in at least so many of the sets, which is one or more."""
-    levels = [-1] + [0] * least
-    for tasks in sets:
-        for level in range(least, 0, -1):
-            levels[level] |= levels[level - 1] & tasks
-    return levels[least]

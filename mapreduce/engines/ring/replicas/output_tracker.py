@@ -33,13 +33,18 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from mapreduce.bitmaps import (
+    bits_of,
+    is_set,
+    numbers_in,
+)
 from mapreduce.engines.protocol.changes import Change, LoseTapes, Lost, LostTask, MoveTargets
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failures import NOT_HELD
 from mapreduce.engines.protocol.messages import CopyOrder, HeldGroup
 from mapreduce.engines.protocol.record import JobRecord, Tape
 from mapreduce.engines.protocol.stages import Stage, StageGraph, tape_stage
-from mapreduce.engines.ring.replicas.holdings import WHOLE, Coverage, Holdings, bits_of, tasks_in
+from mapreduce.engines.ring.replicas.holdings import WHOLE, Coverage, Holdings
 from mapreduce.engines.ring.replicas.placement import (
     Row,
     Rows,
@@ -179,7 +184,7 @@ class OutputTracker:
         kept.need &= ~bits
         kept.guests = {}
         kept.holdings.forget_tasks(bits)
-        for task in tasks_in(bits):
+        for task in numbers_in(bits):
             kept.attempts[task] = 0
         self._changed()
 
@@ -291,7 +296,7 @@ class OutputTracker:
         if kept is None:
             return ()
         row = kept.rows.of(task)
-        holding = [n for n in kept.holdings.nodes if kept.holdings.held_all(n, WHOLE) >> task & 1]
+        holding = [n for n in kept.holdings.nodes if is_set(kept.holdings.held_all(n, WHOLE), task)]
         return tuple(sorted(holding, key=lambda n: (row.index(n) if n in row else len(row), n)))
 
     def is_held(self, stage: int, task: int) -> bool:
@@ -300,7 +305,7 @@ class OutputTracker:
         if kept is None:
             return False
         partitions = range(kept.items) if kept.stage.has_shuffle else (0,)
-        return all(kept.holdings.somewhere(partition) >> task & 1 for partition in partitions)
+        return all(is_set(kept.holdings.somewhere(partition), task) for partition in partitions)
 
     def can_reduce(self, stage: int, partition: int, node: NodeId) -> bool:
         """Whether a node holds all winners of a map stage for a partition."""
@@ -463,7 +468,7 @@ class OutputTracker:
         if self._gone_generation != self.generation:
             self._gone_generation = self.generation
             self._gone_outputs = frozenset(
-                (index, task) for index, kept in self._kept.items() for task in tasks_in(kept.gone)
+                (index, task) for index, kept in self._kept.items() for task in numbers_in(kept.gone)
             )
         return self._gone_outputs
 

@@ -26,12 +26,18 @@ from math import inf
 
 from msgspec.structs import replace
 
+from mapreduce.bitmaps import (
+    bits_of,
+    is_set,
+    numbers_in,
+    union,
+)
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failures import NOT_HELD
 from mapreduce.engines.protocol.messages import CopyOrder, most_attempts
 from mapreduce.engines.protocol.record import Winner
 from mapreduce.engines.protocol.stages import Stage
-from mapreduce.engines.ring.replicas.holdings import WHOLE, Coverage, Holdings, bits_of, tasks_in, union
+from mapreduce.engines.ring.replicas.holdings import WHOLE, Coverage, Holdings
 from mapreduce.engines.ring.replicas.placement import Row, Rows
 from mapreduce.engines.ring.replicas.run_targets import lacking_runs
 from membership.ring import Ring
@@ -341,10 +347,10 @@ class Copies:
                 for level in range(copies, 0, -1):
                     levels[level] |= levels[level - 1] & bits
         wanted: dict[NodeId, int] = {}
-        for task in tasks_in(kept.need & ~levels[copies]):
-            short = copies - sum(levels[level] >> task & 1 for level in range(1, copies + 1))
+        for task in numbers_in(kept.need & ~levels[copies]):
+            short = copies - sum(is_set(levels[level], task) for level in range(1, copies + 1))
             row = kept.rows.of(task)
-            lacking = [node for node in row if not kept.holdings.held_all(node, WHOLE) >> task & 1]
+            lacking = [node for node in row if not is_set(kept.holdings.held_all(node, WHOLE), task)]
             for node in lacking[:short]:
                 wanted[node] = wanted.get(node, 0) | 1 << task
         return [
@@ -378,7 +384,7 @@ class Copies:
         for source in sources:
             if not self._has_room_for(wanted):
                 break
-            if tasks := list(islice(tasks_in(left & held.held_all(source, coverage)), most)):
+            if tasks := list(islice(numbers_in(left & held.held_all(source, coverage)), most)):
                 order = self._resume(wanted, source, left, now) or self._begin(wanted, source, tasks, now)
                 given.append((source, order))
                 left &= ~bits_of(order.tasks)

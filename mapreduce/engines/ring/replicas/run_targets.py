@@ -49,7 +49,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from math import inf
 
-from mapreduce.engines.ring.replicas.holdings import in_at_least, union
+from mapreduce.bitmaps import in_at_least, union
 from mapreduce.engines.ring.replicas.placement import Row, Rows
 from membership.view import NodeId
 

@@ -43,7 +43,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mapreduce.engines.ring.replicas.holdings import WHOLE, bits_of, in_at_least, tasks_in
+from mapreduce.bitmaps import (
+    bitmap_bytes,
+    bitmap_from,
+    bits_of,
+    in_at_least,
+    numbers_in,
+)
+from mapreduce.engines.ring.replicas.holdings import WHOLE
 from mapreduce.engines.ring.replicas.restoring import StageOutputs
 
 __all__ = ["spent_bitmap", "spent_partitions"]
@@ -59,9 +66,9 @@ def spent_bitmap(runs: StageOutputs, parts: StageOutputs, copies: int, in_transi
     held = (parts.holdings.held_all(node, WHOLE) for node in parts.holdings.nodes)
     lacking_copies = parts.need & ~in_at_least(max(1, copies), held)
     spent = bits_of(runs.reduced.difference(in_transit)) & ~lacking_copies
-    return spent.to_bytes((spent.bit_length() + 7) // 8, "little")
+    return bitmap_bytes(spent)
 
 
 def spent_partitions(bitmap: bytes) -> frozenset[int]:
     """Return the partitions that a beat lists."""
-    return frozenset(tasks_in(int.from_bytes(bitmap, "little")))
+    return frozenset(numbers_in(bitmap_from(bitmap)))

@@ -11,11 +11,11 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce import Csv, FixedLength, Step, Text
+from mapreduce.bitmaps import numbers_in
 from mapreduce.packing.specs.spec import InputSplit, SideInput, StepPlan
 from p2p.blocks import BLOB_MARK, RingPath, attempt_of
 from p2p.client.blobs.releasing import RENEW_S, MappedInput
 from p2p.files.blobs.mapped_blocks import RELEASE_S, MappedBlocks
-from p2p.files.holdings import blocks_in
 from p2p.files.job_inputs import JobInputs
 from p2p.messages.files import FileInUse, FilesInUse
 from p2p.storage.segments import FILE_STAGE
@@ -41,7 +41,7 @@ def released(
 ) -> list[list[int]]:
     stages = [SimpleNamespace(committed=bits.to_bytes(2, "little")) for bits in tasks]
     messages = mapped.follow(MagicMock(stages=stages, is_fresh=is_fresh), now, lambda: can_send)
-    return [list(blocks_in(int.from_bytes(bits, "little"))) for one in messages for _, bits in one.rows]
+    return [list(numbers_in(int.from_bytes(bits, "little"))) for one in messages for _, bits in one.rows]
 
 
 @pytest.mark.parametrize("reader", [LINES, FixedLength(100), Csv(max_record_bytes=100)])

@@ -6,10 +6,10 @@ from itertools import combinations, permutations
 
 import pytest
 
+from mapreduce.bitmaps import bits_of
 from mapreduce.engines.protocol.effects import Push
 from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, StageKind
-from mapreduce.engines.ring.replicas.holdings import bits_of
 from mapreduce.engines.ring.replicas.placement import DRAINING, FULL, Row, Rows
 from mapreduce.engines.ring.replicas.run_targets import lacking_runs, run_duties, with_ample_room
 from membership.features import LEVEL, OWN_RUNS_LEVEL, said_of_us
