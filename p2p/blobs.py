@@ -1,6 +1,6 @@
 """Blobs: ring files that have no name, and whose id follows from their content.
 
-A blob is one large file, or a *pack* of small ones laid end to end. Equal ids mean equal bytes, so a blob
+A blob is one large file, or a *bale* of small ones laid end to end. Equal ids mean equal bytes, so a blob
 needs no vote, any client may supply any of its blocks, and peers can keep it for later jobs. Its blocks are
 stored, fetched and read like those of any ring file (`p2p.blocks`).
 
@@ -66,7 +66,7 @@ def large_blob(digest: str, size_bytes: int, seed: str) -> RingPath:
 
 
 def small_blob(digests: Sequence[str], size_bytes: int, run: int | None = None) -> RingPath:
-    """Return the path of a pack, or of a file of one block.
+    """Return the path of a bale, or of a file of one block.
 
     Args:
         run: The blob belongs to this run of an input's small blobs, which are placed as if they were one

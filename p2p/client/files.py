@@ -26,11 +26,7 @@ from typing import Any, BinaryIO, Self
 import xxhash
 from msgspec.structs import replace
 
-from mapreduce.bitmaps import (
-    all_below,
-    bitmap_from,
-    numbers_in,
-)
+from mapreduce.bitmaps import all_below, bitmap_from, numbers_in
 from mapreduce.errors import Cause
 from mapreduce.records.outputs.listed_files import outputs_around
 from p2p.blocks import (

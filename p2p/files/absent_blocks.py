@@ -20,11 +20,7 @@ from dataclasses import dataclass
 from functools import cache
 from math import inf
 
-from mapreduce.bitmaps import (
-    all_below,
-    any_set,
-    in_at_least,
-)
+from mapreduce.bitmaps import all_below, any_set, in_at_least
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.packing.specs.spec import InputSplit, JobPlan

@@ -25,12 +25,7 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
-from mapreduce.bitmaps import (
-    all_below,
-    in_at_least,
-    is_set,
-    numbers_in,
-)
+from mapreduce.bitmaps import all_below, in_at_least, is_set, numbers_in
 from membership.view import NodeId
 from p2p.blocks import attempt_of, run_key
 from p2p.core.context import Context

@@ -26,13 +26,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import InitVar, dataclass
 from math import inf
 
-from mapreduce.bitmaps import (
-    all_below,
-    bitmap_bytes,
-    bitmap_from,
-    is_set,
-    numbers_in,
-)
+from mapreduce.bitmaps import all_below, bitmap_bytes, bitmap_from, is_set, numbers_in
 from mapreduce.engines.ring.replicas.broken_disks import broken_disks, without_broken
 from mapreduce.engines.ring.replicas.link_shares import shares_of
 from mapreduce.engines.ring.replicas.placement import blocks_ring, can_work, holders_ring

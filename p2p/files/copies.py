@@ -19,9 +19,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from math import inf
 
-from mapreduce.bitmaps import (
-    is_set,
-)
+from mapreduce.bitmaps import is_set
 from membership.view import NodeId
 from p2p.blocks import attempt_of
 from p2p.core.context import Context

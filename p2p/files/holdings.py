@@ -10,11 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from hashlib import blake2b
 
-from mapreduce.bitmaps import (
-    all_below,
-    in_at_least,
-    is_set,
-)
+from mapreduce.bitmaps import all_below, in_at_least, is_set
 from membership.view import NodeId
 from p2p.messages.entries import Entry
 from p2p.messages.files import FileInUse

@@ -23,9 +23,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
 
-from mapreduce.bitmaps import (
-    is_set,
-)
+from mapreduce.bitmaps import is_set
 from p2p.files.catalogue import Catalogue
 from p2p.packs import index_of, pack_of
 from p2p.storage.packed_blocks import PACK_ATTEMPT, sources_of

@@ -23,9 +23,7 @@ from typing import Any, assert_never
 
 from msgspec.structs import astuple, replace
 
-from mapreduce.bitmaps import (
-    is_set,
-)
+from mapreduce.bitmaps import is_set
 from mapreduce.engines.ring.replicas.broken_disks import BROKEN
 from mapreduce.engines.ring.replicas.placement import (
     DRAINING,

@@ -13,9 +13,7 @@ from collections.abc import Sequence
 from functools import cache
 from typing import TYPE_CHECKING
 
-from mapreduce.bitmaps import (
-    is_set,
-)
+from mapreduce.bitmaps import is_set
 from mapreduce.engines.ring.leader.locality import StoredInput
 from mapreduce.packing.specs.spec import InputSplit
 from membership.view import NodeId
@@ -66,7 +64,7 @@ def locate_splits(
 
 
 def block_ranges(split: InputSplit) -> list[tuple[RingPath, range]]:
-    """Return the blocks that a split reads. Those that the files of a pack share are listed once."""
+    """Return the blocks that a split reads. Those that the files of a bale share are listed once."""
     spans = [(file.path, 0, -1) for file in split.files] or [(split.path, split.start, split.end)]
     found: dict[tuple[str, range], tuple[RingPath, range]] = {}
     for text, start, end in spans:

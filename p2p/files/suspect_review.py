@@ -21,10 +21,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING
 
-from mapreduce.bitmaps import (
-    all_below,
-    is_set,
-)
+from mapreduce.bitmaps import all_below, is_set
 from p2p.blocks import block_of, is_file_id
 from p2p.packs import MAX_PACKED_FILES, is_pack, packed_id
 from p2p.storage.store import Store

@@ -316,6 +316,6 @@ def _blocks_of(split: InputSplit) -> dict[int, tuple[RingPath, int]]:
 
 
 def _distinct_blocks(paths: Iterable[RingPath]) -> list[tuple[RingPath, int]]:
-    """Return the blocks of whole files. One that the files of a pack share is listed once."""
+    """Return the blocks of whole files. One that the files of a bale share is listed once."""
     found = {(path.file, block): (path, block) for path in paths for block in path.blocks(0, -1)}
     return list(found.values())

@@ -11,10 +11,7 @@ from itertools import accumulate, pairwise
 from msgspec.structs import replace
 from xxhash import xxh3_128_digest
 
-from mapreduce.bitmaps import (
-    all_below,
-    is_set,
-)
+from mapreduce.bitmaps import all_below, is_set
 from mapreduce.engines.protocol.messages import HeldAttempt
 from mapreduce.engines.protocol.record import JobRecord, JobStatus, StageRecord, Totals, Winner
 from mapreduce.engines.protocol.stages import StageGraph

@@ -39,9 +39,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from functools import partial
 from typing import BinaryIO, Final
 
-from mapreduce.bitmaps import (
-    is_set,
-)
+from mapreduce.bitmaps import is_set
 from p2p.blobs import CACHE_BYTES, is_blob
 from p2p.blocks import is_file_id
 from p2p.packs import is_pack, packed_id

@@ -20,7 +20,7 @@ from mapreduce.slices import Slice
 
 __all__ = ["packed", "sliced_batches", "unpacked"]
 
-PACK_BYTES = 64 << 10
+BATCH_BYTES = 64 << 10
 
 
 class _Excerpt(DerivedBatch[Batch]):
@@ -83,27 +83,27 @@ def _uncounted() -> Iterator[None]:
 
 def packed(output: Iterable[object], split: int) -> Iterator[tuple[int, list[bytes]]]:
     """Yield (the split's number, pickles). Each value is pickled at once, as user code may reuse it."""
-    pack: list[bytes] = []
+    pickles: list[bytes] = []
     size_bytes = 0
     for value in output:
         try:
             data = pickle_of(value)
         except BadValue as error:
             raise SlicesNotJoined(str(error)) from None
-        pack.append(data)
+        pickles.append(data)
         size_bytes += len(data)
-        if size_bytes >= PACK_BYTES:
-            yield split, pack
-            pack = []
+        if size_bytes >= BATCH_BYTES:
+            yield split, pickles
+            pickles = []
             size_bytes = 0
-    if pack:
-        yield split, pack
+    if pickles:
+        yield split, pickles
 
 
-def unpacked(packs: Iterable[list[bytes]]) -> Iterator[object]:
+def unpacked(batches: Iterable[list[bytes]]) -> Iterator[object]:
     """A fold that undoes `packed`."""
-    for pack in packs:
-        for data in pack:
+    for pickles in batches:
+        for data in pickles:
             try:
                 value = opened(data)
             except MemoryError:

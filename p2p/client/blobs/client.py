@@ -31,9 +31,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from mapreduce.bitmaps import (
-    is_set,
-)
+from mapreduce.bitmaps import is_set
 from mapreduce.system.changes.contents import FileChanged
 from mapreduce.system.changes.digest_cache import forget_digests
 from p2p.blocks import AFTER_BYTES, NoRoom, RingPath, block_count

@@ -1,11 +1,11 @@
 """Lays local files out in blobs, without asking the ring.
 
-A large file is a blob of its own. Small ones are packed in the given order. Whether a pack ends after a file
+A large file is a blob of its own. Small ones fill bales in the given order. Whether a bale ends after a file
 depends on that file's digest and size, as in content-defined chunking. So an edited, new or removed file
-changes about one pack, and the ring still has the others. Equal files are laid out once.
+changes about one bale, and the ring still has the others. Equal files are laid out once.
 
-The packs of a job's input are placed in runs, like the blocks of one file. A split of small files is then
-stored mostly on one peer, and the peers get equal shares. A pack that an edit shifts to another run gets
+The bales of a job's input are placed in runs, like the blocks of one file. A split of small files is then
+stored mostly on one peer, and the peers get equal shares. A bale that an edit shifts to another run gets
 another id, but is not sent again (`p2p.files.blobs.relatives`).
 
 Reads files, through `mapreduce.system.changes.digest_cache`.
@@ -23,10 +23,10 @@ from mapreduce.system.changes.digest_cache import contents_of
 from p2p.blobs import SEED_DIGITS, Extent, large_blob, small_blob
 from p2p.blocks import BLOCK_BYTES, MAX_BLOCKS, RUN_BYTES, RingPath, block_bytes_for
 
-__all__ = ["PACK_BYTES", "Blob", "BlobPlan", "pack_of", "plan_blobs"]
+__all__ = ["BALE_BYTES", "Blob", "BlobPlan", "bale_of", "plan_blobs"]
 
-PACK_BYTES = 4 << 20
-LEAST_WEIGHT_BYTES = 1 << 10  # bounds the number of tiny files in a pack
+BALE_BYTES = 4 << 20
+LEAST_WEIGHT_BYTES = 1 << 10  # bounds the number of tiny files in a bale
 
 
 class Blob:
@@ -69,7 +69,7 @@ class BlobPlan:
     blobs: list[Blob]
 
 
-def pack_of(blobs: Iterable[Blob], digests: Container[str]) -> Blob:
+def bale_of(blobs: Iterable[Blob], digests: Container[str]) -> Blob:
     """Return one blob of those files in `blobs` that have these digests."""
     return Blob([member for blob in blobs for member in blob.members if member.digest in digests])
 
@@ -77,7 +77,7 @@ def pack_of(blobs: Iterable[Blob], digests: Container[str]) -> Blob:
 def plan_blobs(
     paths: Iterable[str],
     *,
-    pack_bytes: int = PACK_BYTES,
+    bale_bytes: int = BALE_BYTES,
     on_progress: Callable[[int], object] = int,
     known: Mapping[str, FileContent] | None = None,
     in_runs: bool = False,
@@ -86,7 +86,7 @@ def plan_blobs(
 
     Args:
         paths: Their order must be the same in the next run.
-        pack_bytes: Packs are about this large. Files above a quarter of it are not packed.
+        bale_bytes: Bales are about this large. Files above a quarter of it stay alone.
         on_progress: It is told how many more bytes were read for digests.
         known: It holds the contents of some of the files.
         in_runs: Tasks read the files in this order.
@@ -105,14 +105,14 @@ def plan_blobs(
         if content.size > MAX_BLOCKS * BLOCK_BYTES:
             raise InputError(f"{content.path} is too large to send: split it into files below 512 GiB")
         distinct.setdefault(content.digest, content)
-    groups = _group(distinct.values(), pack_bytes)
+    groups = _group(distinct.values(), bale_bytes)
     blobs = _in_runs(groups) if in_runs else [Blob(members) for members in groups]
     by_digest = {extent.digest: extent for blob in blobs for extent in blob.extents()}
     return BlobPlan({content.path: by_digest[content.digest] for content in contents}, blobs)
 
 
 def _small_bytes(members: Sequence[FileContent]) -> int | None:
-    """Return the size of a pack, or of a file of one block; None for a larger file."""
+    """Return the size of a bale, or of a file of one block; None for a larger file."""
     size_bytes = sum(member.size for member in members)
     return size_bytes if len(members) != 1 or size_bytes <= block_bytes_for(size_bytes) else None
 
@@ -134,21 +134,21 @@ def _path_of(members: Sequence[FileContent], run: int | None) -> RingPath:
     return large_blob(members[0].digest, members[0].size, seed)
 
 
-def _group(contents: Iterable[FileContent], pack_bytes: int) -> list[list[FileContent]]:
+def _group(contents: Iterable[FileContent], bale_bytes: int) -> list[list[FileContent]]:
     groups: list[list[FileContent]] = []
-    pack: list[FileContent] = []
-    pack_weight = 0
+    bale: list[FileContent] = []
+    bale_weight = 0
     for content in contents:
-        if not 0 < content.size <= pack_bytes // 4:
+        if not 0 < content.size <= bale_bytes // 4:
             groups.append([content])
             continue
-        if not pack:
-            groups.append(pack)
-        pack.append(content)
+        if not bale:
+            groups.append(bale)
+        bale.append(content)
         weight = max(content.size, LEAST_WEIGHT_BYTES)
-        pack_weight += weight
-        is_border = int(content.digest, 16) % pack_bytes < weight
-        if is_border or pack_weight >= 2 * pack_bytes:
-            pack = []
-            pack_weight = 0
+        bale_weight += weight
+        is_border = int(content.digest, 16) % bale_bytes < weight
+        if is_border or bale_weight >= 2 * bale_bytes:
+            bale = []
+            bale_weight = 0
     return groups

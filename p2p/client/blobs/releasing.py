@@ -20,12 +20,7 @@ from functools import cached_property
 from math import inf
 from typing import Any
 
-from mapreduce.bitmaps import (
-    bitmap_bytes,
-    bitmap_from,
-    bits_of_range,
-    is_set,
-)
+from mapreduce.bitmaps import bitmap_bytes, bitmap_from, bits_of_range, is_set
 from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.job import Step

@@ -225,7 +225,7 @@ class Courier:
             wait.reach(sent_bytes, total_bytes)
 
         with Wait("sending large values") as wait, BlobClient.beside(client) as files:
-            plan = plan_blobs([value.path for value in values], pack_bytes=0, on_progress=self._check_open)
+            plan = plan_blobs([value.path for value in values], bale_bytes=0, on_progress=self._check_open)
             files.send(plan.blobs, replicas=options["replicas"], on_progress=report)
         return {value.digest: str(plan.extents[value.path].blob) for value in values}
 

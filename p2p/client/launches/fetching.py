@@ -18,7 +18,7 @@ from p2p.client.files import FileClient, FileUnknown
 from p2p.client.launches.detached.findings import MISSES_NAME
 from p2p.client.launches.elsewhere import name_in_output
 from p2p.client.launches.saver import put_signal
-from p2p.client.launches.snapshots import LaunchSnapshot, PackReader, Saved, current_snapshot, folder_of
+from p2p.client.launches.snapshots import BaleReader, LaunchSnapshot, Saved, current_snapshot, folder_of
 from p2p.client.storing.many_files import remove_all
 from p2p.errors import PeerError
 
@@ -70,16 +70,16 @@ def _awaited(
 
 @contextmanager
 def pinned(client: FileClient, job: str, snapshot: LaunchSnapshot) -> Iterator[None]:
-    """Keep a snapshot's packs during a slow download, while the script replaces its files."""
+    """Keep a snapshot's bales during a slow download, while the script replaces its files."""
     folder = f"{folder_of(job)}fetch-{os.urandom(8).hex()}/"
-    packs = [] if snapshot.is_last else snapshot.packs.values()
+    bales = [] if snapshot.is_last else snapshot.bales.values()
     names = []
     try:
         with suppress(PeerError):  # a ring that gives no names can still be read
-            for pack in packs:
+            for bale in bales:
                 now = time.time()
-                names.append(folder + pack.file)
-                client.link(replace(pack, made_at_s=now, expires_at_s=now + PIN_TTL_S), names[-1])
+                names.append(folder + bale.file)
+                client.link(replace(bale, made_at_s=now, expires_at_s=now + PIN_TTL_S), names[-1])
         yield
     finally:
         remove_all(client, names)
@@ -87,14 +87,14 @@ def pinned(client: FileClient, job: str, snapshot: LaunchSnapshot) -> Iterator[N
 
 def files_of(client: FileClient, snapshot: LaunchSnapshot) -> Iterator[tuple[str, Iterable[bytes], int]]:
     """Yield the files as `NamedFiles.write_pieces` takes them."""
-    reader = PackReader(client, snapshot.packs)
+    reader = BaleReader(client, snapshot.bales)
     files = _by_name(snapshot)
     if project := snapshot.project:
         files.pop(MISSES_NAME, None)
         files = {name_in_output(os.path.relpath(os.fsencode(name), project)): files[name] for name in files}
     if unfinished := sorted(name for name, file in files.items() if file.kind == "unfinished"):
         warn(f"the script was still writing {plain(some_of(unfinished, 5))}")
-    for name, file in sorted(files.items(), key=lambda item: (item[1].pack, item[1].offset)):
+    for name, file in sorted(files.items(), key=lambda item: (item[1].bale, item[1].offset)):
         try:
             checked_file((name, b""))
         except BadValue:

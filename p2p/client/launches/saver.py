@@ -44,7 +44,7 @@ from mapreduce.system.warning_lines import PREFIX
 from mapreduce.tasks.killing import is_exiting, signal_group
 from p2p.client.files import FileClient
 from p2p.client.launches.lost_pools import end_lost_pools
-from p2p.client.launches.snapshots import LaunchSnapshot, PackReader, Saved, SnapshotWriter, folder_of
+from p2p.client.launches.snapshots import BaleReader, LaunchSnapshot, Saved, SnapshotWriter, folder_of
 from p2p.client.launches.tracking import Tracker
 from p2p.errors import PeerError
 from p2p.transport.key_source import KeySource
@@ -136,7 +136,7 @@ class Saver:
         while True:
             try:
                 snapshot = self._writer.inherit()
-                self._shared.restore(snapshot.files, PackReader(self._client, snapshot.packs))
+                self._shared.restore(snapshot.files, BaleReader(self._client, snapshot.bales))
                 break
             except PeerError as error:
                 self._warn(f"the script waits for its shared files: {error}")

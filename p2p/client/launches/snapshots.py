@@ -3,25 +3,25 @@
 Theory
 ------
     .launches/JOB/LIFE/index     a `LaunchSnapshot`: the files, and where their bytes are
-    .launches/JOB/LIFE/N         a *pack*: one large file, or many small ones
+    .launches/JOB/LIFE/N         a *bale*: small files end to end, or one large file
 
 LIFE is the fencing token of the life's lock. The *current* snapshot is the index with the highest LIFE.
 
 =========  ==========================================================  ===============================
 step       does, in this order                                         if it is interrupted
 =========  ==========================================================  ===============================
-inherit    names the current packs below LIFE; puts its own index;     the old or the new index is
-           removes the names of lower lives                            current; both have their packs
-save       puts new packs under names that no index uses; replaces     the same
-           the index; removes the packs that it no longer uses
+inherit    names the current bales below LIFE; puts its own index;     the old or the new index is
+           removes the names of lower lives                            current; both have their bales
+save       puts new bales under names that no index uses; replaces     the same
+           the index; removes the bales that it no longer uses
 =========  ==========================================================  ===============================
 
 *A superseded life harms no later one.* It writes only below its own LIFE, and removes only there and in lower
-ones. Its successor has an index before its script starts, and has its own names for all packs. Blocks stay
+ones. Its successor has an index before its script starts, and has its own names for all bales. Blocks stay
 while any name does.
 
-The ring remembers a removed name for days, so the numbers of packs are used again. An index holds the entries
-of its packs, so a reader never takes a newer pack for an older one.
+The ring remembers a removed name for days, so the numbers of bales are used again. An index holds the entries
+of its bales, so a reader never takes a newer bale for an older one.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from itertools import count
 from pathlib import Path
 from typing import BinaryIO, Literal
 
-from msgspec import Struct, msgpack
+from msgspec import Struct, field, msgpack
 from msgspec.structs import replace
 
 from mapreduce.errors import EnvironmentFailed
@@ -45,18 +45,18 @@ from p2p.files.catalogue import LAUNCHES
 from p2p.messages.entries import Entry
 
 __all__ = [
+    "BaleReader",
     "LaunchSnapshot",
-    "PackReader",
     "Saved",
     "SnapshotWriter",
     "current_snapshot",
     "folder_of",
-    "in_pack_order",
+    "in_bale_order",
 ]
 
 FORMAT = 1
-PACK_BYTES = 4 << 20
-SMALL_BYTES = 1 << 20  # smaller files share a pack, and a pack with fewer live bytes is merged into the next
+BALE_BYTES = 4 << 20
+SMALL_BYTES = 1 << 20  # smaller files share a bale, and a bale with fewer live bytes is merged into the next
 RENEW_AFTER_S = 86400.0  # names expire, but a script may run for longer
 
 
@@ -70,7 +70,7 @@ class Saved(Struct, frozen=True, kw_only=True, omit_defaults=True):
     mtime_ns: int = 0
     target: bytes = b""  # of a link
     size: int = 0
-    pack: str = ""  # the id of a ring file
+    bale: str = field(default="", name="pack")  # the id of a ring file
     offset: int = 0
     copy: str = ""  # names this version: the file in which the life has staged its bytes
 
@@ -80,7 +80,7 @@ class LaunchSnapshot(Struct, frozen=True, kw_only=True):
 
     format: int = FORMAT
     files: tuple[Saved, ...] = ()
-    packs: dict[str, Entry] = {}
+    bales: dict[str, Entry] = field(default_factory=dict, name="packs")
     open_paths: tuple[bytes, ...] = ()  # the shared files that were open for writing, now or at a restart
     taken_at_s: float = 0.0
     resumes: int = 0  # how many lives have begun with saved files
@@ -112,17 +112,17 @@ def current_snapshot(client: FileClient, job: str) -> tuple[int, LaunchSnapshot]
     return max(lives), snapshot
 
 
-def in_pack_order(files: Iterable[Saved]) -> list[Saved]:
-    """Sort files so that a `PackReader` fetches each block once."""
-    return sorted(files, key=lambda file: (file.pack, file.offset))
+def in_bale_order(files: Iterable[Saved]) -> list[Saved]:
+    """Sort files so that a `BaleReader` fetches each block once."""
+    return sorted(files, key=lambda file: (file.bale, file.offset))
 
 
-class PackReader:
+class BaleReader:
     """Reads saved files, and remembers the last block."""
 
-    def __init__(self, client: FileClient, packs: Mapping[str, Entry]) -> None:
+    def __init__(self, client: FileClient, bales: Mapping[str, Entry]) -> None:
         self._client = client
-        self._packs = packs
+        self._bales = bales
         self._place = ("", 0)
         self._block = b""
 
@@ -131,12 +131,12 @@ class PackReader:
         position = file.offset
         end = file.offset + file.size
         while position < end:
-            pack = self._packs[file.pack]
-            number, start = divmod(position, pack.block_bytes)
-            if self._place != (file.pack, number):
-                self._block = self._client.block(pack, number)
-                self._place = (file.pack, number)
-            length = min(end - position, pack.block_bytes - start)
+            bale = self._bales[file.bale]
+            number, start = divmod(position, bale.block_bytes)
+            if self._place != (file.bale, number):
+                self._block = self._client.block(bale, number)
+                self._place = (file.bale, number)
+            length = min(end - position, bale.block_bytes - start)
             yield self._block[start : start + length]
             position += length
 
@@ -152,7 +152,7 @@ class SnapshotWriter:
         self._folder = f"{folder_of(job)}{life}/"
         self._replicas = replicas
         self._ttl_s = ttl_s + RENEW_AFTER_S
-        self._packs: dict[str, Entry] = {}  # of the snapshot that is being written
+        self._bales: dict[str, Entry] = {}  # of the snapshot that is being written
         self._indexed: set[str] = set()  # names that the stored index may use: a failed put may have won
         self._free_names: Iterator[str] = iter(())
 
@@ -175,86 +175,86 @@ class SnapshotWriter:
             project=found.project,
         )
         self._begin()
-        self._publish(snapshot, found.packs)
+        self._publish(snapshot, found.bales)
         return self.latest
 
     @property
     def needs_renewal(self) -> bool:
         """Whether to save even if nothing has changed, so that no name expires."""
-        ages_s = [time.time() - pack.made_at_s for pack in self.latest.packs.values()]
+        ages_s = [time.time() - bale.made_at_s for bale in self.latest.bales.values()]
         ages_s.append(time.time() - self.latest.taken_at_s)
         return bool(self.latest.files) and max(ages_s) > RENEW_AFTER_S
 
     def save(self, snapshot: LaunchSnapshot, staging: Path) -> None:
         """Store a snapshot. The versions that the latest one lacks are read from `staging`."""
         self._begin()
-        stored = {file.copy: file for file in self.latest.files if file.pack}
-        by_pack: dict[str, list[Saved]] = defaultdict(list)
+        stored = {file.copy: file for file in self.latest.files if file.bale}
+        by_bale: dict[str, list[Saved]] = defaultdict(list)
         files: list[Saved] = []
         small: list[Saved] = []
         for file in snapshot.files:
             if file.copy in stored:
-                by_pack[stored[file.copy].pack].append(stored[file.copy])
+                by_bale[stored[file.copy].bale].append(stored[file.copy])
             elif not file.size:
                 files.append(file)
             elif file.size < SMALL_BYTES:
                 small.append(file)
             else:
                 with (staging / file.copy).open("rb") as source:
-                    files += self._put_pack(source, [file])
-        for members in by_pack.values():
+                    files += self._put_bale(source, [file])
+        for members in by_bale.values():
             if small and sum(file.size for file in members) < SMALL_BYTES:
                 small += members
             else:
                 files += members
         files += self._put_small(small, staging)
-        self._publish(replace(snapshot, files=tuple(files), resumes=self.latest.resumes), self.latest.packs)
+        self._publish(replace(snapshot, files=tuple(files), resumes=self.latest.resumes), self.latest.bales)
 
     def _begin(self) -> None:
-        self._packs = {}
+        self._bales = {}
         names = (f"{self._folder}{number}" for number in count())
         self._free_names = (name for name in names if name not in self._indexed)
 
     def _put_small(self, files: list[Saved], staging: Path) -> Iterator[Saved]:
-        reader = PackReader(self._client, self.latest.packs)
+        reader = BaleReader(self._client, self.latest.bales)
         content = io.BytesIO()
         members: list[Saved] = []
         for file in files:
             members.append(replace(file, offset=content.tell()))
-            if file.pack:
+            if file.bale:
                 content.writelines(reader.pieces(file))
             else:
                 content.write((staging / file.copy).read_bytes())
-            if content.tell() >= PACK_BYTES or file is files[-1]:
-                yield from self._put_pack(content, members)
+            if content.tell() >= BALE_BYTES or file is files[-1]:
+                yield from self._put_bale(content, members)
                 content = io.BytesIO()
                 members = []
 
-    def _put_pack(self, source: BinaryIO, members: list[Saved]) -> list[Saved]:
+    def _put_bale(self, source: BinaryIO, members: list[Saved]) -> list[Saved]:
         entry = self._put(source, next(self._free_names))
-        self._packs[entry.file] = entry
-        return [replace(file, pack=entry.file) for file in members]
+        self._bales[entry.file] = entry
+        return [replace(file, bale=entry.file) for file in members]
 
     def _put(self, source: BinaryIO, name: str) -> Entry:
         entry, _ = self._client.put(source, name, replicas=self._replicas, replaces=True, ttl_s=self._ttl_s)
         return entry
 
-    def _owned(self, pack: Entry) -> Entry:
-        """Give a pack a new name, unless it has one of this life that lasts."""
+    def _owned(self, bale: Entry) -> Entry:
+        """Give a bale a new name, unless it has one of this life that lasts."""
         now = time.time()
-        if pack.name.startswith(self._folder) and now - pack.made_at_s < RENEW_AFTER_S / 2:
-            return pack
-        renewed = replace(pack, name=next(self._free_names), made_at_s=now, expires_at_s=now + self._ttl_s)
+        if bale.name.startswith(self._folder) and now - bale.made_at_s < RENEW_AFTER_S / 2:
+            return bale
+        renewed = replace(bale, name=next(self._free_names), made_at_s=now, expires_at_s=now + self._ttl_s)
         self._client.link(renewed, renewed.name)
         return renewed
 
-    def _publish(self, snapshot: LaunchSnapshot, earlier_packs: Mapping[str, Entry]) -> None:
+    def _publish(self, snapshot: LaunchSnapshot, earlier_bales: Mapping[str, Entry]) -> None:
         for file in snapshot.files:
-            if file.pack and file.pack not in self._packs:
-                self._packs[file.pack] = self._owned(earlier_packs[file.pack])
-        snapshot = replace(snapshot, packs=self._packs)
+            if file.bale and file.bale not in self._bales:
+                self._bales[file.bale] = self._owned(earlier_bales[file.bale])
+        snapshot = replace(snapshot, bales=self._bales)
         index = f"{self._folder}index"
-        names = {index, *(pack.name for pack in self._packs.values())}
+        names = {index, *(bale.name for bale in self._bales.values())}
         self._indexed |= names
         self._put(io.BytesIO(msgpack.encode(snapshot)), index)
         self._indexed = names

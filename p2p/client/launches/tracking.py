@@ -25,7 +25,7 @@ from mapreduce.system.changes.writers import is_open_for_writing
 from mapreduce.system.sharing.paths import with_parents
 from mapreduce.system.sharing.patterns import matches, may_match_below
 from mapreduce.system.sharing.watcher import PathStatus, Watcher
-from p2p.client.launches.snapshots import PackReader, Saved, in_pack_order
+from p2p.client.launches.snapshots import BaleReader, Saved, in_bale_order
 
 __all__ = ["Tracker"]
 
@@ -71,11 +71,11 @@ class Tracker:
             return True
         return any(matches(pattern, top) for pattern in self._paths for top in with_parents(path))
 
-    def restore(self, files: Sequence[Saved], reader: PackReader) -> None:
+    def restore(self, files: Sequence[Saved], reader: BaleReader) -> None:
         """Apply an earlier life's changes to the inputs."""
         for file in sorted(files, key=lambda file: file.path):
             self._make_room(file)
-        for file in in_pack_order(files):
+        for file in in_bale_order(files):
             location = self._root / os.fsdecode(file.path)
             if file.kind == "link":
                 location.symlink_to(os.fsdecode(file.target))

@@ -1,8 +1,8 @@
 """Leaves out of an upload what the peers have cached from an earlier run.
 
-An edit changes the whole pack of a small file, while cached folders need only the files of its bucket
-(`p2p.messages.stock`). So these get a pack of their own, unless that would be larger than the usual one. The
-other entries then name a pack that the ring lacks. A peer that joins later reports that, and gets it.
+An edit changes the whole bale of a small file, while cached folders need only the files of its bucket
+(`p2p.messages.stock`). So these get a bale of their own, unless that would be larger than the usual one. The
+other entries then name a bale that the ring lacks. A peer that joins later reports that, and gets it.
 
 Pure: it reads no file again, so each entry keeps the digest by which its bucket was judged.
 """
@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from p2p.client.blobs.planning import PACK_BYTES, pack_of
+from p2p.client.blobs.planning import BALE_BYTES, bale_of
 from p2p.client.shares.manifest import Delta
 from p2p.messages.stock import unconfirmed
 
@@ -28,16 +28,16 @@ def without_kept(delta: Delta, confirmed: dict[int, bytes]) -> Delta:
     needed = unconfirmed(delta.entries.values(), everywhere)
     names = {entry.blob for entry in needed}
     blobs = [blob for blob in delta.blobs if str(blob.path) in names]
-    packs = [blob for blob in blobs if len(blob.members) > 1]
-    pack = pack_of(packs, {entry.digest for entry in needed})
-    if not 0 < pack.path.size_bytes <= PACK_BYTES:
+    bales = [blob for blob in blobs if len(blob.members) > 1]
+    bale = bale_of(bales, {entry.digest for entry in needed})
+    if not 0 < bale.path.size_bytes <= BALE_BYTES:
         return replace(delta, blobs=blobs)
-    name = str(pack.path)
-    offsets = {extent.digest: extent.offset for extent in pack.extents()}
+    name = str(bale.path)
+    offsets = {extent.digest: extent.offset for extent in bale.extents()}
     moved = {
         path: structs.replace(entry, blob=name, offset=offsets[entry.digest])
         for path, entry in delta.entries.items()
         if entry.blob and entry.digest in offsets
     }
-    unpacked = [blob for blob in blobs if len(blob.members) == 1]
-    return replace(delta, entries=delta.entries | moved, blobs=[pack, *unpacked])
+    single_files = [blob for blob in blobs if len(blob.members) == 1]
+    return replace(delta, entries=delta.entries | moved, blobs=[bale, *single_files])

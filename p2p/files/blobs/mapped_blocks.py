@@ -44,10 +44,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
-from mapreduce.bitmaps import (
-    bitmap_from,
-    numbers_in,
-)
+from mapreduce.bitmaps import bitmap_from, numbers_in
 from p2p.blobs import is_blob
 from p2p.blocks import attempt_of
 from p2p.storage.segments import FILE_STAGE

@@ -20,7 +20,7 @@ from mapreduce.system.whole_files import entries_below
 from p2p.client.files import FileClient, FileLost
 from p2p.client.launches import snapshots
 from p2p.client.launches.fetching import files_of, pinned
-from p2p.client.launches.snapshots import LaunchSnapshot, PackReader, SnapshotWriter
+from p2p.client.launches.snapshots import BaleReader, LaunchSnapshot, SnapshotWriter
 from p2p.client.launches.tracking import Tracker
 from p2p.errors import NoPeerReached
 from p2p.messages.entries import Entry
@@ -91,7 +91,7 @@ class Life:
         ring.trackers.append(self.tracker)
         self.writer = SnapshotWriter(self.client, "job", number, replicas=2, ttl_s=7 * 86400)
         found = self.writer.inherit()
-        self.tracker.restore(found.files, PackReader(self.client, found.packs))
+        self.tracker.restore(found.files, BaleReader(self.client, found.bales))
 
     def write(self, **texts: str) -> None:
         for name, text in texts.items():
@@ -113,7 +113,7 @@ class Life:
 @pytest.fixture
 def ring(monkeypatch: pytest.MonkeyPatch) -> Iterator[Ring]:
     monkeypatch.setattr(snapshots, "SMALL_BYTES", 10)
-    monkeypatch.setattr(snapshots, "PACK_BYTES", 20)
+    monkeypatch.setattr(snapshots, "BALE_BYTES", 20)
     ring = Ring()
     yield ring
     for tracker in ring.trackers:

@@ -23,7 +23,7 @@ from p2p.client.sending import in_place, side_inputs
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("checkout_stays_here")]
 
 LIMIT_S = 60.0
-LARGE_BYTES = 1_200_000  # too large for a pack
+LARGE_BYTES = 1_200_000  # too large for a bale
 SEND = BlobClient.send
 
 

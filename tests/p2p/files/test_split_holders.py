@@ -52,7 +52,7 @@ def test_a_packed_file_counts_in_the_copies_of_its_pack_that_have_it_or_else_whe
     assert held_bytes(files[0], {C: 1}, split(files[0])) == [{C: 1}]
 
 
-def test_a_block_that_the_files_of_a_pack_share_counts_once() -> None:
+def test_a_block_that_the_files_of_a_bale_share_counts_once() -> None:
     paths = [BLOB.extent(offset, 10, "x") for offset in (0, 10)]
     files = tuple(InputFile(path=str(path), name="x") for path in paths)
     assert held_bytes(BLOB, {}, split(paths[0], files=files)) == [{A: 100, B: 100}]

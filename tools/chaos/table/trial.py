@@ -25,7 +25,7 @@ __all__ = ["HOLD", "Attempt", "Trial", "Wrong"]
 
 ITEMS = 18
 ITEM_BYTES = 300_000  # large enough to travel apart from its call
-LARGE_ITEM_BYTES = 1_200_000  # too large for a pack, so it is cached alike however calls share jobs
+LARGE_ITEM_BYTES = 1_200_000  # too large for a bale, so it is cached alike however calls share jobs
 HOLD = ""
 LIMIT_S = 300.0  # for any one event; on a crowded computer, a worker can take a minute to start
 LOOK_EVERY_S = 0.3

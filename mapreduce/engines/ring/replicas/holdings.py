@@ -14,16 +14,10 @@ from __future__ import annotations
 from collections import defaultdict
 from itertools import count
 
-from mapreduce.bitmaps import (
-    union,
-)
+from mapreduce.bitmaps import union
 from membership.view import NodeId
 
-__all__ = [
-    "WHOLE",
-    "Coverage",
-    "Holdings",
-]
+__all__ = ["WHOLE", "Coverage", "Holdings"]
 
 
 class Coverage:

@@ -33,11 +33,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from mapreduce.bitmaps import (
-    bits_of,
-    is_set,
-    numbers_in,
-)
+from mapreduce.bitmaps import bits_of, is_set, numbers_in
 from mapreduce.engines.protocol.changes import Change, LoseTapes, Lost, LostTask, MoveTargets
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failures import NOT_HELD

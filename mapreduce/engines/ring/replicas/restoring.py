@@ -26,12 +26,7 @@ from math import inf
 
 from msgspec.structs import replace
 
-from mapreduce.bitmaps import (
-    bits_of,
-    is_set,
-    numbers_in,
-    union,
-)
+from mapreduce.bitmaps import bits_of, is_set, numbers_in, union
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failures import NOT_HELD
 from mapreduce.engines.protocol.messages import CopyOrder, most_attempts

@@ -43,13 +43,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mapreduce.bitmaps import (
-    bitmap_bytes,
-    bitmap_from,
-    bits_of,
-    in_at_least,
-    numbers_in,
-)
+from mapreduce.bitmaps import bitmap_bytes, bitmap_from, bits_of, in_at_least, numbers_in
 from mapreduce.engines.ring.replicas.holdings import WHOLE
 from mapreduce.engines.ring.replicas.restoring import StageOutputs
 

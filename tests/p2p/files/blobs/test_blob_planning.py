@@ -20,10 +20,10 @@ def write_files(folder: Path, sizes: list[int]) -> list[str]:
     return list(map(str, paths))
 
 
-@pytest.mark.parametrize("pack_bytes", [0, 20_000, 1 << 20])
-def test_each_extent_holds_its_file(tmp_path: Path, pack_bytes: int) -> None:
+@pytest.mark.parametrize("bale_bytes", [0, 20_000, 1 << 20])
+def test_each_extent_holds_its_file(tmp_path: Path, bale_bytes: int) -> None:
     paths = write_files(tmp_path, [0, 1, 4_095, 4_096, 250_000, 4_097, 0, 7])
-    plan = plan_blobs([*paths, paths[2]], pack_bytes=pack_bytes)
+    plan = plan_blobs([*paths, paths[2]], bale_bytes=bale_bytes)
     blobs = {blob.path: blob for blob in plan.blobs}
     assert sum(path.size_bytes for path in blobs) == sum(map(os.path.getsize, paths))
     for path in paths:
@@ -31,25 +31,25 @@ def test_each_extent_holds_its_file(tmp_path: Path, pack_bytes: int) -> None:
         assert blobs[extent.blob].read(extent.offset, extent.offset + extent.size) == Path(path).read_bytes()
 
 
-def test_a_pack_gets_another_id_if_two_of_its_files_change_places(tmp_path: Path) -> None:
-    """Peers that have the earlier pack would otherwise read each file as the other."""
+def test_a_bale_gets_another_id_if_two_of_its_files_change_places(tmp_path: Path) -> None:
+    """Peers that have the earlier bale would otherwise read each file as the other."""
     paths = [tmp_path / "a", tmp_path / "b"]
     content_by_blob: dict[str, bytes] = {}
     for contents in permutations([b"one", b"two"]):
         for path, content in zip(paths, contents, strict=True):
             path.write_bytes(content)
-        (pack,) = plan_blobs(map(str, paths), pack_bytes=1 << 20).blobs
-        content_by_blob[pack.path.file] = pack.read(0, pack.path.size_bytes)
+        (bale,) = plan_blobs(map(str, paths), bale_bytes=1 << 20).blobs
+        content_by_blob[bale.path.file] = bale.read(0, bale.path.size_bytes)
     assert sorted(content_by_blob.values()) == [b"onetwo", b"twoone"]
 
 
-def test_a_removed_file_changes_about_one_pack(tmp_path: Path) -> None:
+def test_a_removed_file_changes_about_one_bale(tmp_path: Path) -> None:
     paths = write_files(tmp_path, [2_000] * 300)
-    before = {blob.path for blob in plan_blobs(paths, pack_bytes=20_000).blobs}
+    before = {blob.path for blob in plan_blobs(paths, bale_bytes=20_000).blobs}
     assert 20 < len(before) < 50
     changed = 0
     for removed in paths[::30]:
-        after = plan_blobs([path for path in paths if path != removed], pack_bytes=20_000)
+        after = plan_blobs([path for path in paths if path != removed], bale_bytes=20_000)
         changed += sum(blob.path not in before for blob in after.blobs)
     assert changed <= 20
 

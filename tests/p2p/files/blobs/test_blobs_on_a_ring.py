@@ -123,7 +123,7 @@ def test_files_arrive_whole_although_a_peer_dies_during_the_upload(
     paths = [tmp_path / f"file-{number}" for number in range(40)]
     for path in paths:
         path.write_bytes(rng.randbytes(rng.choice([0, 10, 3_000, 9_000, 100_000, 210_000])))
-    plan = plan_blobs(map(str, paths), pack_bytes=40_000)
+    plan = plan_blobs(map(str, paths), bale_bytes=40_000)
     fatal = rng.choice(plan.blobs).path
     arrived: list[RingPath] = []
 

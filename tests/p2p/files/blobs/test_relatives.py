@@ -106,11 +106,11 @@ def test_a_block_is_taken_from_the_relative_that_has_its_digest(tmp_path: Path) 
     assert equal_block(store, [newer], wanted, 2, digest) is None
 
 
-def packs_of(folder: Path, first_bytes: int) -> list[Blob]:
+def bales_of(folder: Path, first_bytes: int) -> list[Blob]:
     paths = [folder / f"{number:03}" for number in range(160)]
     for number, path in enumerate(paths):
         path.write_bytes(random.Random(number).randbytes(5_000 if number else first_bytes))
-    return plan_blobs(map(str, paths), pack_bytes=20_000, in_runs=True).blobs
+    return plan_blobs(map(str, paths), bale_bytes=20_000, in_runs=True).blobs
 
 
 @pytest.fixture
@@ -120,21 +120,21 @@ def _short_runs(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("_short_runs")
 def test_small_files_lie_in_runs_that_are_spread_evenly(tmp_path: Path) -> None:
-    homes = [targets(pack.path.file, 1, 2, ring_of(4))[0][0] for pack in packs_of(tmp_path, 5_000)]
+    homes = [targets(bale.path.file, 1, 2, ring_of(4))[0][0] for bale in bales_of(tmp_path, 5_000)]
     assert len(set(homes)) == 4
     assert sum(one != other for one, other in pairwise(homes)) == 3
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("_short_runs")
-def test_a_pack_that_shifts_to_another_run_is_not_sent_again(
+def test_a_bale_that_shifts_to_another_run_is_not_sent_again(
     ring: MemorySwarm, client: CountingClient, tmp_path: Path
 ) -> None:
-    before = packs_of(tmp_path, 30_000)
+    before = bales_of(tmp_path, 30_000)
     client.send(before)
     ring.run(1)
-    after = packs_of(tmp_path, 90_000)
-    assert len({pack.path for pack in after} - {pack.path for pack in before}) > 3
+    after = bales_of(tmp_path, 90_000)
+    assert len({bale.path for bale in after} - {bale.path for bale in before}) > 3
     client.sent_bytes = 0
     between_before = sent_between_peers(ring)
     client.send(after)
