@@ -117,8 +117,13 @@ class JobInputs:
 
     def hear(self, message: FilesInUse, sender: NodeId, now: float) -> list[str]:
         """Take another peer's notice; return the files that are new."""
-        new = [row.file for row in message.rows if not self.is_read(row.file)]
-        for row in message.rows:
+        # A packed file is kept and repaired with its pack.
+        rows = [
+            replace(row, file=pack_of(row.file), blocks=1) if is_packed(row.file) else row
+            for row in message.rows
+        ]
+        new = [row.file for row in rows if not self.is_read(row.file)]
+        for row in rows:
             self._notices.setdefault(row.file, {})[sender, row] = now + NOTICE_S
             if message.is_lease:
                 self._leases[row.file] = now + NOTICE_S
