@@ -54,7 +54,7 @@ class Claiming:
     """What one job claims of its leader on one worker.
 
     Args:
-        hands: It holds the job's attempts on this worker.
+        attempts: It holds the job's attempts on this worker.
         slots: The worker has this many slots for all jobs together.
 
     Attributes:
@@ -68,14 +68,14 @@ class Claiming:
         link_bytes_per_s: This peer sends at this speed, which is 0 while unknown; see `Claim`.
     """
 
-    def __init__(self, hands: HeldAttempts, slots: int, config: JobsConfig) -> None:
+    def __init__(self, attempts: HeldAttempts, slots: int, config: JobsConfig) -> None:
         self.may_claim = True
         self.share = slots
         self.most_at_once: int | None = None
         self.seen = 0
         self.due_at = inf
         self.link_bytes_per_s = 0
-        self._hands = hands
+        self._attempts = attempts
         self._config = config
         self._own: deque[int] = deque()
         self._idle = slots
@@ -147,33 +147,35 @@ class Claiming:
         room = self._room_in_slots
         if not self.link_bytes_per_s or self._output_bytes < 1:
             return room
-        hands = self._hands
+        attempts = self._attempts
         most = LEAST_FOR_LINK + int(self.link_bytes_per_s * (self._task_s + LINK_WAIT_S) / self._output_bytes)
-        if not hands.pushing:
-            most = max(most, self.share, hands.running + self._idle)
-        return max(0, min(room, most - hands.queued - hands.running - hands.pushing))
+        if not attempts.pushing:
+            most = max(most, self.share, attempts.running + self._idle)
+        return max(0, min(room, most - attempts.queued - attempts.running - attempts.pushing))
 
     @property
     def _room_in_slots(self) -> int:
-        hands = self._hands
-        if not self.may_claim or hands.pushing >= self._most_pending:
+        attempts = self._attempts
+        if not self.may_claim or attempts.pushing >= self._most_pending:
             return 0
         if self.most_at_once is not None:  # one more, so that a device need not wait for the leader
-            return max(0, self.most_at_once + 1 - hands.queued - hands.running) if self.most_at_once else 0
-        used = ceil(hands.running / self.depth)
+            return (
+                max(0, self.most_at_once + 1 - attempts.queued - attempts.running) if self.most_at_once else 0
+            )
+        used = ceil(attempts.running / self.depth)
         slots = max(self.share - used, self._idle)
-        return max(0, slots + used + self._queue_goal - hands.queued - hands.running)
+        return max(0, slots + used + self._queue_goal - attempts.queued - attempts.running)
 
     @property
     def uncommitted_bytes(self) -> float:
         """The estimated size of the outputs that wait for their copies or their commit."""
-        hands = self._hands
-        return (len(hands.attempts) - hands.queued - hands.running) * self._output_bytes
+        attempts = self._attempts
+        return (len(attempts.by_number) - attempts.queued - attempts.running) * self._output_bytes
 
     @property
     def slack_s(self) -> float:
         """How long messages may wait for each other; 0 unless more than one task for each slot is queued."""
-        rounds = max(0.0, self._hands.queued / self.share - 1)
+        rounds = max(0.0, self._attempts.queued / self.share - 1)
         return SLACK_SHARE * min(rounds * self._task_s, BRIDGE_S) if self._task_s < inf else 0.0
 
     @property
@@ -197,7 +199,7 @@ class Claiming:
     @property
     def _idle_slots(self) -> int:
         """How many slots are idle and not covered by incoming work."""
-        return max(0, self._idle - max(0, self._hands.queued - len(self._hands.queue)))
+        return max(0, self._idle - max(0, self._attempts.queued - len(self._attempts.queue)))
 
     def asks(self, now: float, *, has_offer: bool) -> bool:
         """Whether it has asked for tasks a moment ago, or is about to; without an offer it cannot."""

@@ -72,7 +72,7 @@ class ExtraSlots:
         self._running = {job: self._running.get(job) or _Stopwatch() for job in jobs}
         self._waiting = {job: self._waiting.get(job) or _Stopwatch() for job in jobs}
         for job in jobs:
-            self._running[job].set(now, is_on=job.hands.running > 0)
+            self._running[job].set(now, is_on=job.attempts.running > 0)
             self._waiting[job].set(now, is_on=job in waiting)
 
     def ran_s(self, job: WorkerJob) -> float:

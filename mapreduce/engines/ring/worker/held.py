@@ -1,4 +1,4 @@
-"""The attempts in a worker's hands, of the stage that a job is in.
+"""The attempts that a worker holds, of the stage that a job is in.
 
 phase      event                                        next phase
 QUEUED     its input is here, and a slot is free        RUNNING
@@ -121,27 +121,27 @@ class HeldAttempts:
     """All attempts in hand, by number, and how many there are of each phase.
 
     Attributes:
-        attempts: The keys are attempt numbers.
+        by_number: Every attempt, by its `Held.attempt`.
         queue: These attempts could begin now, the next one first. Some may be gone before their turn.
         queued: So many attempts have not begun, whether their input is stored here or not.
         running, pushing: So many attempts are in these phases.
     """
 
     def __init__(self) -> None:
-        self.attempts: dict[int, Held] = {}
+        self.by_number: dict[int, Held] = {}
         self.queue: deque[int] = deque()
         self.queued = self.running = self.pushing = 0
 
     def take(self, held: Held) -> None:
         """An attempt was granted."""
-        self.attempts[held.attempt] = held
+        self.by_number[held.attempt] = held
         self.queued += 1
         if held.is_here:
             self.queue.append(held.attempt)
 
     def fetched(self, attempt: int) -> None:
         """What an attempt reads is stored here now."""
-        held = self.attempts.get(attempt)
+        held = self.by_number.get(attempt)
         if held is not None and not held.is_here:
             held.is_here = True
             self.queue.append(attempt)
@@ -149,7 +149,7 @@ class HeldAttempts:
     def begin_next(self) -> Held | None:
         """The attempt that has waited longest runs now; None when none is ready."""
         while self.queue:
-            held = self.attempts.get(self.queue.popleft())
+            held = self.by_number.get(self.queue.popleft())
             if held is None or held.phase is not Phase.QUEUED or not held.is_here:
                 continue
             self._move(held, Phase.RUNNING)
@@ -158,23 +158,23 @@ class HeldAttempts:
 
     def not_begun(self, attempt: int) -> None:
         """An attempt was not begun after all: it waits again, before all others."""
-        held = self.attempts.get(attempt)
+        held = self.by_number.get(attempt)
         if held is not None and held.phase is Phase.RUNNING:
             self._move(held, Phase.QUEUED)
             self.queue.appendleft(attempt)
 
-    def push(self, held: Held) -> None:
+    def mark_pushing(self, held: Held) -> None:
         """A running attempt is done, or a finished one has to be stored at other targets as well."""
         self._move(held, Phase.PUSHING)
         held.awaits_link = True
 
-    def finish(self, held: Held) -> None:
+    def mark_finished(self, held: Held) -> None:
         """Every target has acknowledged its output."""
         self._move(held, Phase.FINISHED)
 
     def drop(self, held: Held) -> None:
         """Let go of an attempt, in whatever phase."""
-        del self.attempts[held.attempt]
+        del self.by_number[held.attempt]
         self._count(held.phase, -1)
 
     def _move(self, held: Held, phase: Phase) -> None:
@@ -193,6 +193,6 @@ class HeldAttempts:
 
     def clear(self) -> None:
         """Let go of all."""
-        self.attempts.clear()
+        self.by_number.clear()
         self.queue.clear()
         self.running = self.queued = self.pushing = 0

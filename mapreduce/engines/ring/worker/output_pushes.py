@@ -3,6 +3,10 @@
 The stage's offer names the *targets* of each output. An attempt owes each target what that peer has not
 acknowledged. It is reported as finished only when it owes nothing, so the leader commits no output before its
 copies exist. If the targets change or one restarts, a finished attempt may owe pushes again.
+
+`WorkerJob` calls `owe` when an attempt has its output, and again whenever the targets change. Each push then
+ends in `acknowledged` or in `retry`. Nothing is sent here: `Outgoing` batches the pushes, and `Reports` the
+reports to the leader.
 """
 
 from __future__ import annotations
@@ -10,12 +14,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from mapreduce.engines.protocol.config import JobsConfig
-from mapreduce.engines.protocol.failures import (
-    NO_ROOM,
-)
-from mapreduce.engines.protocol.messages import (
-    Phase,
-)
+from mapreduce.engines.protocol.failures import NO_ROOM
+from mapreduce.engines.protocol.messages import Phase
 from mapreduce.engines.ring.worker.claiming import Claiming
 from mapreduce.engines.ring.worker.held import Held, HeldAttempts
 from mapreduce.engines.ring.worker.outgoing import LARGE_BYTES, Outgoing, OutPush
@@ -29,50 +29,65 @@ __all__ = ["OutputPushes"]
 
 @dataclass(slots=True)
 class OutputPushes:
-    """The pushes that one job's attempts owe. `outgoing` batches them."""
+    """The pushes that one job's attempts owe.
 
-    hands: HeldAttempts
+    Attributes:
+        claiming: It knows how long a push can wait without leaving a slot idle.
+        refused: It collects the outputs that a full target has refused.
+        has_offer: The stage's offer is from the current leader. After a takeover it is still the last one's.
+    """
+
+    attempts: HeldAttempts
     claiming: Claiming
     reports: Reports
     refused: RefusedOutputs
     outgoing: Outgoing
     config: JobsConfig
-    has_offer: bool = False  # from the current leader
+    has_offer: bool = False
 
     def owe(self, held: Held, stage: StageOffer, now: float) -> None:
-        """Push what the stage's targets lack of an output; report it when that is nothing."""
-        assert held.output is not None
+        """Queue a push to each target that lacks some of an attempt's output. If none does, report it."""
         targets = stage.targets_of(held)
-        if targets is None:
-            held.owed = {}
-            return  # there will be targets once a peer that accepts copies joins
-        before, held.owed = held.owed, {}
-        at_once = held.output.result.size_bytes >= LARGE_BYTES or not self.hands.running + self.hands.queued
-        gathering_s = self.claiming.gathering_s if stage.has_shuffle else 0.0
-        at_once |= held.has_tape  # idle slots may wait for it
-        wait_s = 0.0 if at_once else max(self.config.push_window_s, self.claiming.slack_s, gathering_s)
-        for node, wanted in targets.items():
-            left = held.lacks(node, wanted)
-            if left is None:
+        already_queued = held.owed
+        held.owed = {}
+        if targets is None:  # no peer accepts copies; a new offer comes when one does
+            return
+        wait_s = self._wait_for_others_s(held, stage)
+        for target, partitions in targets.items():
+            missing = held.lacks(target, partitions)
+            if missing is None:
                 continue
-            held.owed[node] = left
-            if before.get(node) != left:
-                self.outgoing.add(node, held.attempt, now, wait_s)
+            held.owed[target] = missing
+            if already_queued.get(target) != missing:
+                self.outgoing.add(target, held.attempt, now, wait_s)
         if held.owed:
-            if held.phase is Phase.FINISHED:
-                self.hands.push(held)
-        elif held.phase is Phase.PUSHING or held.version != stage.version:
+            if held.phase is Phase.FINISHED:  # a target is new, or has restarted
+                self.attempts.mark_pushing(held)
+            return
+        # A report names the version of the targets that have the output, so a new version needs a new report.
+        if held.phase is Phase.PUSHING or held.version != stage.version:
             self._finish(held, stage, now)
+
+    def _wait_for_others_s(self, held: Held, stage: StageOffer) -> float:
+        """Return how long an output may wait, so that later ones share its push."""
+        assert held.output is not None
+        if held.output.result.size_bytes >= LARGE_BYTES:  # it is worth a push of its own
+            return 0.0
+        if not self.attempts.running and not self.attempts.queued:  # no other output is coming
+            return 0.0
+        if held.has_tape:  # idle slots may wait for it
+            return 0.0
+        gathering_s = self.claiming.gathering_s if stage.has_shuffle else 0.0
+        return max(self.config.push_window_s, self.claiming.slack_s, gathering_s)
 
     def acknowledged(self, push: OutPush, sent_bytes: int, stage: StageOffer, now: float) -> None:
         """Record that a target has stored a push, and report the attempts that owe nothing more."""
-        for attempt in push.group.attempts:
-            held = self.hands.attempts.get(attempt)
-            if held is None:
-                continue
+        pushed = self._still_held(push)
+        if pushed:
+            pushed[0].sent_bytes += sent_bytes  # the job adds these up, so only one attempt counts them
+        for held in pushed:
             held.acknowledge(push.to, push.group.partitions)
-            held.sent_bytes += sent_bytes
-            sent_bytes = 0  # the push's bytes are counted once
+            # An attempt without targets owes nothing either, but it lacks its copies.
             if held.phase is Phase.PUSHING and not held.owed and stage.targets_of(held) is not None:
                 self._finish(held, stage, now)
 
@@ -80,24 +95,26 @@ class OutputPushes:
         """Queue a failed push again, for the attempts that still owe it."""
         if reason == NO_ROOM:
             self.refused.add(push.group.attempts, push.to)
-        again = []
-        for attempt in push.group.attempts:
-            held = self.hands.attempts.get(attempt)
-            if held is not None and push.to in held.owed:
-                held.awaits_link = False
-                again.append(attempt)
-        if again:
-            self.outgoing.again(push.to, again, now)
+        owing = [held for held in self._still_held(push) if push.to in held.owed]
+        for held in owing:
+            held.awaits_link = False  # the delay no longer comes from the link's speed
+        if owing:
+            self.outgoing.again(push.to, [held.attempt for held in owing], now)
+
+    def _still_held(self, push: OutPush) -> list[Held]:
+        """Return the attempts of a push, without those that were revoked or settled meanwhile."""
+        by_number = self.attempts.by_number
+        return [by_number[attempt] for attempt in push.group.attempts if attempt in by_number]
 
     def distrust(self, restarted: frozenset[NodeId]) -> list[Held]:
-        """Forget these peers' acknowledgements; return the attempts that they may now lack.
+        """Forget what restarted peers have acknowledged. Return the attempts that must `owe` again.
 
         This includes reported attempts. Nothing relies on an output until it is settled, and a leader that
         settles it without these peers knows that they lack it.
         """
         self.outgoing.doubt(restarted)
         lacking: list[Held] = []
-        for held in self.hands.attempts.values():
+        for held in self.attempts.by_number.values():
             doubtful = [node for node in held.acked if node in restarted]
             for node in doubtful:
                 del held.acked[node]
@@ -106,7 +123,8 @@ class OutputPushes:
         return lacking
 
     def _finish(self, held: Held, stage: StageOffer, now: float) -> None:
-        self.hands.finish(held)
-        # Until the next leader's offer the stage is the last one's, whose versions mean nothing to it.
+        """Mark an attempt as finished, and queue its report."""
+        self.attempts.mark_finished(held)
+        # Each leader numbers its own targets, so a new leader is told no version of the last one's.
         held.version = stage.version if self.has_offer else 0
         self.reports.finished(held, now)

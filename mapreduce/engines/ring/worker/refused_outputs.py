@@ -15,10 +15,10 @@ __all__ = ["RefusedOutputs"]
 
 
 class RefusedOutputs:
-    """The refusals that concern the attempts in `hands`."""
+    """The refusals that concern the attempts in `attempts`."""
 
-    def __init__(self, hands: HeldAttempts) -> None:
-        self._hands = hands
+    def __init__(self, attempts: HeldAttempts) -> None:
+        self._attempts = attempts
         self._refusals: set[tuple[int, NodeId]] = set()
         self._unreported: set[tuple[int, NodeId]] = set()
 
@@ -38,9 +38,9 @@ class RefusedOutputs:
         """Return the size of the waiting outputs that were refused since the last call; 0 only for none."""
         attempts = {attempt for attempt, target in self._unreported if self._is_owed(attempt, target)}
         self._unreported.clear()
-        outputs = (self._hands.attempts[attempt].output for attempt in attempts)
+        outputs = (self._attempts.by_number[attempt].output for attempt in attempts)
         return sum(max(1, output.result.size_bytes) for output in outputs if output is not None)
 
     def _is_owed(self, attempt: int, target: NodeId) -> bool:
-        held = self._hands.attempts.get(attempt)
+        held = self._attempts.by_number.get(attempt)
         return held is not None and target in held.owed

@@ -35,14 +35,14 @@ class Reports:
     """The reports of one job on one worker.
 
     Args:
-        hands: It holds the job's attempts on this worker.
+        attempts: It holds the job's attempts on this worker.
 
     Attributes:
         stacks: The attempts have sampled these call stacks since the last message.
     """
 
-    def __init__(self, hands: HeldAttempts, config: JobsConfig) -> None:
-        self._hands = hands
+    def __init__(self, attempts: HeldAttempts, config: JobsConfig) -> None:
+        self._attempts = attempts
         self._config = config
         self._failed: dict[int, tuple[Failed, float]] = {}
         self._settled: set[int] = set()
@@ -76,7 +76,7 @@ class Reports:
 
     def progress(self, attempt: int, live: bytes, stacks: bytes) -> None:
         """An attempt has reported packed figures or stacks, which go with the next message."""
-        if attempt in self._hands.attempts:
+        if attempt in self._attempts.by_number:
             if live and (attempt in self._live or len(self._live) < MAX_LIVE):
                 self._live[attempt] = live
             if stacks:
@@ -86,10 +86,10 @@ class Reports:
 
     def finished(self, held: Held, now: float) -> None:
         """An attempt is finished."""
-        hands = self._hands
+        attempts = self._attempts
         held.pushed_at = held.pushed_at or now
         self._unreported.append(held.attempt)
-        idle = not (hands.running or hands.queued or hands.pushing)
+        idle = not (attempts.running or attempts.queued or attempts.pushing)
         full = len(self._unreported) >= MAX_DONE_IN_MESSAGE
         due = now if idle or full else now + self._config.report_window_s
         self._done_at = min(self._done_at, due)
@@ -110,7 +110,7 @@ class Reports:
         self._done_at = inf
         by_version: dict[int, list[Done]] = {}
         for attempt in dict.fromkeys(self._unreported):
-            held = self._hands.attempts.get(attempt)
+            held = self._attempts.by_number.get(attempt)
             if held is not None and held.phase is Phase.FINISHED:
                 held.reported_at = now
                 by_version.setdefault(held.version, []).append(_done(held))
@@ -140,7 +140,7 @@ class Reports:
             return None
         self._all_said_at = now
         self._all_at = now + self._config.beat_s
-        running = {held.attempt for held in self._hands.attempts.values() if held.phase is Phase.RUNNING}
+        running = {held.attempt for held in self._attempts.by_number.values() if held.phase is Phase.RUNNING}
         self._live = {attempt: live for attempt, live in self._live.items() if attempt in running}
         return tuple(
             HeldAttempt(
@@ -153,13 +153,13 @@ class Reports:
                 rows=held.rows,
                 offers_rest=held.offers_rest,
             )
-            for attempt, held in self._hands.attempts.items()
+            for attempt, held in self._attempts.by_number.items()
         )
 
     def again(self, ballot: int, now: float) -> list[Failed]:
         """Return the unsettled failures that are due again, and queue such results for `done`."""
         overdue = now - self._config.retry_s
-        for one in self._hands.attempts.values():
+        for one in self._attempts.by_number.values():
             if one.phase is Phase.FINISHED and one.reported_at <= overdue - _travel_s(one):
                 self._unreported.append(one.attempt)
                 self._done_at = now

@@ -82,13 +82,13 @@ class WorkerSlots:
         for job in self._jobs.values():
             if job.is_launch and not job.is_paused and job.run_next(is_extra=True):
                 out += job.take_out()
-        load = sum(job.hands.running * self._width(job) for job in self._jobs.values())
+        load = sum(job.attempts.running * self._width(job) for job in self._jobs.values())
         kept: dict[str, int] = {}
         self.fill_at = inf
         ready = self._ready_jobs()
-        if any(not job.hands.running for job in ready):
+        if any(not job.attempts.running for job in ready):
             load = sum(self._occupied(job, now) for job in self._jobs.values())
-        empty = (job for job in self._jobs.values() if not (job.hands.queue or job.needs))
+        empty = (job for job in self._jobs.values() if not (job.attempts.queue or job.needs))
         asking = [job for job in empty if job.asks(now)] if ready else []
         while ready and load < self.count:
             job = self._first(ready + asking, kept)
@@ -98,7 +98,7 @@ class WorkerSlots:
             if job.needs and load + self._width(job) > self.count + 1e-9:
                 load = self.count  # narrower attempts would keep it waiting for ever
                 break
-            if job.hands.queue:
+            if job.attempts.queue:
                 load += job.run_next() * self._width(job)
                 self._turn += 1
                 job.last_turn = self._turn
@@ -107,7 +107,7 @@ class WorkerSlots:
                 kept[job.job] = kept.get(job.job, 0) + 1
                 load += 1 / job.claiming.depth
                 self.fill_at = min(self.fill_at, job.claiming.ask_at_once(now))
-            if not job.hands.queue and job in ready:
+            if not job.attempts.queue and job in ready:
                 ready.remove(job)
             out += job.take_out()
         out += self._fill_extra(now)
@@ -140,7 +140,7 @@ class WorkerSlots:
             turn = 1
         else:
             turn = -1
-        return (job.hands.running + kept) * self._width(job) / _weight(job), turn, -_weight(job)
+        return (job.attempts.running + kept) * self._width(job) / _weight(job), turn, -_weight(job)
 
     def _width(self, job: WorkerJob) -> float:
         """Return how many slots one attempt of a job counts as."""
@@ -150,16 +150,16 @@ class WorkerSlots:
 
     def _occupied(self, job: WorkerJob, now: float) -> float:
         """Return how many slots a job holds. Attempts that were expected to be quick may turn out slow."""
-        expected = job.hands.running * self._width(job)
+        expected = job.attempts.running * self._width(job)
         if job.is_launch or now < job.last_turn_at + PATIENCE_S:
             return expected
-        return max(expected, min(job.hands.running, self.count))
+        return max(expected, min(job.attempts.running, self.count))
 
     def _free_for(self, job: WorkerJob) -> int:
         """Return for how many more attempts of a job the resources are free, slots aside."""
         counts = [self.count]
         for name, amount in job.needs.items():
-            used = sum(other.hands.running * other.needs.get(name, 0) for other in self._jobs.values())
+            used = sum(other.attempts.running * other.needs.get(name, 0) for other in self._jobs.values())
             if name not in (CPU, MEMORY):
                 counts.append((self._has.get(name, 0) - used) // amount)
         return max(0, min(counts))
@@ -169,8 +169,8 @@ class WorkerSlots:
         jobs = [job for job in self._jobs.values() if not (job.is_paused or job.is_launch)]
         jobs = [job for job in jobs if not job.awaits_room()]
         isolated = [job for job in jobs if job.is_isolated]
-        chosen = max(isolated, key=lambda job: (job.hands.running, bool(job.hands.queue)), default=None)
-        return [job for job in jobs if job.hands.queue and (job is chosen or not job.is_isolated)]
+        chosen = max(isolated, key=lambda job: (job.attempts.running, bool(job.attempts.queue)), default=None)
+        return [job for job in jobs if job.attempts.queue and (job is chosen or not job.is_isolated)]
 
     def _fill_extra(self, now: float) -> list[WorkerEffect]:
         """Give extra slots to the jobs that have no slot, and tell the remaining ones whom they wait for."""
@@ -198,21 +198,21 @@ class WorkerSlots:
         return out
 
     def _holders(self) -> list[WorkerJob]:
-        return [job for job in self._jobs.values() if job.hands.running and not job.is_launch]
+        return [job for job in self._jobs.values() if job.attempts.running and not job.is_launch]
 
     def _note_earlier_jobs(self) -> None:
         """Tell each job whether an earlier one runs here. Scripts and pools may be waiting for that job."""
         runs_earlier_job = False
         for job in self._jobs.values():
             job.runs_earlier_job = runs_earlier_job
-            if job.hands.running and not (job.is_launch or job.is_carrier):
+            if job.attempts.running and not (job.is_launch or job.is_carrier):
                 runs_earlier_job = True
 
     def _without_slot(self) -> list[WorkerJob]:
         """Return the jobs that could start an attempt, and run none."""
         if len(self._jobs) == 1:
             return []
-        return [job for job in self._ready_jobs() if not job.hands.running]
+        return [job for job in self._ready_jobs() if not job.attempts.running]
 
     def _extra_taken(self, now: float) -> int:
         """Return how many processes work beyond the slots. Jobs share no process."""

@@ -261,9 +261,9 @@ class Worker:
     def take_batch(self, job: str, attempt: int, batch: DirectCalls, now: float) -> list[WorkerEffect]:
         """Queue a batch as an attempt of its carrier, under a number that is new on this peer."""
         carrier = self._jobs[job]
-        carrier.hands.take(Held(task=0, attempt=attempt, number=1, piece=None, batch=batch))
+        carrier.attempts.take(Held(task=0, attempt=attempt, number=1, piece=None, batch=batch))
         if batch.is_urgent:  # all slots may wait for a lock that its call holds
-            carrier.hands.queue.rotate()
+            carrier.attempts.queue.rotate()
             carrier.run_next(is_extra=True)
             return carrier.take_out()
         return self._fill(now)
@@ -282,12 +282,12 @@ class Worker:
         held = self._batch(job, attempt)
         if held is None:
             return []
-        self._jobs[job].hands.drop(held)
+        self._jobs[job].attempts.drop(held)
         out: list[WorkerEffect] = [CancelTask(job=job, attempt=attempt)] if kills else []
         return out + self._fill(now)
 
     def _batch(self, job: str, attempt: int) -> Held | None:
-        return self._jobs[job].hands.attempts.get(attempt) if self.takes_batches(job) else None
+        return self._jobs[job].attempts.by_number.get(attempt) if self.takes_batches(job) else None
 
     # -- answers to effects ------------------------------------------------------------------------------
 
@@ -351,7 +351,7 @@ class Worker:
             missing: A reduce task found the outputs of these map tasks missing or damaged.
         """
         if failure.kind == NOT_BEGUN:
-            return self._answer(job, now, lambda known: known.hands.not_begun(attempt))
+            return self._answer(job, now, lambda known: known.attempts.not_begun(attempt))
         return self._answer(job, now, lambda known: known.task_failed(attempt, failure, missing, now))
 
     def on_locks(self, news: PauseJob | ResumeJob, now: float) -> list[WorkerEffect]:
@@ -473,11 +473,11 @@ class Worker:
 
     def running_count(self) -> int:
         """The number of attempts that have a slot."""
-        return sum(job.hands.running for job in self._jobs.values())
+        return sum(job.attempts.running for job in self._jobs.values())
 
     def held_count(self, job: str) -> int:
         """The number of held attempts of a job, in any phase."""
-        return len(self._jobs[job].hands.attempts) if job in self._jobs else 0
+        return len(self._jobs[job].attempts.by_number) if job in self._jobs else 0
 
     # -- inside ------------------------------------------------------------------------------------------
 

@@ -146,9 +146,9 @@ class WorkerJob:
         self.heard_at = now
         self.ask_at = now  # when to ask for the job's outcome if it has no leader
         self.is_needed = True
-        self.hands = HeldAttempts()
-        self.refused = RefusedOutputs(self.hands)
-        self.claiming = Claiming(self.hands, slots, config)
+        self.attempts = HeldAttempts()
+        self.refused = RefusedOutputs(self.attempts)
+        self.claiming = Claiming(self.attempts, slots, config)
         self._me = me
         self._session = session
         self._config = config
@@ -156,10 +156,10 @@ class WorkerJob:
         self._offer: Offer | None = None
         self._stage: StageOffer | None = None
         self._first_version = 0  # of this leader's offers with the stage's present inputs
-        self.reports = Reports(self.hands, config)
+        self.reports = Reports(self.attempts, config)
         self._outgoing = Outgoing(config, push_numbers)
         self._pushes = self.pushes_type(
-            self.hands, self.claiming, self.reports, self.refused, self._outgoing, config
+            self.attempts, self.claiming, self.reports, self.refused, self._outgoing, config
         )
         self._copies = CopyOrders(self.job, self._outgoing)
         self._perhaps_silent: frozenset[NodeId] = frozenset()
@@ -187,7 +187,7 @@ class WorkerJob:
             self._first_version = 0
             self._pushes.has_offer = False
             self._copies = CopyOrders(self.job, self._outgoing)
-            for held in self.hands.attempts.values():
+            for held in self.attempts.by_number.values():
                 held.version = 0  # each leader numbers its versions from the start
         return True
 
@@ -208,7 +208,7 @@ class WorkerJob:
     def _free_runs(self, offer: Offer, spent: frozenset[int]) -> None:
         """Free the runs of spent partitions, once no attempt reads them."""
         unfinished = (Phase.QUEUED, Phase.RUNNING)
-        for held in list(self.hands.attempts.values()):
+        for held in list(self.attempts.by_number.values()):
             if held.task in spent and held.phase in unfinished:
                 self._drop(held)
         last = max(offer.reads, default=0)
@@ -260,7 +260,7 @@ class WorkerJob:
         me = view.get(self._me)
         self.claiming.most_at_once = most_at_once(self.needs, resources_of(me)) if self.needs and me else None
         self._pushes.distrust(_older_in(view, offer))
-        for held in list(self.hands.attempts.values()):
+        for held in list(self.attempts.by_number.values()):
             if held.phase in (Phase.PUSHING, Phase.FINISHED):
                 self._pushes.owe(held, self._stage, now)
         # The leader may know of a silence before we do: all we see is a holder that is in no row.
@@ -273,10 +273,10 @@ class WorkerJob:
 
     def _leave_stage(self, *, also_copies: bool = False) -> None:
         """Drop the attempts of a stage that has ended."""
-        for held in self.hands.attempts.values():
+        for held in self.attempts.by_number.values():
             self.out.append(CancelTask(job=self.job, attempt=held.attempt))
         self._cancel(self._outgoing.drop(also_copies=also_copies))
-        self.hands.clear()
+        self.attempts.clear()
         self.reports.clear()
         self._failed_in_extra_slot = False
         self._status = ""
@@ -284,7 +284,7 @@ class WorkerJob:
     def _find_own(self, view: View) -> None:
         """Which tasks of the stage are ours, by their data or by the ring."""
         assert self._stage is not None
-        busy = {held.task for held in self.hands.attempts.values()}
+        busy = {held.task for held in self.attempts.by_number.values()}
         homes = self._stage.homes(view)
         self.claiming.own(t for t, node in enumerate(homes) if node == self._me and t not in busy)
 
@@ -323,14 +323,14 @@ class WorkerJob:
         self.is_isolated = grant.is_isolated
         self.claiming.granted(grant.number, is_empty=not grant.items, backlog=grant.backlog)
         for item in grant.items:
-            if item.attempt in self.hands.attempts or item.attempt in self.reports:
+            if item.attempt in self.attempts.by_number or item.attempt in self.reports:
                 continue
             piece = item.piece
             is_here = piece is None or not piece.attempt or (self._me in piece.holders and not piece.job)
             held = Held(item.task, item.attempt, item.number, piece, tapes=item.tapes, rows=item.rows)
             held.unfetched = [*item.tapes, piece] if piece and not is_here else list(item.tapes)
             held.is_here = not held.unfetched
-            self.hands.take(held)
+            self.attempts.take(held)
             self._fetch(held)
             if item.rows is not None:
                 self.claiming.begin_stage()  # the tasks so far say nothing about a fragment's time
@@ -338,11 +338,11 @@ class WorkerJob:
 
     def fetched(self, attempt: int) -> None:
         """One of an attempt's inputs is stored here now."""
-        if (held := self.hands.attempts.get(attempt)) is not None:
+        if (held := self.attempts.by_number.get(attempt)) is not None:
             held.fetching -= 1
             self._fetch(held)
             if held.fetching <= 0:
-                self.hands.fetched(attempt)
+                self.attempts.fetched(attempt)
 
     def _fetch(self, held: Held) -> None:
         while held.unfetched and held.fetching < MAX_FETCHES:
@@ -351,7 +351,7 @@ class WorkerJob:
 
     def rest_offered(self, attempt: int, now: float) -> None:
         """A running attempt would divide."""
-        if (held := self.hands.attempts.get(attempt)) is not None:
+        if (held := self.attempts.by_number.get(attempt)) is not None:
             held.offers_rest = True
             self.reports.tell_all_soon(now)
 
@@ -364,7 +364,7 @@ class WorkerJob:
         """The leader wants attempts back, or wants them gone."""
         returned = []
         for attempt in revoke.attempts:
-            held = self.hands.attempts.get(attempt)
+            held = self.attempts.by_number.get(attempt)
             if held is None:
                 returned.append(attempt)
             elif held.phase is Phase.QUEUED and held.is_here:
@@ -383,7 +383,7 @@ class WorkerJob:
     def return_queued(self) -> None:
         """Give back everything that has not begun, and a launched script, which may run for days."""
         phases = (Phase.QUEUED, Phase.RUNNING) if self.is_launch else (Phase.QUEUED,)
-        queued = [held for held in self.hands.attempts.values() if held.phase in phases]
+        queued = [held for held in self.attempts.by_number.values() if held.phase in phases]
         for held in queued:
             self._drop(held)
         if queued and self._stage is not None:
@@ -391,7 +391,7 @@ class WorkerJob:
 
     def give_up(self, attempts: Iterable[int], now: float) -> None:
         """Forget attempts that were ended here. The leader takes them back, and counts no failure."""
-        for held in [self.hands.attempts[one] for one in attempts if one in self.hands.attempts]:
+        for held in [self.attempts.by_number[one] for one in attempts if one in self.attempts.by_number]:
             self._drop(held, cancel=False)
         self.reports.tell_all(now)
         self.claiming.anew(now)
@@ -429,7 +429,7 @@ class WorkerJob:
         Args:
             is_extra: Run it in an extra slot, because all are taken.
         """
-        held = self.hands.begin_next()
+        held = self.attempts.begin_next()
         if held is None:
             return False
         assert self._stage is not None
@@ -443,7 +443,7 @@ class WorkerJob:
 
     def input_awaited(self, attempt: int, wait: InputWait, now: float) -> None:
         """An attempt that has a slot begins or ceases to wait for blocks."""
-        held = self.hands.attempts.get(attempt)
+        held = self.attempts.by_number.get(attempt)
         if held is not None and held.phase is Phase.RUNNING:
             held.awaits_link = wait is not InputWait.OVER
             if wait is InputWait.IN_READ:
@@ -452,7 +452,7 @@ class WorkerJob:
 
     def task_done(self, attempt: int, output: TaskOutput, now: float) -> None:
         """An attempt succeeded: its output is to be pushed, and then reported."""
-        held = self.hands.attempts.get(attempt)
+        held = self.attempts.by_number.get(attempt)
         if held is None or held.phase is not Phase.RUNNING:
             return
         if problem := exceeded_limit(output.result, self.plan.level if self.plan else 0):
@@ -460,7 +460,7 @@ class WorkerJob:
             failure = Failure(kind="JobDefinitionError", message=problem, stated_cause=Cause.REPORT_TOO_LARGE)
             self.task_failed(attempt, failure, (), now)
             return
-        self.hands.push(held)
+        self.attempts.mark_pushing(held)
         if output.result.tape is None and not held.tapes:
             self.claiming.took(output.result.took_s, len(output.partitions), output.result.size_bytes)
         held.output = output
@@ -471,7 +471,7 @@ class WorkerJob:
 
     def task_failed(self, attempt: int, failure: Failure, missing: Sequence[int], now: float) -> None:
         """An attempt failed; it is reported until that is settled."""
-        held = self.hands.attempts.get(attempt)
+        held = self.attempts.by_number.get(attempt)
         if held is None or self._stage is None:
             return
         self._drop(held, cancel=False)
@@ -499,7 +499,7 @@ class WorkerJob:
     # -- pushing -------------------------------------------------------------------------------------------
 
     def _cancel_needless(self) -> None:
-        self._cancel(self._outgoing.drop_needless(self.hands.attempts, self._perhaps_silent))
+        self._cancel(self._outgoing.drop_needless(self.attempts.by_number, self._perhaps_silent))
 
     def _cancel(self, pushes: Iterable[int]) -> None:
         self.out += [CancelPush(job=self.job, number=number) for number in pushes]
@@ -541,7 +541,7 @@ class WorkerJob:
         settled = []
         for attempt in attempts:
             self.reports.settled(attempt)
-            held = self.hands.attempts.get(attempt)
+            held = self.attempts.by_number.get(attempt)
             if held is not None and held.phase in (Phase.PUSHING, Phase.FINISHED):
                 self._drop(held, cancel=False)
                 settled.append(attempt)
@@ -582,13 +582,13 @@ class WorkerJob:
         stage = self._stage
         if stage is None or self.is_carrier:
             return
-        for push in self._outgoing.flush(stage.index, now, self.hands.attempts):
+        for push in self._outgoing.flush(stage.index, now, self.attempts.by_number):
             self.out.append(Push(job=self.job, number=push.number, to=push.to, group=push.group))
         if self._offer is None:
             return  # hold our reports until the new leader has sent its offer
         if self._granted:
             self._granted = False
-            if self.hands.queue and not self.hands.running:
+            if self.attempts.queue and not self.attempts.running:
                 self.reports.tell_all_soon(now)  # the slots are other jobs': somebody else may be idle
         self._report(now)
         if now >= self.claiming.due_at:
@@ -613,7 +613,7 @@ class WorkerJob:
 
     def _drop(self, held: Held, *, cancel: bool = True) -> None:
         """Let go of an attempt."""
-        self.hands.drop(held)
+        self.attempts.drop(held)
         if cancel:
             self.out.append(CancelTask(job=self.job, attempt=held.attempt))
 

@@ -6,9 +6,9 @@ from mapreduce.engines.ring.worker.held import HeldAttempts
 
 
 def has_room(*, pushing, runs, slots=1, in_next_stage=False):
-    hands = HeldAttempts()
-    hands.pushing = pushing
-    claiming = Claiming(hands, slots, JobsConfig())
+    attempts = HeldAttempts()
+    attempts.pushing = pushing
+    claiming = Claiming(attempts, slots, JobsConfig())
     claiming.took(0.5, runs)
     if in_next_stage:
         claiming.begin_stage()
@@ -41,9 +41,9 @@ def test_a_worker_whose_own_tasks_were_taken_asks_for_any_at_once_and_then_waits
 
 
 def claiming_with(*, queued, task_s):
-    hands = HeldAttempts()
-    hands.running, hands.queued = 4, queued
-    claiming = Claiming(hands, 4, JobsConfig())
+    attempts = HeldAttempts()
+    attempts.running, attempts.queued = 4, queued
+    claiming = Claiming(attempts, 4, JobsConfig())
     claiming.granted(1, is_empty=False, backlog=1_000)
     if task_s is not None:
         claiming.took(task_s)

@@ -130,7 +130,7 @@ def test_a_job_in_an_extra_slot_names_a_stalled_job_once(stalled_s: float, times
     peer = OnePeer(1)
     long = peer.submit(tasks=1, task_s=HOUR_S)
     worker = peer.swarm.peers[node(0)].worker
-    for attempt in worker._jobs[long].hands.attempts:
+    for attempt in worker._jobs[long].attempts.by_number:
         worker.on_task_progress(long, attempt, Live(stalled_s=stalled_s).packed(), b"")
     short = peer.submit(tasks=1, task_s=HOUR_S)
     peer.swarm.run_for(3.0)
