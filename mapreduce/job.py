@@ -220,6 +220,7 @@ class Step:
             wrapped in an `OtherRow` with "tagged", and unchanged with "bare".
         pieces: The step's parts are divided among at least this many tasks of the next step. With 1, each
             part is one task.
+        pieces_per_task: A map task reads up to this many small pieces of one part. `Dataset` sets it.
         initializer: It is called once in each process, before its first task of the job. `session` sets it.
         slices: It says what each map task reads of its split. `Dataset` sets it.
         skips_damaged_files: Damaged input files are read as empty ones. The option `skip_damaged_files` sets
@@ -270,6 +271,7 @@ class Step:
     is_sliceable: bool = field(default=False, compare=False)
     whole_maps: str = field(default="", compare=False)
     whole_reduces: str = field(default="", compare=False)
+    pieces_per_task: int = field(default=1, compare=False)
 
     @property
     def uses_tables(self) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from mapreduce.errors import JobDefinitionError
@@ -52,6 +53,10 @@ OWN_SIDE_FILE = "@"
 # are sorted in memory and two cores share the work, large enough that a part is worth its file.
 BYTES_PER_PARTITION = 16 << 20
 MAX_DEFAULT_PARTITIONS = 256
+# Quick functions take about ten times as long for so many stored bytes as a ring takes to run a task.
+JOINED_BYTES = 1 << 20
+# A tiny piece may hold only a few slow rows. So a task gets one piece for each so many bytes in a piece.
+BYTES_PER_JOINED_PIECE = 4 << 10
 # Where the slots are unknown, so many reduce tasks count as enough to use them.
 ENOUGH_PARTITIONS = 16
 # A sort's consecutive sample reads the beginnings of so many splits at the most, of this size.
@@ -118,15 +123,32 @@ class _Piece(Protocol):
 
 def joined_pieces(pieces: Sequence[PieceT], most: int) -> list[tuple[PieceT, PieceT]]:
     """Join neighbours within a part until `most` are left, or all parts are whole; give (first, last)."""
+    parts = _by_part(pieces)
+    count = 1
+    while sum(-(-len(part) // count) for part in parts) > max(most, len(parts)):
+        count *= 2
+    return [(part[at], part[at : at + count][-1]) for part in parts for at in range(0, len(part), count)]
+
+
+def small_pieces_joined(pieces: Sequence[PieceT], per_task: int) -> list[tuple[PieceT, PieceT]]:
+    """Join up to `per_task` neighbours within a part, to about `JOINED_BYTES` at most; give (first, last)."""
+    joined = []
+    for part in _by_part(pieces):
+        piece_bytes = max(1, (part[-1].end - part[0].start) // len(part))
+        count = max(1, min(per_task, piece_bytes // BYTES_PER_JOINED_PIECE, JOINED_BYTES // piece_bytes))
+        tasks = -(-len(part) // count)
+        starts = (len(part) * task // tasks for task in range(tasks + 1))
+        joined += [(part[start], part[stop - 1]) for start, stop in pairwise(starts)]
+    return joined
+
+
+def _by_part(pieces: Sequence[PieceT]) -> list[list[PieceT]]:
     parts: list[list[PieceT]] = []
     for piece in pieces:
         if not parts or (parts[-1][-1].name, parts[-1][-1].end) != (piece.name, piece.start):
             parts.append([])
         parts[-1].append(piece)
-    count = 1
-    while sum(-(-len(part) // count) for part in parts) > max(most, len(parts)):
-        count *= 2
-    return [(part[at], part[at : at + count][-1]) for part in parts for at in range(0, len(part), count)]
+    return parts
 
 
 def task_name(kind: str, task: int) -> str:

@@ -39,6 +39,7 @@ Record = Sequence[tuple[str, bytes]]
 _WITHOUT_EFFECT = frozenset(
     {"after", "inputs", "keep", "max_attempts", "task_timeout_s", "needs", "backups"}
     | {"divisible", "is_sliceable", "whole_maps", "whole_reduces"}
+    | {"pieces_per_task"}  # a job that computes a named keep never sets it
 )
 
 

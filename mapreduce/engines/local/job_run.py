@@ -40,6 +40,7 @@ from mapreduce.plan import (
     Split,
     default_partitions,
     execution_order,
+    small_pieces_joined,
 )
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.records.inputs.names import is_url
@@ -377,7 +378,9 @@ class JobRun:
     def splits(self, step: Step) -> list[Split]:
         """Return what a step's map tasks read."""
         if step.after:
-            return [split for before in step.after for split in self._splits_of[before]]
+            pieces = [split for before in step.after for split in self._splits_of[before]]
+            joined = small_pieces_joined(pieces, step.pieces_per_task)
+            return [replace(first, end=last.end, size_bytes=last.end - first.start) for first, last in joined]
         return task_inputs(self._job, step, self._sources, self._options["split_bytes"])
 
     def partitions_of(self, step: Step, splits: list[Split]) -> int:

@@ -28,7 +28,14 @@ from mapreduce.engines.protocol.record import JobRecord, StageKind, Winner
 from mapreduce.packing.specs.bounds import FIRST_TAPE_STAGE
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, KeptPart
 from mapreduce.packing.specs.task_counts import foreseen_excess
-from mapreduce.plan import GROWN_TASKS, MAX_TASKS, default_partitions, joined_pieces, sampled
+from mapreduce.plan import (
+    GROWN_TASKS,
+    MAX_TASKS,
+    default_partitions,
+    joined_pieces,
+    sampled,
+    small_pieces_joined,
+)
 from mapreduce.records.inputs.sample_plan import quotas_of_pieces
 from membership.features import FORESEEING_LEVEL, JOINING_LEVEL
 
@@ -89,6 +96,9 @@ class StageGraph:
         pieces = [
             piece for before in step.after for piece in self._pieces(record, before, step.reads_whole_parts)
         ]
+        if step.pieces_per_task > 1:
+            joined = small_pieces_joined(pieces, step.pieces_per_task)
+            pieces = [replace(first, end=last.end) for first, last in joined]
         if stage.kind is StageKind.MAP:
             return list(self._fitting(record, stage.step, pieces))
         partitions = self.partitions_of(record, stage.step)

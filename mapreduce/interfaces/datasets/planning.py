@@ -19,6 +19,7 @@ from mapreduce.interfaces.datasets.rules import (
     fused_joins,
     fused_reads,
     join_partitions,
+    joined_pieces,
     pair_sides,
     shuffled_reads,
     slot_rules,
@@ -57,6 +58,7 @@ RULES = (
     Rule("pair-sides", pair_sides.apply, optimizes=True),
     Rule("fused-functions", fused_functions.apply, optimizes=True),
     Rule("whole-parts", whole_parts.apply, optimizes=True),
+    Rule("joined-pieces", joined_pieces.apply, optimizes=True),
     Rule("key-ranges", slot_rules.key_ranges, follows_slots=True),
     Rule("slices", slot_rules.slices, follows_slots=True),
 )
@@ -124,6 +126,14 @@ def _is_on(rule: Rule, facts: Facts) -> bool:
 def _outline(job: Job) -> list[object]:
     """Return what rules change, apart from marks. Comparing whole steps would compare the user's objects."""
     return [
-        (name, step.partitions, step.pieces, step.slices, step.then is None, repr(step.operation))
+        (
+            name,
+            step.partitions,
+            step.pieces,
+            step.pieces_per_task,
+            step.slices,
+            step.then is None,
+            repr(step.operation),
+        )
         for name, step in job.steps.items()
     ]

@@ -245,6 +245,7 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
             of the result; see `mapreduce.slices.Layout`.
         spreads_sample: See `mapreduce.packing.specs.step_samples`. It is false in all jobs of 0.9.0 or
             earlier.
+        pieces_per_task: See `mapreduce.plan.small_pieces_joined`.
     """
 
     name: Text
@@ -269,6 +270,7 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
     has_one_part: bool = False
     tasks_of_parts: Most[UInt] = ()
     spreads_sample: bool = False
+    pieces_per_task: UInt = 1
 
     def __post_init__(self) -> None:
         _check(0 <= self.max_attempts <= MAX_ATTEMPTS, f"{self.max_attempts} attempts a task")

@@ -206,6 +206,7 @@ def _step(
         splits=tuple(map(InputSplit.of, splits)),
         samples=tuple([InputSplit.of(*sample) for sample in samples]),
         spreads_sample=spreads,
+        pieces_per_task=step.pieces_per_task,
     )
 
 

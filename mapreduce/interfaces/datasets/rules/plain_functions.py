@@ -5,7 +5,7 @@ if `mapreduce.tasks.division` finds no state and no side effect. So only *plain*
 they use nothing but their arguments, small constants, and the parts of Python that only compute.
 
 Division waits for a first call, and leaves combiners alone. Where that could matter, a function must also be
-*short*: it has no loop, and calls no other function of the user's.
+*short*: it has no loop. Nor have the user's functions that it calls, and those call no further ones.
 
 A wrong verdict costs time, but changes no row.
 
@@ -28,18 +28,22 @@ from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.interfaces.datasets.verb_functions import Reducing, by_key
 from mapreduce.job import Step
-from mapreduce.packing.user_code.state.reach import reach
+from mapreduce.packing.user_code.state.reach import Reach, reach
 from mapreduce.tasks.ranges.safe_libraries import DYNAMIC_NAMES, FILE_NAMES, IMPURE_NAMES, REFUSED_NAMES
 
 __all__ = ["divides_behind", "has_plain_functions"]
 
 # A task must digest a larger constant before it divides, and may run out of time.
 MAX_ITEMS = 1_000
+MAX_FLAT_ITEMS = 200_000  # of a table that holds only numbers, which is digested far faster
 MAX_DEPTH = 2
 _MODULES = frozenset({"builtins", "datetime", "decimal", "itertools", "json", "math", "operator", "re"})
 _CONSTANTS = frozenset(
     {NoneType, bool, int, float, str, bytes, date, datetime, timedelta, Decimal, re.Pattern}
 )
+_NUMBERS = frozenset({NoneType, bool, int, float})
+# These call a function many times, without a loop in the user's code.
+_REPEATING = frozenset({"filter", "iter", "map", "max", "min", "sort", "sorted", "sub", "subn"})
 _NAMES_WITH_EFFECTS = DYNAMIC_NAMES | FILE_NAMES | IMPURE_NAMES | REFUSED_NAMES
 _OPTIONS = ("needs", "max_attempts", "task_timeout_s", "backups", "on_bad_record", "divisible")
 
@@ -85,8 +89,16 @@ def _are_plain(functions: Sequence[object], *, may_loop: bool) -> bool:
         return False
     if may_loop:
         return True
-    calls_others = any(one.role and type(one.value) in (FunctionType, partial) for one in found.named)
-    return not (calls_others or any(_has_loop(function.__code__) for function in found.functions))
+    if any(_has_loop(function.__code__) for function in found.functions):
+        return False
+    if not (others := _called(found)):
+        return True
+    may_repeat = "itertools" in found.libraries or not _REPEATING.isdisjoint(found.names)
+    return not (may_repeat or _called(reach(others, through_data=False)))
+
+
+def _called(found: Reach) -> list[object]:
+    return [one.value for one in found.named if one.role and type(one.value) in (FunctionType, partial)]
 
 
 def _only_computes(module: str | None) -> bool:
@@ -103,7 +115,16 @@ def _is_plain(value: Any) -> bool:
         return _is_plain(value.__objclass__)
     if kind in (BuiltinFunctionType, type):
         return _only_computes(value.__module__) and value.__name__ not in _NAMES_WITH_EFFECTS
-    return kind is itemgetter or _is_constant(value, MAX_DEPTH)
+    return kind is itemgetter or _is_constant(value, MAX_DEPTH) or _is_flat_table(value)
+
+
+def _is_flat_table(value: Any) -> bool:
+    """Whether it is a table of numbers by position, number or name, such as a loop's weights."""
+    if type(value) not in (tuple, list, dict) or len(value) > MAX_FLAT_ITEMS:
+        return False
+    if type(value) is not dict:
+        return _NUMBERS.issuperset(map(type, value))
+    return {int, str}.issuperset(map(type, value)) and _NUMBERS.issuperset(map(type, value.values()))
 
 
 def _is_constant(value: Any, depth: int) -> bool:
