@@ -37,6 +37,8 @@ if TYPE_CHECKING:
 _CODES = {"count": b"c", "sum": b"s", "mean": b"a", "min": b"<", "max": b">"}
 _ADDED_TYPES = (int, float, NoneType, bool, Decimal)
 _COMPARED_TYPES = (str, int, float, NoneType, bool, bytes, date, datetime, time, timedelta)
+# `PlainForm.map` changes no value of these types, unless it is a float in a key.
+_UNCHANGED_TYPES = frozenset({str, int, float, NoneType, bool, bytes, date})
 
 
 def summary_form(operation: Aggregate | Top, partitions: int, *, is_typed: bool) -> SummaryForm[Any]:
@@ -105,14 +107,33 @@ class AggregateForm(SummaryForm[Aggregate]):
     """A value holds a state for each result: a count, a best value, or one term or (count, *terms)."""
 
     @property
-    def _codes(self) -> bytes:
+    def codes(self) -> bytes:
+        """The functions, as the compiled core names them."""
         return b"".join(_CODES[function] for _, function, _ in self.operation.results)
 
     def _row_shortcut(self, core: Core, pure: Pure) -> Pure:
         fields = tuple(self._result_field(function, column) for _, function, column in self.operation.results)
         return partial(
-            core.aggregate_pair, pure, set(self.seen_columns), self._key_fields(), self._codes, fields
+            core.aggregate_pair, pure, set(self.seen_columns), self._key_fields(), self.codes, fields
         )
+
+    def pairs_of_columns(self, names: Names, columns: dict[str, list[Any]]) -> Iterable[Pair] | None:
+        """Like `pairs`, given the needed columns of rows with these names; None if `map` must see them."""
+        key, results = self.operation.key, self.operation.results
+        if not (columns and set(self.seen_columns) >= set(names) >= set(self.operation.needed)):
+            return None
+        fields = (self._result_field(function, column) for _, function, column in results)
+        for name, types in (*self._key_fields(), *filter(None, fields)):
+            kinds = set(map(type, columns[name]))
+            if not kinds <= _UNCHANGED_TYPES.intersection(types) or (name in key and float in kinds):
+                return None
+        ones = [1] * max(map(len, columns.values()))
+        states = [
+            ones if column is None else _states_of_values(function, column, columns[column])
+            for _, function, column in results
+        ]
+        keys = zip(*map(columns.__getitem__, key), strict=True) if key else repeat(())
+        return zip(keys, zip(*states, strict=True), strict=False)
 
     def _result_field(self, function: str, column: str | None) -> Field | None:
         if column is None:
@@ -120,7 +141,7 @@ class AggregateForm(SummaryForm[Aggregate]):
         return self._field(column, _ADDED_TYPES if function in ("sum", "mean") else _COMPARED_TYPES)
 
     def _group_shortcut(self, core: Core, pure: Pure, *, is_final: bool) -> Pure:
-        return partial(core.aggregate_group, pure, self._codes, is_final)
+        return partial(core.aggregate_group, pure, self.codes, is_final)
 
     def _pairs(self, keys: list[Cells], rows: list[Row], _: int) -> Iterable[Pair]:
         states = [_states(function, column, rows) for _, function, column in self.operation.results]
@@ -164,7 +185,10 @@ class AggregateForm(SummaryForm[Aggregate]):
 def _states(function: str, column: str | None, rows: list[Row]) -> list[Any]:
     if column is None:
         return [1] * len(rows)
-    values: list[Any] = [row.get(column) for row in rows]
+    return _states_of_values(function, column, [row.get(column) for row in rows])
+
+
+def _states_of_values(function: str, column: str, values: list[Any]) -> list[Any]:
     if function == "count":
         return [int(value is not None) for value in values]
     if function in ("min", "max"):

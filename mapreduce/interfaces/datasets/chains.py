@@ -304,8 +304,13 @@ class Chain:
         """Read an earlier step's part, which the engine would otherwise do."""
         with open(split.path, "rb") as file:
             for codec, payload in read_payloads(file, split.start, split.end - split.start, whole=False):
-                pairs = pairs_of_block(codec, payload)
-                yield ListBatch(split.name, len(payload), pairs, partial(_place_of_pair, split.name, pairs))
+                yield Chain.batch_of_block(split.name, codec, payload)
+
+    @staticmethod
+    def batch_of_block(name: str, codec: int, payload: bytes) -> Batch:
+        """Return one of `part_batches`."""
+        pairs = pairs_of_block(codec, payload)
+        return ListBatch(name, len(payload), pairs, partial(_place_of_pair, name, pairs))
 
 
 @stored_by_name()

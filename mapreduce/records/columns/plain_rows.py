@@ -79,6 +79,13 @@ def rows_of_block(codec: int, payload: bytes) -> Rows:
     return rows_of(*unpacked(payload))
 
 
+def columns_of_block(payload: bytes, wanted: Names) -> tuple[Names, dict[str, list[Any]]]:
+    """Return the names of all columns of a block with `ROWS_CODEC`, and decode those that are wanted."""
+    names, _, columns = unpack_column(payload[0], memoryview(payload)[1:])
+    named = zip(names, columns, strict=True)
+    return tuple(names), {name: unpack_column(*one) for name, one in named if name in wanted}
+
+
 def zipped(columns: Sequence[list[Any]], count: int) -> list[Any]:
     """Return for each row None (no column), its value (one column) or a tuple (several)."""
     if not columns:

@@ -327,6 +327,7 @@ static inline PyObject *finish_codes(PyObject *codes, size_t count, Outcome outc
 
 typedef PyObject *Function(PyObject *module, PyObject *args);
 Function core_unpack_marked;                                                   /* unpacking.c */
+Function core_join_columns;                                                    /* row_blocks.c */
 Function core_csv_lines;                                                       /* cells.c */
 Function core_arrow_buffers, core_columns_of_rows, core_rows_of_columns;       /* converting.c */
 Function core_kept;                                                            /* pairs.c */

@@ -121,7 +121,7 @@ class Index(Protocol):
 class Core(Protocol):
     """The module `mapreduce.records.compiled._core`."""
 
-    Table: Callable[[bool], Table]  # it takes the `adds` of `Groups`
+    Table: Callable[[bool | bytes], Table]  # it takes the `adds` of `Groups`
     Scatter: type[Scatter]
     Values: Callable[[Iterable[Any], Callable[[Any, bool], None]], Iterator[Any]]  # `dataset_rows._Values`
     SortedBlocks: type[SortedBlocks]
@@ -326,6 +326,15 @@ class Core(Protocol):
 
     def top_pair(self, pure: Pure, seen: set[str], key: tuple[Field, ...], field: Field, row: Any, /) -> Any:
         """As `aggregate_pair`, for `TopForm`. The pair holds the row itself, not a copy."""
+
+    def join_columns(
+        self, rows: memoryview, key: tuple[bytes, ...], side: int, /
+    ) -> tuple[bytes, bytes, bytes] | None:
+        """Return the marked columns of a join's keys, of its values, and of the first row alone.
+
+        `rows` is a marked column of dicts, and `key` has the packed names of their key columns. None unless
+        all rows have the same columns, and each key column holds only strings, bytes or integers.
+        """
 
     def join_pair(
         self,

@@ -27,6 +27,7 @@ __asm__(".pushsection " READ_ONLY_SECTION "\n" LABEL("ringreduce_sources")
         EMBED("packing.c")
         EMBED("pairs.c")
         EMBED("parsing.c")
+        EMBED("row_blocks.c")
         EMBED("row_pairs.c")
         EMBED("scattering.c")
         EMBED("sizes.c")
@@ -66,6 +67,7 @@ static PyMethodDef functions[] = {
     FUNCTION(encode_lines),
     FUNCTION(encode_msgpack),
     FUNCTION(encode_text),
+    FUNCTION(join_columns),
     FAST_FUNCTION(join_pair),
     FUNCTION(join_strings),
     FAST_FUNCTION(joined_group),

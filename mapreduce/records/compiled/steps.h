@@ -1,4 +1,4 @@
-/* What row_pairs.c and summaries.c share.
+/* What row_pairs.c, summaries.c and table.c share.
  *
  * Their functions give new references through pointers.  The caller releases those, whatever the outcome. */
 #ifndef RINGREDUCE_STEPS_H
@@ -26,5 +26,22 @@ static inline PyObject *result_or_pure(Outcome outcome, PyObject *result, PyObje
     Py_XDECREF(result);
     return outcome == FAILED ? NULL : call_pure(args, count);
 }
+
+/* summaries.c: the count or exact sum of one result, in few enough bytes to keep one for each key.  Starts as {0}. */
+#define TOTAL_PARTS 3
+#define MAX_TOTALS 8
+typedef struct {
+    int64_t integer;
+    double parts[TOTAL_PARTS];
+    uint32_t count;
+    uint8_t size;
+    bool has_integer, has_float;
+} Total;
+
+#pragma GCC visibility push(hidden)
+/* `functions` are bytes of COUNT, SUM or MEAN, one for each total.  If it declines, no total has changed. */
+Outcome add_to_totals(Total *totals, PyObject *functions, PyObject *states);
+Outcome states_of_totals(const Total *totals, PyObject *functions, PyObject **states);
+#pragma GCC visibility pop
 
 #endif

@@ -92,6 +92,7 @@ static Outcome state_of_sum(Sum *sum, PyObject **state) {
     }
     if (sum->has_float && size == 0) size = 1;
     TRY(made(PyTuple_New(1 + sum->has_integer + size), state));
+    PyObject_GC_UnTrack(*state); /* numbers are in no cycle */
     PyObject **item = PySequence_Fast_ITEMS(*state);
     TRY(made(PyLong_FromLongLong(sum->count), item++));
     if (sum->has_integer) TRY(made(PyLong_FromLongLong(sum->integer), item++));
@@ -106,6 +107,46 @@ static Outcome result_of_sum(Sum *sum, int function, PyObject **result) {
     TRY(add_float(sum, (double)(sum->integer - low)));
     double total = nearest_float(sum);
     return made(PyFloat_FromDouble(function == MEAN ? total / (double)sum->count : total), result);
+}
+
+/* -- totals ------------------------------------------------------------------------------------------ */
+
+static inline Sum sum_of_total(const Total *total, double *parts) {
+    memcpy(parts, total->parts, sizeof total->parts);
+    return (Sum){total->count, total->integer, total->has_integer, total->has_float, total->size, parts};
+}
+
+Outcome add_to_totals(Total *totals, PyObject *functions, PyObject *states) {
+    Py_ssize_t width = PyBytes_GET_SIZE(functions);
+    if (!PyTuple_CheckExact(states) || PyTuple_GET_SIZE(states) != width) return DECLINED;
+    Total added[MAX_TOTALS];
+    for (Py_ssize_t i = 0; i < width; i++) {
+        double parts[MAX_PARTS];
+        Sum sum = sum_of_total(&totals[i], parts);
+        PyObject *state = PyTuple_GET_ITEM(states, i);
+        TRY(PyBytes_AS_STRING(functions)[i] == COUNT ? add_integer(&sum.integer, state) : add_state(&sum, state));
+        if (sum.size > TOTAL_PARTS || (uint64_t)sum.count > UINT32_MAX) return DECLINED;
+        /* `states_of_totals` cannot decline, so the whole sum must be a valid term. */
+        if (sum.size > 0 && fabs(parts[sum.size - 1]) > MAX_TERM / 4) return DECLINED;
+        added[i] = (Total){sum.integer, {0}, sum.count, sum.size, sum.has_integer, sum.has_float};
+        memcpy(added[i].parts, parts, sizeof added[i].parts);
+    }
+    for (Py_ssize_t i = 0; i < width; i++) totals[i] = added[i];
+    return DONE;
+}
+
+Outcome states_of_totals(const Total *totals, PyObject *functions, PyObject **states) {
+    TRY(made(PyTuple_New(PyBytes_GET_SIZE(functions)), states));
+    PyObject_GC_UnTrack(*states); /* numbers are in no cycle */
+    for (Py_ssize_t i = 0; i < PyBytes_GET_SIZE(functions); i++) {
+        double parts[MAX_PARTS];
+        Sum sum = sum_of_total(&totals[i], parts);
+        PyObject **state = &PySequence_Fast_ITEMS(*states)[i];
+        if (PyBytes_AS_STRING(functions)[i] == COUNT) TRY(made(PyLong_FromLongLong(sum.integer), state));
+        else if (sum.count == 0) *state = Py_NewRef(Py_None);
+        else TRY(state_of_sum(&sum, state));
+    }
+    return DONE;
 }
 
 /* -- order ------------------------------------------------------------------------------------------- */

@@ -10,11 +10,12 @@
  *
  * For `reduce_by_key(operator.add)`, a table can also add a key's first values as they come, while they are all
  * floats or all integers.  It adds from left to right, as the combiner would, which then goes on from that sum.
+ * It does the same with the states of an `aggregate` that only counts and adds.
  *
  * Hashes never decide an order, so results do not depend on them.  A table holds only immutable objects and
  * private copies.  It is in no reference cycle, so the garbage collector need not know it or its lists.
  */
-#include "core.h"
+#include "steps.h"
 
 #ifdef __GLIBC__
 #include <malloc.h>
@@ -30,7 +31,7 @@
 typedef struct {
     uint64_t low, high;
 } Tag;
-enum { HASHED = 0, SINGLETON, INTEGER, FLOAT, SHORT_STR = 0x10, SHORT_RAW = 0x20 };
+enum { HASHED = 0, SINGLETON, INTEGER, FLOAT, SHORT_STR = 0x10, SHORT_RAW = 0x20, IN_TUPLE = 0x40 };
 
 typedef struct {
     Tag tag;
@@ -47,9 +48,10 @@ typedef struct {
     union {
         int64_t integer;
         double real;
+        size_t offset; /* in `totals`, once a state was added */
     };
     uint32_t added;
-    enum { CLOSED, OF_INTEGERS, OF_FLOATS } kind;
+    enum { CLOSED, OF_INTEGERS, OF_FLOATS, OF_STATES } kind;
 } Sum;
 
 typedef struct {
@@ -59,6 +61,8 @@ typedef struct {
     Sum *sums; /* one for each entry, if it `adds` */
     size_t slot_count, used, capacity;
     bool adds;
+    PyObject *functions; /* those of the aggregate whose states it adds, or NULL */
+    Buffer totals;
 } Table;
 
 /* A key with its values, waiting in a batch; borrowed references. */
@@ -124,6 +128,11 @@ static Tag tag_of(PyObject *key) {
         Place place = place_or_none(key);
         return (Tag){mix(place.high) + place.low, HASHED};
     }
+    if (PyTuple_GET_SIZE(key) == 1 && is_scalar(PyTuple_GET_ITEM(key, 0))) { /* as the key of most rows is */
+        Tag tag = tag_of(PyTuple_GET_ITEM(key, 0));
+        if (tag.high != HASHED) tag.high |= (uint64_t)IN_TUPLE << 56;
+        return tag;
+    }
     uint64_t hash = 1;
     for (Py_ssize_t i = 0; i < PyTuple_GET_SIZE(key); i++)
         hash = mix(hash) + hash_of(tag_of(PyTuple_GET_ITEM(key, i)));
@@ -174,9 +183,35 @@ static inline bool add_to(Sum *sum, Sum more) {
     return true;
 }
 
+static inline Total *totals_of(const Table *table, const Sum *sum) { return (Total *)(table->totals.data + sum->offset); }
+
+/* A key gets its totals with its second value, so keys that never repeat cost no memory. */
+static inline Outcome add_states(Table *table, Sum *sum, const Entry *entry, PyObject *states) {
+    if (sum->added == UINT32_MAX) return DECLINED;
+    size_t new_bytes = sum->added ? 0 : PyBytes_GET_SIZE(table->functions) * sizeof(Total);
+    if (new_bytes > 0) {
+        TRY(reserve(&table->totals, new_bytes));
+        sum->offset = table->totals.size;
+        TRY(add_to_totals(memset(totals_of(table, sum), 0, new_bytes), table->functions, entry->values));
+    }
+    TRY(add_to_totals(totals_of(table, sum), table->functions, states));
+    table->totals.size += new_bytes;
+    sum->added++;
+    return DONE;
+}
+
 /* Make a sum its entry's first value. */
-static Outcome close_sum(Sum *sum, Entry *entry) {
-    if (sum->kind != CLOSED && sum->added > 0) {
+static Outcome close_sum(const Table *table, Sum *sum, Entry *entry) {
+    if (sum->kind == OF_STATES && sum->added > 0) {
+        PyObject *states = NULL;
+        Outcome outcome = states_of_totals(totals_of(table, sum), table->functions, &states);
+        if (outcome != DONE) {
+            Py_XDECREF(states);
+            if (outcome == DECLINED) PyErr_SetString(PyExc_SystemError, "a total has no state");
+            return FAILED;
+        }
+        Py_SETREF(entry->values, states);
+    } else if (sum->kind != CLOSED && sum->added > 0) {
         PyObject *total = sum->kind == OF_FLOATS ? PyFloat_FromDouble(sum->real) : PyLong_FromLongLong(sum->integer);
         if (PyTuple_CheckExact(entry->values)) total = pair_with_new(PyTuple_GET_ITEM(entry->values, 0), total);
         if (total == NULL) return FAILED;
@@ -189,7 +224,7 @@ static Outcome close_sum(Sum *sum, Entry *entry) {
 static Outcome close_sums(Table *table) {
     for (size_t i = 0; table->adds && i < table->used; i++) {
         if (i + AHEAD < table->used) __builtin_prefetch(table->entries[i + AHEAD].values);
-        TRY(close_sum(&table->sums[i], &table->entries[i]));
+        TRY(close_sum(table, &table->sums[i], &table->entries[i]));
     }
     return DONE;
 }
@@ -245,9 +280,13 @@ static inline Outcome add_values(Table *table, Entry *entry, const Pending *pair
     PyObject **values = pair->values;
     Sum *sum = table->adds ? &table->sums[entry - table->entries] : NULL;
     for (Py_ssize_t i = first; i < pair->count; i++) {
-        if (sum != NULL && sum->kind != CLOSED) {
+        if (sum != NULL && sum->kind == OF_STATES) {
+            Outcome outcome = add_states(table, sum, entry, values[i]);
+            if (outcome == DONE) continue;
+            TRY(outcome == FAILED ? FAILED : close_sum(table, sum, entry));
+        } else if (sum != NULL && sum->kind != CLOSED) {
             if (add_to(sum, sum_of(pair->key, values[i]))) continue;
-            TRY(close_sum(sum, entry));
+            TRY(close_sum(table, sum, entry));
         }
         if (entry->repeats == 0) {
             if (PyList_Append(entry->values, values[i]) < 0) return FAILED;
@@ -269,7 +308,9 @@ static inline Outcome insert(Table *table, const Pending *pair) {
             (pair->tag.high != HASHED || is_one_key(entry->key, pair->key)))
             return add_values(table, entry, pair, 0);
     }
-    if (table->adds) table->sums[table->used] = sum_of(pair->key, pair->values[0]);
+    /* The key of an aggregate's announcement is a number. */
+    if (table->functions) table->sums[table->used] = (Sum){.kind = PyTuple_CheckExact(pair->key) ? OF_STATES : CLOSED};
+    else if (table->adds) table->sums[table->used] = sum_of(pair->key, pair->values[0]);
     Entry *entry = &table->entries[table->used++];
     *entry = (Entry){pair->tag, 1, Py_NewRef(pair->values[0]), Py_NewRef(pair->key)};
     table->slots[at] = (Slot){pair->hash, (uint32_t)table->used};
@@ -293,6 +334,14 @@ static Outcome insert_batch(Table *table, Pending *batch, int size) {
         __builtin_prefetch(&likely->tag);
         __builtin_prefetch(&likely->values);
         if (table->adds) __builtin_prefetch(&table->sums[likely - table->entries]);
+    }
+    for (int i = 0; table->functions != NULL && i < size; i++) {
+        uint32_t number = table->slots[batch[i].hash & mask].number;
+        if (number == 0) continue;
+        const Sum *sum = &table->sums[number - 1];
+        uintptr_t held = sum->added ? (uintptr_t)totals_of(table, sum) : (uintptr_t)table->entries[number - 1].values;
+        __builtin_prefetch((void *)held);
+        __builtin_prefetch((void *)(held + 64));
     }
     for (int i = 0; i < size; i++) TRY(insert(table, &batch[i]));
     return PyErr_Occurred() ? FAILED : DONE;
@@ -370,6 +419,8 @@ static void clear(Table *table) {
     PyMem_Free(table->slots);
     PyMem_Free(table->entries);
     PyMem_Free(table->sums);
+    PyMem_Free(table->totals.data);
+    table->totals = (Buffer){0};
     table->sums = NULL;
     table->slots = NULL;
     table->entries = NULL;
@@ -460,17 +511,25 @@ static PyObject *table_take_to_combine(PyObject *self, PyObject *repeat) {
 
 static Py_ssize_t table_length(PyObject *self) { return ((Table *)self)->used; }
 
+static bool have_totals(PyObject *functions) {
+    size_t width = PyBytes_CheckExact(functions) ? PyBytes_GET_SIZE(functions) : 0;
+    return width > 0 && width <= MAX_TOTALS && strspn(PyBytes_AS_STRING(functions), (char[]){COUNT, SUM, MEAN, 0}) == width;
+}
+
 static PyObject *table_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords)) {
-    int adds = false;
-    if (!PyArg_ParseTuple(args, "|p", &adds)) return NULL;
+    PyObject *adds = Py_False;
+    if (!PyArg_ParseTuple(args, "|O", &adds)) return NULL;
     Table *table = (Table *)type->tp_alloc(type, 0);
-    if (table != NULL) table->adds = adds;
+    if (table == NULL) return NULL;
+    if (have_totals(adds)) table->functions = Py_NewRef(adds);
+    table->adds = adds == Py_True || table->functions != NULL;
     return (PyObject *)table;
 }
 
 static void table_dealloc(PyObject *self) {
     PyTypeObject *type = Py_TYPE(self);
     clear((Table *)self);
+    Py_XDECREF(((Table *)self)->functions);
     type->tp_free(self);
     Py_DECREF(type);
 }

@@ -70,10 +70,10 @@ class Groups:
 
     Args:
         adds: The pairs are those of `reduce_by_key(operator.add)`. The table may then replace a key's first
-            values by their sum.
+            values by their sum. Bytes say the same of the states of an aggregate, and name its functions.
     """
 
-    def __init__(self, *, adds: bool = False) -> None:
+    def __init__(self, *, adds: bool | bytes = False) -> None:
         self._adds = adds
         self._pack = msgpack.Packer(default=mark_key, unicode_errors="surrogatepass").pack
         self._restart()

@@ -24,6 +24,7 @@ partition, and no combiner is left to run, spills are the output as they are.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass
 from itertools import chain
 from math import inf
 from typing import Any, BinaryIO
@@ -34,6 +35,7 @@ from mapreduce.records.shuffle.merging import MAX_FAN_IN, merge_runs
 from mapreduce.records.shuffle.open_runs import OpenRuns
 from mapreduce.records.shuffle.partitioner import Splitter
 from mapreduce.records.shuffle.piling import SAMPLE_PAIRS, GroupsOrPile
+from mapreduce.records.shuffle.run_format import PLAIN_CODEC, decode_block
 from mapreduce.records.shuffle.run_ranges import (
     KEY_OVERHEAD_BYTES,
     VALUE_OVERHEAD_BYTES,
@@ -49,7 +51,7 @@ from mapreduce.records.values.keys import Pair, in_key_order
 from mapreduce.records.values.memory_sizes import large_bytes, next_chunk, weight_of
 from mapreduce.records.values.value_order import ValueOrder, sort_values
 
-__all__ = ["EARLY_PAIRS", "MapOutput"]
+__all__ = ["EARLY_PAIRS", "EncodedPairs", "MapOutput"]
 
 # Estimated bytes of pairs in one combiner round.  A constant: see above.
 ROUND_BYTES = 96 << 20
@@ -75,6 +77,17 @@ LONG_VALUE_BYTES = 32
 LEAST_DISTINCT_SHARE = 0.75
 
 
+@dataclass(frozen=True, slots=True)
+class EncodedPairs:
+    """A block of small pairs with one value for each key, and those keys."""
+
+    keys: list[Any]
+    payload: bytes
+
+    def __iter__(self) -> Iterator[Pair]:
+        return zip(self.keys, decode_block(PLAIN_CODEC, self.payload)[2], strict=True)
+
+
 class MapOutput:
     """Collects a map task's pairs and writes them as one run for each partition.
 
@@ -82,7 +95,7 @@ class MapOutput:
         splitter: It assigns keys to partitions.
         grouped: False piles pairs up without grouping them, for a step that only sorts.
         combine: It runs the job's combiner over keys and their values. It is None if the job has none.
-        adds: The combiner is that of `reduce_by_key(operator.add)`; see `Groups`.
+        adds: The combiner is that of `reduce_by_key(operator.add)`, or of an aggregate; see `Groups`.
         value_order: Each key's values are sorted by it. None keeps their order of arrival.
         files, output, most_spills: They decide where spills are written; see `Spills`.
         label: It names the runs in their headers.
@@ -103,7 +116,7 @@ class MapOutput:
         splitter: Splitter,
         grouped: bool,
         combine: Combine | None,
-        adds: bool = False,
+        adds: bool | bytes = False,
         value_order: ValueOrder | None,
         files: OpenFiles,
         output: Callable[[], tuple[str, BinaryIO]] | None = None,
@@ -195,26 +208,39 @@ class MapOutput:
             key, value = (None, None) if large_bytes([keys[0], values[0]]) else (keys[0], values[0])
             self._after_chunk(key, value, len(keys))
 
+    def add_encoded(self, pairs: EncodedPairs) -> None:
+        """Like `add`, but the values are decoded only if they are to be grouped."""
+        if not self._encodes_at_once:
+            self.add(iter(pairs), lambda _: None)
+            return
+        self._encoded.add_block(PLAIN_CODEC, pairs.payload)
+        if self._after_encoding(pairs.keys):
+            self._encodes_at_once = self._skips_sample = False
+
     def _encode_at_once(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
         """Encode pairs while the compiled core takes them; return the others."""
         while True:
             keys, declined = self._encoded.add_pairs(pairs, self._max_chunk_pairs, CHUNK_BYTES)
-            self._pairs += len(keys)
-            if self._observe is not None:
-                self._observe(keys, None)
-            if self._must_spill(2 * self._encoded.size_bytes):  # open blocks are copied when they are closed
-                self.spills.add(self._encoded.finish)
-            should_group = False
-            if self._skips_sample:
-                should_group = len(set(keys)) < LEAST_DISTINCT_SHARE * len(keys)
-            elif isinstance(self._fresh, GroupsOrPile):
-                self._fresh.count_as_piled(len(keys))
-                should_group = not self._fresh.is_piling
+            should_group = self._after_encoding(keys)
             if declined or should_group:
                 self._encodes_at_once = self._skips_sample = False
                 return chain(declined, pairs)
             if not keys:
                 return iter(())
+
+    def _after_encoding(self, keys: list[Any]) -> bool:
+        """Count pairs that were encoded at once; return whether the next ones should be grouped instead."""
+        self._pairs += len(keys)
+        if self._observe is not None:
+            self._observe(keys, None)
+        if self._must_spill(2 * self._encoded.size_bytes):  # open blocks are copied when they are closed
+            self.spills.add(self._encoded.finish)
+        if self._skips_sample:
+            return len(set(keys)) < LEAST_DISTINCT_SHARE * len(keys)
+        if not isinstance(self._fresh, GroupsOrPile):
+            return False
+        self._fresh.count_as_piled(len(keys))
+        return not self._fresh.is_piling
 
     def _must_spill(self, held_bytes: int) -> bool:
         return held_bytes > self._spill_bytes or (

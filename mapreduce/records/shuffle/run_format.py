@@ -240,8 +240,7 @@ class RunWriter:
             return
         if size > MAX_BLOCK_BYTES - _COLUMNS.size:
             raise BadValue(f"one value takes {size:,} bytes; more than {MAX_BLOCK_BYTES:,} cannot be sent")
-        head = _COLUMNS.pack(len(key_bytes), len(count_bytes), len(value_bytes), key_form, 0, value_form)
-        payload = b"".join((head, key_bytes, count_bytes, value_bytes))
+        payload = payload_of(key_form, key_bytes, count_bytes, value_form, value_bytes)
         self.write_payload(PLAIN_CODEC, payload, len(values))
         self.keys_written += len(keys)
         wanted = len(values) * BLOCK_BYTES // max(1, divisible_bytes)
@@ -431,6 +430,12 @@ def decode_keys(codec: int, payload: bytes) -> tuple[list[Any], list[int] | None
     keys = unpack_column(key_form | TUPLES, view[keys_at:counts_at])
     counts = msgpack.unpackb(view[counts_at:values_at]) if values_at > counts_at else None
     return keys, counts
+
+
+def payload_of(key_form: int, keys: bytes, counts: bytes, value_form: int, values: bytes) -> bytes:
+    """Return a block of pairs, given its encoded columns."""
+    head = _COLUMNS.pack(len(keys), len(counts), len(values), key_form, 0, value_form)
+    return b"".join((head, keys, counts, values))
 
 
 def layout_of(payload: bytes) -> tuple[int, int, int, int, int, int]:

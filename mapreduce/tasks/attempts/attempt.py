@@ -25,7 +25,7 @@ from mapreduce.plan import task_name
 from mapreduce.records import compiled
 from mapreduce.records.shuffle.combiner import Combined, OnePairEach
 from mapreduce.records.shuffle.heavy_keys import HeavyKeys
-from mapreduce.records.shuffle.map_output import EARLY_PAIRS, MapOutput
+from mapreduce.records.shuffle.map_output import EARLY_PAIRS, EncodedPairs, MapOutput
 from mapreduce.records.shuffle.merging import fan_in_for, merge_runs
 from mapreduce.records.shuffle.partitioner import Splitter, split_by_borders, split_by_function, split_by_hash
 from mapreduce.records.shuffle.passing import PIECE_BYTES, LineLayout
@@ -184,7 +184,7 @@ class Attempt(AttemptDivision):
             grouped=not (self._only_sorts and self._step.combiner is None)
             or value_order_of(self._step) is not None,
             combine=self._combine if self._step.combiner is not None else None,
-            adds=only_adds(self._step.combiner),
+            adds=self._adds(),
             value_order=value_order_of(self._step),
             files=self._files,
             output=self._files.output,
@@ -205,12 +205,18 @@ class Attempt(AttemptDivision):
             if isinstance(pairs, _DictItems):
                 mapping: Mapping[Any, Any] = pairs.mapping
                 output.add_items(list(mapping), list(mapping.values()))
+            elif isinstance(pairs, EncodedPairs):
+                output.add_encoded(pairs)
             else:
                 output.add(iter(pairs), check_pair)
         if self._step.map_only:
             self._write_combined(output, order.out_path)
         else:
             self._write_runs(output, splitter, heavy)
+
+    def _adds(self) -> bool | bytes:
+        """See `mapreduce.records.shuffle.groups.Groups`."""
+        return only_adds(self._step.combiner)
 
     def _write_mapped(self, pairs: Iterator[Pair], out_path: str) -> None:
         layout = self._line_layout("pairs")

@@ -21,7 +21,7 @@ from mapreduce.records.shuffle.partitioner import split_by_hash
 from mapreduce.records.values.keys import Pair
 from mapreduce.steps.csv_fields import CsvFields
 from mapreduce.steps.operations import Aggregate
-from mapreduce.steps.plain_summaries import summary_form
+from mapreduce.steps.plain_summaries import AggregateForm
 from mapreduce.tasks.attempts.attempt_output import check_pair
 from mapreduce.tasks.attempts.row_attempt import rows_among
 from mapreduce.tasks.orders import StepSetup
@@ -39,7 +39,7 @@ def combined_states(rows: Iterator[Any], job: Job, setup: StepSetup, files: Task
     (step,) = (step for step in job.steps.values() if setup.step in step.after)
     assert isinstance(step.operation, Aggregate)
     fields = CsvFields(job, step)
-    form = summary_form(step.operation, 1, is_typed=False)
+    form = AggregateForm(step.operation, 1, is_typed=False)
     form.has_whole_input = False
     form.csv_columns = (*fields.numeric, *fields.counted, *fields.doubtful)
 
@@ -52,6 +52,7 @@ def combined_states(rows: Iterator[Any], job: Job, setup: StepSetup, files: Task
         splitter=split_by_hash(1),
         grouped=True,
         combine=lambda keys, columns: form.combined(zip(keys, columns, strict=True)),
+        adds=form.codes,
         value_order=None,
         files=files,
         label=setup.step,

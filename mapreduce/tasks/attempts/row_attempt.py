@@ -264,10 +264,13 @@ class PlainAttempt(RowAttempt):
 
     def _streams(self, split: Split) -> Iterator[Iterable[Pair]]:
         for file in self._mapped_apart(split):
-            yield self._file_pairs(file)
+            yield from self._file_streams(file)
         self._watch_columns(self._form.seen_columns)
         parquet = self._evolving
         yield self._form.announcements(*((parquet.absent, tuple(parquet.seen)) if parquet else ()))
+
+    def _file_streams(self, file: Split) -> Iterator[Iterable[Pair]]:
+        yield self._file_pairs(file)
 
     def _file_pairs(self, file: Split) -> Iterator[Pair]:
         return chain.from_iterable(self._pairs(file.name, *some) for some in self._rows(file))
@@ -304,21 +307,20 @@ class PlainAttempt(RowAttempt):
         elif self._has_python_mapper:
             yield from rows_among(self._mapped_items(file))
         else:
-            yield from self._unmapped_rows(file)
+            yield from (self._unmapped_rows(file, some) for some in self._batches((file,)))
 
-    def _unmapped_rows(self, file: Split) -> Iterator[tuple[Names | None, list[Row]]]:
-        """Yield a file's own records as rows, with the values that its folders name."""
+    def _unmapped_rows(self, file: Split, some: Batch) -> tuple[Names | None, list[Row]]:
+        """Return a file's own records as rows, with the values that its folders name."""
         name = None if self._step.after else getattr(self._reader, "column_name", None)
-        for some in self._batches((file,)):
-            records = self._good_records(some, self._check)
-            if self._join and self._join.of_steps and not isinstance(some, _NamedBatch):
-                records = list(rows_among_pairs(records, self._join.is_wrapped(file.name)))
-            rows = [{name: record} for record in records] if name else list(as_dicts(records, _row))
-            names = getattr(whole_batch(some), "columns", None)
-            if known := self._folder_values(file):
-                names = names and tuple(dict.fromkeys([*names, *known]))
-                rows = [{**row, **known, **row} for row in rows]  # its own columns come first, and win
-            yield names, rows
+        records = self._good_records(some, self._check)
+        if self._join and self._join.of_steps and not isinstance(some, _NamedBatch):
+            records = list(rows_among_pairs(records, self._join.is_wrapped(file.name)))
+        rows = [{name: record} for record in records] if name else list(as_dicts(records, _row))
+        names = getattr(whole_batch(some), "columns", None)
+        if known := self._folder_values(file):
+            names = names and tuple(dict.fromkeys([*names, *known]))
+            rows = [{**row, **known, **row} for row in rows]  # its own columns come first, and win
+        return names, rows
 
     def _checked(self, pairs: Iterator[Pair]) -> Iterator[list[Pair]]:
         """Count the reducer's rows. No user code holds them, so they need neither a check nor a copy."""
@@ -356,6 +358,16 @@ class PlainAttempt(RowAttempt):
             for some in in_pieces(rows, self._pieces if self._setup.out_format is None else 1):
                 columns = {name: list(map(itemgetter(at), some)) for at, name in enumerate(names)}
                 yield Rows(columns, self._form.operation.output_key(names))
+
+
+class MappedBatch(ListBatch):
+    """A block of a part whose rows have become pairs without being dicts. Its records only count them."""
+
+    __slots__ = ("pairs",)
+
+    def __init__(self, name: str, size_bytes: int, count: int, pairs: Iterable[Pair]) -> None:
+        super().__init__(name, size_bytes, [None] * count, lambda _: name)
+        self.pairs = pairs
 
 
 class _NamedBatch(ListBatch):
