@@ -50,7 +50,7 @@ def _client(given: dict[str, Any]) -> FileClient:
 
 
 @click.command(cls=Command)
-@click.argument("files", metavar="FILE…", nargs=-1, required=True)
+@click.argument("files", metavar="FILE…", nargs=-1)
 @click.argument("name", metavar="NAME")
 @click.option(
     "--replicas",
@@ -85,6 +85,8 @@ def put(files: tuple[str, ...], name: str, hidden: bool, quiet: bool, **given: A
     from p2p.client.storing.local_files import named_sources
     from p2p.client.storing.many_files import ToPut
 
+    if not files:  # click takes a lone argument for NAME, and would ask for the FILE that was given
+        raise click.UsageError(f"Missing argument 'NAME': add the name that {name!r} gets on the ring.")
     remarks = Remarks()
     sources = named_sources(files, name, hidden, remarks)
     with interruptible(), contextlib.ExitStack() as stack:

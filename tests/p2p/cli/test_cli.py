@@ -129,6 +129,13 @@ def test_a_swarm_without_a_peer_that_can_be_asked_is_refused_at_once(peers: str 
         Swarm(peers)
 
 
+def test_put_with_only_a_file_asks_for_its_name() -> None:
+    outcome = CliRunner().invoke(cli, ["put", "orders.csv"])
+    assert outcome.exit_code == 2
+    assert "FILE… NAME" in outcome.stderr
+    assert "Missing argument 'NAME'" in outcome.stderr
+
+
 @pytest.mark.parametrize("seconds", ["nan", "inf"])
 @pytest.mark.parametrize(
     "arguments",
