@@ -20,6 +20,7 @@ from typing import Any, NamedTuple, Unpack
 
 from mapreduce.engines.engine import engine_for
 from mapreduce.engines.kept.directory import KeptDirectory, linked
+from mapreduce.engines.kept.kept_rows import KeptRows
 from mapreduce.engines.kept.marking import row_classes
 from mapreduce.engines.kept.parts import Done, Part, Store
 from mapreduce.engines.kept.recipes import Recipes
@@ -336,17 +337,10 @@ def _reading(job: Job, name: str, keep_id: str) -> Step:
     steps = [every[one] for one in lineage(every, [name])]
     readers = [reader for one in steps for reader in (one.reader, *getattr(one.mapper, "side_readers", ()))]
     return Step(
-        mapper=_KeptRows(has_typed_rows(job, steps[-1])),
+        mapper=KeptRows(has_typed_rows(job, steps[-1])),
         reader=next((one for one in readers if type(one) is Csv), None),
         keep=Keep(id=keep_id, is_done=True, definitions=row_classes(steps)),  # later tasks need them too
     )
 
 
-@dataclass(frozen=True, slots=True)
-class _KeptRows:
-    """Stands for the functions of a completed step, and is never called."""
-
-    gives_tables: bool
-
-    def __call__(self, *_record: Any) -> None:
-        raise AssertionError("a completed step has no tasks")
+_KeptRows = KeptRows  # stored jobs of 0.10.0 and earlier name it here

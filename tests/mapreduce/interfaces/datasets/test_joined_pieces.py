@@ -9,11 +9,15 @@ from typing import Any
 
 import pytest
 import ringreduce as rr
+from msgspec.structs import replace
 
 from mapreduce import plan
 from mapreduce.engines.local.job_run import JobRun
+from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.interfaces.datasets.rules.plain_functions import MAX_FLAT_ITEMS
 from mapreduce.plan import Split, small_pieces_joined
+from tests.mapreduce.engines.protocol.test_record import led
+from tests.mapreduce.packing.specs.test_split_growth import files, finished, keyed, plan_of
 
 
 def pieces(name: str, size_bytes: int) -> list[Split]:
@@ -100,3 +104,31 @@ def test_pieces_stay_apart_where_they_decide_parts_or_a_named_keep() -> None:
     assert tasks_of(lambda kept: kept.map(str)) == 16
     assert tasks_of(lambda kept: kept.sort()) == 16
     assert round_of(lambda kept: kept.reduce_by_key(add).keep("sums"))[1] == 16
+
+
+def test_a_leader_joins_the_pieces_that_the_plan_says() -> None:
+    steps = {
+        "a": rr.Step(mapper=keyed, reducer=rr.identity, partitions=2),
+        "b": rr.Step(reducer=rr.identity, after=("a",), pieces_per_task=4),
+    }
+    graph = StageGraph(plan_of(rr.Job(steps=steps), files(1, 1 << 20)))
+    record = replace(led(), stages=(finished(2, 1 << 20, 1 << 16),) * 2)
+    found: Any = graph.inputs_of(record, graph[2])
+    quarters = list(pairwise(range(0, 5 << 18, 1 << 18)))
+    assert [(one.part, one.start, one.end) for one in found] == [(n, *at) for n in (0, 1) for at in quarters]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("checkout_stays_here")
+def test_a_combiner_adds_the_same_floats_on_a_ring_and_in_every_round() -> None:
+    def sums(**options: Any) -> list[Any]:
+        with rr.session(**options):
+            groups = rr.items([(n, 1 / n) for n in range(1, 20_000)]).group(lambda n, xs: [(n, list(xs))])
+            kept = groups.keep()
+            shares = (rows.map(lambda n, xs: (n % 50, xs[0])) for rows in (groups, kept, kept))
+            return [rows.reduce_by_key(add).collect() for rows in shares]
+
+    here = sums(inline=True)
+    assert here[1] == here[2] != sums(inline=True, optimize=False)[2]
+    with rr.LocalSwarm(2, slots=1) as ring:
+        assert sums(on=ring) == here
