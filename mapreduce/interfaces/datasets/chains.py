@@ -68,6 +68,7 @@ Gives = Literal[
     "keyed",
     "keyed json",
     "objects",
+    "states",
 ]
 
 
@@ -458,6 +459,7 @@ _FORMS: Mapping[Gives, Callable[[Iterator[Any]], Iterator[Any]]] = {
     "keyed": _keyed,
     "keyed json": lambda rows: ((key, _json(value)) for key, value in _keyed(rows)),
     "objects": lambda rows: _wrapped(as_dicts(rows)),
+    "states": iter,  # the attempt combines the rows; see `mapreduce.tasks.attempts.combined_rows`
 }
 
 

@@ -12,13 +12,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from mapreduce.interfaces.datasets.columns.known import columns_of, origins_of
 from mapreduce.interfaces.datasets.logical.nodes import Node, Read
 from mapreduce.records.columns.plain_rows import Names, Row, check_columns, missing_column, table_row
 from mapreduce.records.columns.table import Table
 from mapreduce.records.inputs.names import is_remote
+from mapreduce.records.readers.rows import Row as CsvRow
 from mapreduce.stored_by_name import stored_by_name
 from mapreduce.system.spelling import closest
 from mapreduce.system.warning_lines import warn
@@ -44,6 +45,27 @@ class OptionalFields:
             if name in self.unseen:
                 _check_unseen(name, tuple(map(str, row)))
         return {**row, **dict.fromkeys(absent)} if absent else row
+
+
+@stored_by_name()
+@dataclass(frozen=True, slots=True)
+class Narrowed:
+    """Drops the other columns of a row that has all of these. Later verbs deal with any other row."""
+
+    names: Names
+
+    def __call__(self, row: Any) -> Any:
+        if type(row) not in (dict, CsvRow) or not all(map(row.keys().__contains__, self.names)):
+            return row
+        return {name: row[name] for name in self.names}
+
+    def of_table(self, given: Table) -> pa.Table:
+        """The same for a table."""
+        from mapreduce.records.columns.schemas import imported
+
+        table = imported(given)
+        has_each_once = all(table.schema.get_field_index(name) >= 0 for name in self.names)
+        return table.select(self.names) if has_each_once else table
 
 
 @lru_cache(maxsize=256)

@@ -1,4 +1,4 @@
-"""The way from a dataset's graph to the job that runs: compile the nodes, end them, apply the rules.
+"""From a dataset's graph to its job: the rules on nodes, the compiler, the rules on steps.
 
 Every action and `explain` go through `plan`. To add a rule, write its file in `rules`, and its line here.
 
@@ -20,16 +20,18 @@ from mapreduce.interfaces.datasets.rules import (
     fused_reads,
     join_partitions,
     joined_pieces,
+    narrow_shuffles,
     pair_sides,
     shuffled_reads,
     slot_rules,
+    small_sides,
     unused_columns,
     whole_parts,
 )
 from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.job import Job
 
-__all__ = ["RULES", "Action", "Plan", "Rule", "plan"]
+__all__ = ["RULES", "Action", "NodeRule", "Plan", "Rule", "plan"]
 
 T = TypeVar("T")
 
@@ -49,7 +51,21 @@ class Rule(NamedTuple):
     follows_slots: bool = False
 
 
-RULES = (
+class NodeRule(NamedTuple):
+    """A rewrite of the graph, before it is compiled. Its other attributes are those of a `Rule`.
+
+    Attributes:
+        apply: It takes all nodes, parents first, and the ends. It maps nodes to those that replace them.
+    """
+
+    name: str
+    apply: Callable[[Sequence[Node], Sequence[Node], Facts], Mapping[Node, Node]]
+    optimizes: bool = True
+
+
+RULES: tuple[NodeRule | Rule, ...] = (
+    NodeRule("narrow-shuffles", narrow_shuffles.apply),
+    Rule(small_sides.NAME, small_sides.apply, optimizes=True),
     Rule("join-partitions", join_partitions.apply, optimizes=True),
     Rule("unused-columns", unused_columns.apply, optimizes=True),
     Rule("fused-joins", fused_joins.apply),
@@ -71,10 +87,12 @@ class Action(Generic[T]):
     Attributes:
         close: It turns the flows of the ends into steps.
         options_for: It takes what `close` has returned, and returns the options of `Job.run`.
+        takes_any_order: It takes all rows, and infers no types from those that share a task.
     """
 
     close: Callable[[Compiler, list[Flow]], T]
     options_for: Callable[[T], Mapping[str, Any]] = lambda _: {}
+    takes_any_order: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -97,13 +115,14 @@ class Plan(Generic[T]):
 
 def plan(compiler: Compiler, ends: Sequence[Node], action: Action[T], facts: Facts) -> Plan[T]:
     """Return the job of an action on these nodes. The compiler knows what earlier jobs have given."""
+    facts = facts._replace(takes_any_order=action.takes_any_order)
+    applied = _apply_node_rules(compiler, ends, facts)
     closed = action.close(compiler, compiler.flows(ends))
     options = action.options_for(closed)
     facts = facts._replace(run_options=options)
     job = unsliced = compiler.job(facts.session.side_files)
-    applied = []
     for rule in RULES:
-        if not _is_on(rule, facts):
+        if isinstance(rule, NodeRule) or not _is_on(rule, facts):
             continue
         before, job = job, rule.apply(job, facts)
         if job is not before and _outline(job) != _outline(before):
@@ -115,12 +134,26 @@ def plan(compiler: Compiler, ends: Sequence[Node], action: Action[T], facts: Fac
     )
 
 
-def _is_on(rule: Rule, facts: Facts) -> bool:
+def _apply_node_rules(compiler: Compiler, ends: Sequence[Node], facts: Facts) -> list[str]:
+    """Give the compiler the nodes that the rules have changed, and return the names of those rules."""
+    applied = []
+    for rule in RULES:
+        if isinstance(rule, Rule) or not _is_on(rule, facts):
+            continue
+        if changed := rule.apply(compiler.nodes(ends), ends, facts):
+            compiler.substitute(changed)
+            applied.append(rule.name)
+    return applied
+
+
+def _is_on(rule: NodeRule | Rule, facts: Facts) -> bool:
     if "on_part" in facts.run_options:  # whoever takes single parts relies on their numbers
         return False
     if rule.optimizes and not facts.session.optimizes:
         return False
-    return rule.name not in facts.session.rules_off and (facts.may_slice or not rule.follows_slots)
+    if isinstance(rule, Rule) and rule.follows_slots and not facts.may_slice:
+        return False
+    return rule.name not in facts.session.rules_off
 
 
 def _outline(job: Job) -> list[object]:

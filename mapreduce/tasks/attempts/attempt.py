@@ -219,6 +219,10 @@ class Attempt(AttemptDivision):
         return only_adds(self._step.combiner)
 
     def _write_mapped(self, pairs: Iterator[Pair], out_path: str) -> None:
+        if getattr(self._step.mapper, "gives", "") == "states":
+            from mapreduce.tasks.attempts.combined_rows import combined_states
+
+            pairs = combined_states(pairs, self._job, self._setup, self._files)
         layout = self._line_layout("pairs")
         if layout is None or not compiled.core:
             self._write_part(chain.from_iterable(self._checked(pairs)), out_path)

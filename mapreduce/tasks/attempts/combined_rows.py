@@ -1,4 +1,4 @@
-"""Does the map side of an aggregate in the reduce tasks of the step before it; see `Step.then`.
+"""Does the map side of an aggregate in the step before it: in its `then`, or where its chain gives "states".
 
 Such a part holds what a map task would send to a single partition: pairs of a key and its states, and the
 task's announcements under the key 0. The aggregate's own map tasks pass them to the real partitions.

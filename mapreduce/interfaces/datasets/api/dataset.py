@@ -519,7 +519,7 @@ class Dataset(ActionMethods[T_co]):
         key = names_of("by", by)
         check_partitions("aggregate", partitions, has_groups=bool(key) or summaries.counts_distinct(results))
         node = by_name.aggregated(self._node, results, key, partitions)
-        node = self._naming(node, by_name.named_in(results, key))
+        node = self._naming(node, summaries.named_in(results, key))
         node = self._summary(node, key, "aggregate")
         return self._of(known.derived(node, partial(known.aggregated, dict(results), key), self._node))
 

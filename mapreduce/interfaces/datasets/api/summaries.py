@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from mapreduce.interfaces.datasets.logical.nodes import Node, Summary, United
+from mapreduce.interfaces.datasets.logical.nodes import Aggregate, Node, Summary, United
 from mapreduce.records.columns.plain_rows import Names
 
 Results = Mapping[str, str | tuple[str, str]]
@@ -46,6 +46,11 @@ def aggregated(parent: Node, results: Results, by: Names, partitions: int | None
     # Each result has one value in a group. `min` takes any type, but only `sum` keeps NaN.
     merging = {name: ("sum" if how[0] in ("sum", "mean") else "min", name) for name, how in results.items()}
     return _summary(United(parents=tuple(branches)), merging, by, partitions, reads_summaries=True)
+
+
+def named_in(results: Results, by: Names) -> Names:
+    """Return the columns that an aggregate reads."""
+    return (*by, *(how[1] for how in results.values() if not isinstance(how, str)))
 
 
 def counts_distinct(results: Results) -> bool:
@@ -90,7 +95,13 @@ def _summary(
     steps.aggregate(results, by)  # checks the arguments
     make = partial(steps.aggregate, dict(results), by, **_options(partitions))
     width = len(by) + len(results)
-    return Summary(parents=(parent,), make=make, reads_summaries=reads_summaries, min_columns=width)
+    return Aggregate(
+        parents=(parent,),
+        make=make,
+        reads_summaries=reads_summaries,
+        min_columns=width,
+        columns=named_in(results, by),
+    )
 
 
 def _options(partitions: int | None) -> dict[str, Any]:

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set, Sized
 from dataclasses import replace
+from functools import partial
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
@@ -30,6 +31,7 @@ from mapreduce.interfaces.datasets.compiling.flows import csv_readers
 from mapreduce.interfaces.datasets.functions import Call, Definition, caller
 from mapreduce.interfaces.datasets.logical.nodes import (
     Deferred,
+    Distinct,
     Either,
     Form,
     Grouped,
@@ -37,6 +39,8 @@ from mapreduce.interfaces.datasets.logical.nodes import (
     Lease,
     Mapped,
     Node,
+    Select,
+    Sort,
     kept,
 )
 from mapreduce.interfaces.datasets.running import actions
@@ -120,11 +124,13 @@ def _needs_python_rows(parent: Node) -> bool:
     return not all((reader.inferred or reader.all_columns) and reader.has_typed_columns for reader in readers)
 
 
-def _either(parent: Node, of_rows: Grouped, tables: Node, operation: Rearrange) -> Node:
+def _either(
+    parent: Node, of_rows: Grouped, tables: Node, operation: Rearrange, kind: Callable[..., Either] = Either
+) -> Node:
     """Return a shuffle with both ways, given that for rows, and what the other one reads and does."""
     operation = replace(operation, use_arrow=True)
     step = replace(of_rows.step, combiner=None, reducer=identity, operation=operation)
-    return Either(
+    return kind(
         parents=(parent,),
         definitions=of_rows.parents[0].definitions,
         picks_rows=True,
@@ -148,7 +154,10 @@ def _by_key(
         operation = replace(
             operation, descending=purpose == "descending", forgives_spelling=parent.has_csv_rows
         )
-        return _either(parent, of_rows, parent, operation)
+        kind = partial(
+            Distinct if operation.keeps_first else Sort, key=names, partitions=of_rows.step.partitions
+        )
+        return _either(parent, of_rows, parent, operation, kind)
     if _needs_python_rows(parent):
         return of_rows
     if key is None:  # dicts have no order, which the way for rows explains
@@ -183,10 +192,11 @@ def filtered(
     return replace(node, on_tables=on_tables, picks_rows=True)
 
 
-def _reading(columns: Names, node: Mapped) -> Mapped:
+def _reading(columns: Names, node: Mapped) -> Select:
     """Note that a node's functions read only these columns."""
     on_tables = node.on_tables and replace(node.on_tables, only_reads=columns)
-    return replace(node, stage=replace(node.stage, only_reads=columns), on_tables=on_tables)
+    stage = replace(node.stage, only_reads=columns)
+    return Select(parents=node.parents, stage=stage, on_tables=on_tables, columns=columns)
 
 
 def selected(parent: Node, columns: Sequence[str]) -> Node:

@@ -31,7 +31,7 @@ from mapreduce.records.readers.rows import columns_like
 from mapreduce.records.values.columns import short_repr
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["aggregated", "before_sort", "joined", "named_in", "top", "with_folder_columns", "with_keys"]
+__all__ = ["aggregated", "before_sort", "joined", "top", "with_folder_columns", "with_keys"]
 
 
 def with_folder_columns(node: Node, source: Node, names: Names) -> Node:
@@ -92,7 +92,7 @@ def top(parent: Node, count: int, column: str, by: Names, *, smallest: bool, par
 def aggregated(parent: Node, results: summaries.Results, by: Names, partitions: int | None) -> Node:
     """See `Dataset.aggregate`."""
     plain = summaries.aggregated(parent, results, by, partitions)  # checks the arguments
-    warn_of_misspelt_fields(parent, named_in(results, by))
+    warn_of_misspelt_fields(parent, summaries.named_in(results, by))
     compared = {name: how[1] for name, how in results.items() if how[0] in ("min", "max")}
     checked, by_value = _checked(parent, tuple(compared.values()), "aggregate", can_compare_values=True)
     if not by_value:
@@ -102,15 +102,10 @@ def aggregated(parent: Node, results: summaries.Results, by: Names, partitions: 
         for name, column in compared.items()
         if column in by_value
     }
-    adding = WithNumberKeys(by_value, named_in(results, by), keeps_text=True)
+    adding = WithNumberKeys(by_value, summaries.named_in(results, by), keeps_text=True)
     keyed = _own_on_both(parent, adding, "aggregate")
     summary = summaries.aggregated(keyed, {**results, **of_keys}, by, partitions)
     return _own_on_both(summary, WithoutNumberKeys(tuple(of_keys)), "aggregate")
-
-
-def named_in(results: summaries.Results, by: Names) -> Names:
-    """Return the columns that an aggregate reads."""
-    return (*by, *(how[1] for how in results.values() if not isinstance(how, str)))
 
 
 def _checked(

@@ -26,6 +26,7 @@ from mapreduce.interfaces.datasets.compiling.last_steps import LastSteps
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.file_batches import FileBatches
 from mapreduce.interfaces.datasets.logical.nodes import (
+    ByColumns,
     Deferred,
     Either,
     Form,
@@ -39,6 +40,7 @@ from mapreduce.interfaces.datasets.logical.nodes import (
     United,
     in_order,
 )
+from mapreduce.interfaces.datasets.named_columns import Narrowed
 from mapreduce.interfaces.datasets.slicing.cutting import first_inputs, stateful_call
 from mapreduce.job import Step, TotalOrder
 from mapreduce.packing.specs.step_inputs import Window
@@ -47,6 +49,7 @@ from mapreduce.packing.user_code.state.row_state import may_change_state
 from mapreduce.records import readers
 from mapreduce.records.columns import has_arrow
 from mapreduce.records.inputs.local_files import absolute
+from mapreduce.system.plain_text import some_of
 
 __all__ = ["Compiler"]
 
@@ -92,9 +95,17 @@ class Compiler(LastSteps):
         self._earlier: dict[Node, Step | None] = {}
         self._expected: Mapping[Node, tuple[str, ...]] = {}
 
+    def nodes(self, ends: Sequence[Node]) -> list[Node]:
+        """Return the nodes that `flows` would compile, parents first."""
+        return in_order(ends, self._parents)
+
+    def substitute(self, changed: Mapping[Node, Node]) -> None:
+        """Have other nodes compiled instead of these."""
+        self._resolved = {**self._resolved, **changed}
+
     def flows(self, ends: Sequence[Node]) -> list[Flow]:
         """Compile all that these nodes read, and return their flows."""
-        nodes = in_order(ends, self._parents)
+        nodes = self.nodes(ends)
         named = [node for node in nodes if isinstance(node, Kept) and node.keep.name is not None]
         self._stable = set(in_order(named, self._parents))
         self._asking = {one for one in nodes if any(given.asks_for_path for given in one.definitions)}
@@ -162,6 +173,8 @@ class Compiler(LastSteps):
             case Either():
                 flow = parents[0]
                 end = node.of_tables if self._stays_in_columns(flow, node) else node.of_rows
+                if isinstance(node, ByColumns) and node.sent:
+                    flow = self._narrowed(flow, node.sent, on_tables=end is node.of_tables)
                 for one in in_order([end], lambda one: set(one.parents) - set(node.parents)):
                     flow = self._flow(one, [flow])
                 return flow
@@ -205,6 +218,16 @@ class Compiler(LastSteps):
             return following
         is_fused = len(following.stages) > 1
         return replace(following, row_filters=(*flow.row_filters, stage) if is_fused else (stage,))
+
+    def _narrowed(self, flow: Flow, names: tuple[str, ...], *, on_tables: bool) -> Flow:
+        narrowed = Narrowed(names)
+        call = Call("map", narrowed, label=f"only({some_of(names)})", is_ours=True)
+        if on_tables:
+            call = replace(call, method="map_tables", function=narrowed.of_table)
+        # A function with settings shares its step with the shuffle, and a step between them would store rows.
+        if on_tables and flow.stages:
+            return replace(flow, stages=(*flow.stages, Stage(call, only_reads=names)), row_filters=())
+        return self._then(flow, Stage(call, only_reads=names), on_tables, {})
 
     def _grouped(self, flow: Flow, node: Grouped) -> Flow:
         step = node.step

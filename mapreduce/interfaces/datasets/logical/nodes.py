@@ -2,6 +2,8 @@
 
 Nodes are compared by identity: one that two others read is computed once.
 
+A verb that is given column names has a node that states them (`columns_read`), so that rules can ask.
+
 Shell: draws the ids of kept steps.
 """
 
@@ -23,10 +25,14 @@ if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Definition
     from mapreduce.interfaces.sessions.session import Session
     from mapreduce.packing.specs.step_inputs import OwnInputs
+    from mapreduce.records.columns.plain_rows import Names
     from mapreduce.records.readers.inference import NumbersInText
 
 __all__ = [
+    "Aggregate",
+    "ByColumns",
     "Deferred",
+    "Distinct",
     "Either",
     "Form",
     "Grouped",
@@ -37,6 +43,8 @@ __all__ = [
     "Mapped",
     "Node",
     "Read",
+    "Select",
+    "Sort",
     "Sorting",
     "Summary",
     "United",
@@ -95,6 +103,10 @@ class Node:
             self.sorting = self.parents[0].sorting
             self.guessed_columns = frozenset().union(*(parent.guessed_columns for parent in self.parents))
 
+    def columns_read(self, _used: Names | None, /) -> Names | None:
+        """Return the columns that it needs of its parents, given those used of it. None means all."""
+        return None
+
 
 @dataclass(eq=False, repr=False, kw_only=True)
 class Read(Node):
@@ -139,6 +151,16 @@ class Mapped(Node):
 
 
 @dataclass(eq=False, repr=False, kw_only=True)
+class Select(Mapped):
+    """Some columns of each row. `count` is one that needs none."""
+
+    columns: Names
+
+    def columns_read(self, _used: Names | None, /) -> Names:
+        return self.columns
+
+
+@dataclass(eq=False, repr=False, kw_only=True)
 class Grouped(Node):
     """A shuffle.
 
@@ -180,6 +202,26 @@ class Either(Node):
 
 
 @dataclass(eq=False, repr=False, kw_only=True)
+class ByColumns(Either):
+    """A shuffle that moves or picks rows by their `key` columns. With `sent`, it drops all others first."""
+
+    key: Names
+    partitions: int | None
+    sent: Names | None = None
+
+    def columns_read(self, used: Names | None, /) -> Names | None:
+        return None if used is None else tuple(dict.fromkeys((*self.key, *used)))
+
+
+class Sort(ByColumns):
+    """All rows, in the order of their keys."""
+
+
+class Distinct(ByColumns):
+    """The first row of each key."""
+
+
+@dataclass(eq=False, repr=False, kw_only=True)
 class Summary(Node):
     """A ready-made step; `make` takes the options of `mapreduce.steps`.
 
@@ -190,6 +232,16 @@ class Summary(Node):
     make: Callable[..., Job]
     reads_summaries: bool = False
     min_columns: int = 1
+
+
+@dataclass(eq=False, repr=False, kw_only=True)
+class Aggregate(Summary):
+    """A summary of some columns, which include its key."""
+
+    columns: Names
+
+    def columns_read(self, _used: Names | None, /) -> Names:
+        return self.columns
 
 
 @dataclass(eq=False, repr=False, kw_only=True)

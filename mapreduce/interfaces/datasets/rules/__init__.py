@@ -1,10 +1,12 @@
-"""Rules that rewrite the steps of a dataset's job. `planning.RULES` lists them in their order.
+"""Rules that rewrite a dataset's nodes, or its job's steps. `planning.RULES` lists them in their order.
 
-A rule is a function from a job and its `facts` to a job. It changes nothing else, and is right whichever
-others have applied. Its file says why it cannot show.
+A rule on nodes returns replacements for some; it suits questions about columns. A rule on steps is a function
+from a job and its `facts` to a job; it suits questions about tasks, bytes and what is stored. A rule changes
+nothing else, and is right whichever others have applied. Its file says why it cannot show.
 
 Every rule keeps rows, types, counters, exact sums, documented orders, explicit `partitions=`, and the calls
-of the user's functions. A shuffle of a few MiB keeps its one part in key order.
+of the user's functions. A shuffle of a few MiB keeps its one part in key order. Only `small_sides` may repeat
+calls, and only of functions that do nothing but compute.
 
 A rule that `optimizes` may change the default number of parts of a larger shuffle, the order that follows
 from it, and how a combiner's values are divided among tasks. It decides by the input's bytes and the user's

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mapreduce.errors import JobError
 from mapreduce.interfaces.sessions.session import Session
@@ -16,10 +16,15 @@ from mapreduce.packing.specs.step_inputs import OwnInputs
 from mapreduce.plan import LAUNCH_VARIABLE
 from mapreduce.records.inputs.split_planning import InputSource
 
-__all__ = ["Facts", "Measure"]
+if TYPE_CHECKING:
+    from mapreduce.steps.operations import Join
+
+__all__ = ["Facts", "Measure", "Weigh"]
 
 Measure = Callable[[Mapping[str, Step]], int]
 """Returns the default number of partitions of a join that reads these steps. It may run a job."""
+Weigh = Callable[["Join", Step], Callable[..., Any] | None]
+"""Returns the `SmallTable` of a join's right step, if its rows are small. It may run a job."""
 
 # These options of a session change each step that reads files, or count for each by itself.
 _OPTIONS_OF_STEPS = ("encoding", "errors", "keep", "limit", "on_bad_record", "skip_damaged_files")
@@ -31,13 +36,18 @@ class Facts(NamedTuple):
     Attributes:
         feeds_job: Its rows go to a later job of the same action.
         may_slice: No earlier run has failed for its slices.
-        run_options: The action passes these to `Job.run`.
+        may_broadcast: No earlier run has failed with a `small_table`.
+        takes_any_order: See `planning.Action`.
+        run_options: The action passes these to `Job.run`. Only the rules on steps know them.
     """
 
     session: Session
     measure: Measure
+    small_table: Weigh
     feeds_job: bool = False
     may_slice: bool = True
+    may_broadcast: bool = True
+    takes_any_order: bool = False
     run_options: Mapping[str, Any] = {}
 
     @property
@@ -65,5 +75,10 @@ class Facts(NamedTuple):
     def has_fixed_steps(self, job: Job) -> bool:
         """Whether steps must stay as they are: a named keep reuses them, or an option applies to each."""
         keeps = [step.keep for step in job.steps.values() if step.keep and not step.keep.is_done]
+        return any(keep.name for keep in keeps) or self.has_options_of_steps
+
+    @property
+    def has_options_of_steps(self) -> bool:
+        """Whether an option of the session, or a launch, applies to each step by itself."""
         has_option = any(self.option(name) not in (None, False, "fail") for name in _OPTIONS_OF_STEPS)
-        return any(keep.name for keep in keeps) or has_option or LAUNCH_VARIABLE in os.environ
+        return has_option or LAUNCH_VARIABLE in os.environ

@@ -7,6 +7,9 @@ the names of all columns, so `_right` and the message for a missing one stay the
 partitions follow from what it reads, which is unchanged. Those of later shuffles can only become fewer, and
 nothing behind the join picks rows by their order.
 
+A join that feeds another needs what that one uses, and its keys. Its other columns stay, as nulls, since they
+decide the later names.
+
 Shell: looks at the mappers of datasets.
 """
 
@@ -28,14 +31,17 @@ from mapreduce.job import Job, Step
 
 __all__ = ["apply"]
 
+# No table has this column, so a join that is asked for it keeps the names of all others.
+_ALL_NAMES = "#ringreduce.names"
+
 
 def apply(job: Job, facts: Facts) -> Job:
     """Return a job whose joins know which of their columns are used."""
     readers = readers_of(job)
-    changed = {}
-    for name in joins_of(job):
+    changed: dict[str, Step] = {}
+    for name in reversed(joins_of(job)):
         step = job.steps[name]
-        later = [step.then] if step.then else [job.steps[one] for one in readers[name]]
+        later = [step.then] if step.then else [changed.get(one, job.steps[one]) for one in readers[name]]
         read = list(map(_columns_read, later))
         if read and None not in read:
             join: Any = step.operation
@@ -48,4 +54,7 @@ def apply(job: Job, facts: Facts) -> Job:
 def _columns_read(step: Step) -> tuple[str, ...] | None:
     if stages := stages_of(step):
         return stages[0].only_reads
+    join: Any = step.operation
+    if getattr(join, "used", None) is not None:
+        return (*join.key, *join.right_key, *join.used, _ALL_NAMES)
     return step.operation.needed if step.operation and is_aggregate(step) else None

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Any
 
 from mapreduce.engines.local.results import Part, SparePart, blocks_of
-from mapreduce.errors import BadValue, Cause, UsageError
+from mapreduce.errors import BadValue, Cause, JobError
 from mapreduce.interfaces.datasets.chains import pairs_of_block
 from mapreduce.interfaces.datasets.compiling.compiler import Compiler
 from mapreduce.interfaces.datasets.compiling.flows import Flow
@@ -107,8 +107,8 @@ def _flowing_rows(session: Session, node: Node, work: Groundwork) -> Iterator[An
     planned = work.planned(FETCHED)
     try:  # this waits for the first part
         job = session.flowing(planned.job, lambda _, **options: run_plan(session, planned, **options))
-    except UsageError as error:
-        if not work.falls_back(planned.compiler, error):
+    except JobError as error:
+        if not work.falls_back(planned.compiler, error, planned.rules):
             raise
         return _flowing_rows(session, node, work)
 
@@ -145,7 +145,7 @@ def rows(session: Session, node: Node, *, pickled: bool = False) -> Iterator[Any
     """Compute the rows, and return an iterator that reads them from disk. See `Dataset.collect`."""
     with Groundwork(session, [node], pickled=pickled) as work:
         close = Compiler.pickled if pickled else Compiler.fetched
-        result, flow = work.run(lambda compiler, flows: close(compiler, flows[0]))
+        result, flow = work.run(lambda compiler, flows: close(compiler, flows[0]), takes_any_order=True)
     found = _rows(result, flow, session.pickled)
     return map(opened, found) if pickled else found
 

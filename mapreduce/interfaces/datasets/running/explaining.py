@@ -6,8 +6,9 @@ Shell: lists inputs.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from typing import TYPE_CHECKING, Any
 
 from mapreduce.interfaces.datasets.chains import TableChain
 from mapreduce.interfaces.datasets.columns.known import columns_of
@@ -15,6 +16,7 @@ from mapreduce.interfaces.datasets.columns.showing import columns_text
 from mapreduce.interfaces.datasets.compiling.flows import Flow, RightTable
 from mapreduce.interfaces.datasets.logical.nodes import Deferred, Form, Node
 from mapreduce.interfaces.datasets.planning import Plan
+from mapreduce.interfaces.datasets.rules import small_sides
 from mapreduce.interfaces.datasets.rules.step_graph import stages_of
 from mapreduce.interfaces.datasets.running.disk_line import disk_line
 from mapreduce.interfaces.datasets.running.groundwork import (
@@ -33,6 +35,9 @@ from mapreduce.records.inputs.names import without_secrets
 from mapreduce.records.inputs.split_planning import SPLIT_SLOP
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.sharing.lazy_share import planning_with
+
+if TYPE_CHECKING:
+    from mapreduce.steps.operations import Join
 
 __all__ = ["explain"]
 
@@ -62,7 +67,13 @@ def _jobs(session: Session, node: Node, title: str, *, disk: bool, feeds_job: bo
             lines.append(f"  {name}: {_input_of(session, Job(steps={name: side}), side)}; stores nothing")
         return 1
 
-    planned = work.planned(STORED if feeds_job else FETCHED, measure=measure)
+    def weigh(join: Join, side: Step) -> Callable[..., Any]:
+        parts = _input_of(session, Job(steps={join.right: side}), side), _functions(side)
+        lines.append("job for the small table of a join: 1 step")
+        lines.append(f"  {join.right}: {'; '.join(filter(None, parts))}")
+        return iter
+
+    planned = work.planned(STORED if feeds_job else FETCHED, measure=measure, weigh=weigh)
     job = planned.job
     compiler = planned.compiler
     reuse: dict[str, str] = {}
@@ -103,6 +114,8 @@ def _earlier_jobs(session: Session, nodes: Sequence[Node], work: Groundwork, *, 
 
 def _doubt(planned: Plan[Flow], work: Groundwork) -> str:
     """Say what only the rows of an earlier job can decide."""
+    if small_sides.NAME in planned.rules:
+        return "these steps depend on the small table: unless its rows are small too, the join is shuffled"
     if work.resolved:
         return "these steps depend on the rows of the earlier job, which may be in columns"
     on_tables = [

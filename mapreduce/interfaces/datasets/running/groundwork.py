@@ -3,7 +3,8 @@
 The job of a broadcast join may have to run again, if its left rows turn out to disagree on a column of the
 right table; see `logical.left_columns`. Nothing of the first run is visible. So may a
 job whose verbs have kept tables, if those cannot give the answer of Python rows; see
-`api.verbs`. And so may a job with slices, if its rows cannot travel to their join.
+`api.verbs`. And so may a job with slices, if its rows cannot travel to their join, and one
+whose small table the planner has broadcast; see `rules.small_sides`.
 
 Shell: runs jobs.
 """
@@ -22,7 +23,10 @@ from typing import Any, Self, TypeVar
 from mapreduce.errors import (
     BadKey,
     BadValue,
+    Cause,
     InputError,
+    JobDefinitionError,
+    JobError,
     OutputError,
     SlicesNotJoined,
     TaskFailed,
@@ -43,8 +47,9 @@ from mapreduce.interfaces.datasets.logical.nodes import (
     in_order,
 )
 from mapreduce.interfaces.datasets.planning import Action, Plan, plan
-from mapreduce.interfaces.datasets.rules.facts import Facts, Measure
-from mapreduce.interfaces.datasets.running.plan_runs import measured_partitions, run_plan
+from mapreduce.interfaces.datasets.rules import small_sides
+from mapreduce.interfaces.datasets.rules.facts import Facts, Measure, Weigh
+from mapreduce.interfaces.datasets.running.plan_runs import measured_partitions, run_plan, weighed_table
 from mapreduce.interfaces.datasets.running.rechecking import is_kept
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.job import Keep, Step
@@ -70,7 +75,7 @@ T = TypeVar("T")
 OWN_COUNTERS = "ringreduce: "
 # Sending and decoding so much of a file, needed or not, costs a worker less than waiting for a job.
 SIDE_FILE_BYTES = 1 << 20
-FETCHED: Action[Flow] = Action(lambda compiler, flows: compiler.fetched(flows[0]))
+FETCHED: Action[Flow] = Action(lambda compiler, flows: compiler.fetched(flows[0]), takes_any_order=True)
 """The client reads the rows as Python values."""
 STORED: Action[Flow] = Action(lambda compiler, flows: compiler.closed(flows[0]))
 """The rows stay as their last step gives them."""
@@ -132,6 +137,7 @@ class Groundwork:
         self._seen: Counter[str] = Counter()
         self._picks_from_tables = not reads_stdin(ends)  # that way may need a second run
         self._may_slice = True
+        self._may_broadcast = True
         self._feeds_job = feeds_job
 
     def __enter__(self) -> Self:
@@ -195,11 +201,23 @@ class Groundwork:
         return self._picks_from_tables and not (skips and node.definitions)
 
     def planned(
-        self, action: Action[T], window: Window | None = None, measure: Measure | None = None
+        self,
+        action: Action[T],
+        window: Window | None = None,
+        measure: Measure | None = None,
+        weigh: Weigh | None = None,
     ) -> Plan[T]:
-        """Return the plan of the job. `measure` stands in for the job that measures a join's tables."""
+        """Return the plan of the job. `measure` and `weigh` stand in for the jobs on a join's tables."""
         measure = measure or partial(measured_partitions, self._session)
-        facts = Facts(self._session, measure, feeds_job=self._feeds_job, may_slice=self._may_slice)
+        weigh = weigh or partial(weighed_table, self._session)
+        facts = Facts(
+            self._session,
+            measure,
+            weigh,
+            feeds_job=self._feeds_job,
+            may_slice=self._may_slice,
+            may_broadcast=self._may_broadcast,
+        )
         while True:
             compiler = self.compiler(window)
             try:
@@ -208,9 +226,13 @@ class Groundwork:
                 if not self.falls_back(compiler, error):
                     raise
 
-    def falls_back(self, compiler: Compiler, error: Exception) -> bool:
-        """Whether a job may have failed for its slices or its verbs on tables. Later ones go without."""
-        if isinstance(error, SlicesNotJoined) and self._may_slice:
+    def falls_back(self, compiler: Compiler, error: JobError, rules: Sequence[str] = ()) -> bool:
+        """Whether a job may have failed for a broadcast, slices or verbs on tables. Later ones go without."""
+        is_refused = isinstance(error, BadKey | BadValue | JobDefinitionError)
+        if small_sides.NAME in rules and (is_refused or error.cause_code is Cause.OUT_OF_MEMORY):
+            self._may_broadcast = False
+            other_way = "with a shuffled join; give the join partitions= to begin with that"
+        elif isinstance(error, SlicesNotJoined) and self._may_slice:
             self._may_slice = False
             other_way = "on whole splits, which may leave slots idle"
         elif compiler.picks_from_tables and isinstance(error, BadKey | BadValue):
@@ -234,6 +256,8 @@ class Groundwork:
         close: Callable[[Compiler, list[Flow]], T],
         window: Window | None = None,
         options_for: Callable[[T], Mapping[str, Any]] = lambda _: {},
+        *,
+        takes_any_order: bool = False,
     ) -> tuple[Result, T]:
         """Run the job.
 
@@ -241,17 +265,18 @@ class Groundwork:
             close: It turns the flows of the ends into steps. What it returns is returned with the result.
             window: The job reads only these splits.
             options_for: It takes what `close` has returned, and returns the options of `Job.run`.
+            takes_any_order: See `Action`.
         """
         session = self._session
         while True:
-            planned = self.planned(Action(close, options_for), window)
+            planned = self.planned(Action(close, options_for, takes_any_order), window)
             compiler = planned.compiler
             try:
                 result = run_plan(session, planned)
-            except (TaskFailed, UsageError) as error:
-                if self.falls_back(compiler, error):
+            except JobError as error:
+                if self.falls_back(compiler, error, planned.rules):
                     continue
-                if not self._may_have_caused(error, window):
+                if not (isinstance(error, TaskFailed | UsageError) and self._may_have_caused(error, window)):
                     raise
             else:
                 if not self._learn_left_columns(result.counters):

@@ -1,4 +1,4 @@
-"""Runs a plan, and the job that measures the tables of a join for one.
+"""Runs a plan, and the jobs that measure the tables of a join for one.
 
 Shell: runs jobs.
 """
@@ -7,18 +7,24 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from mapreduce.engines.local.results import Part
-from mapreduce.interfaces.datasets.chains import Chain
+from mapreduce.errors import BadValue
+from mapreduce.interfaces.datasets.chains import Chain, pairs_of_block
 from mapreduce.interfaces.datasets.planning import Plan
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.job import STORED_BYTES_COUNTER, Job, Step
 from mapreduce.plan import default_partitions
+from mapreduce.records.values.pickled import pickling
 from mapreduce.reports.report.result import Result
 from mapreduce.slices import SplitsChanged
 
-__all__ = ["measured_partitions", "run_plan"]
+if TYPE_CHECKING:
+    from mapreduce.interfaces.datasets.small_tables import SmallTable
+    from mapreduce.steps.operations import Join
+
+__all__ = ["measured_partitions", "run_plan", "weighed_table"]
 
 
 def run_plan(session: Session, planned: Plan[Any], **further: Any) -> Result:
@@ -46,3 +52,18 @@ def measured_partitions(session: Session, sides: Mapping[str, Step]) -> int:
     end = Step(mapper=Chain(), after=tuple(steps))  # it has no tasks
     with session.run(Job(steps={**steps, "measure": end}, side_files=session.side_files)) as result:
         return default_partitions(result.counters.get(STORED_BYTES_COUNTER, 0))
+
+
+def weighed_table(session: Session, join: Join, right: Step) -> SmallTable | None:
+    """Run the right step of a join; return its rows if they are small."""
+    from mapreduce.interfaces.datasets.small_tables import MAX_ROWS, small_table
+
+    if isinstance(right.mapper, Chain):  # with so many rows, one task has shown that they are not
+        right = replace(right, mapper=replace(right.mapper, limit=MAX_ROWS + 1))
+    with session.run(Job(steps={join.right: right}, side_files=session.side_files)) as result:
+        rows = (row for block in result._blocks() for _, row in pairs_of_block(*block))
+        try:
+            with pickling(None):
+                return small_table(join, rows)
+        except BadValue:  # objects of the user's, whose memory is unknown
+            return None

@@ -278,7 +278,8 @@ def _write_directly(
         return {**options.of_run(), "output": path, "out_format": part_format}
 
     with Groundwork(session, [end]) as work:
-        result, _ = work.run(close, options_for=run_options)
+        has_types = options.out_format not in ("lines", "text", "jsonl", "objects")
+        result, _ = work.run(close, options_for=run_options, takes_any_order=not has_types)
         result.close()
 
 

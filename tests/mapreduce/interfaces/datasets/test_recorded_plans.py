@@ -12,10 +12,12 @@ from collections.abc import Callable
 from operator import add
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import ringreduce as rr
 
+from mapreduce import plan
 from mapreduce.job import Job, Step
 
 pytest.importorskip("pyarrow")
@@ -76,6 +78,12 @@ def shared() -> rr.Dataset[Any]:
     return rows.map(len).union(rows.map(str))
 
 
+def with_large_left(action: Callable[[rr.Dataset[Any]], object]) -> None:
+    Path("left").write_text("1\n" * 200)
+    with mock.patch.object(plan, "BYTES_PER_PARTITION", 300):
+        action(dicts().join(names(), "k"))
+
+
 COLLECTED: dict[str, Callable[[], rr.Dataset[Any]]] = {
     "maps and filters": lambda: dicts().filter(bool).flat_map(list),
     "a map with options": lambda: dicts().map(dict, max_attempts=1).map(len),
@@ -87,6 +95,7 @@ COLLECTED: dict[str, Callable[[], rr.Dataset[Any]]] = {
     "reduce_by_key": lambda: pairs().reduce_by_key(add),
     "a map behind a group": lambda: pairs().group(summed).map(list),
     "a select behind a sort": lambda: columns().sort("v").select("k"),
+    "an aggregate behind distinct": lambda: dicts().distinct("k").aggregate(TOTAL),
     "a map behind distinct": lambda: pairs().distinct().map(list),
     "repartition": lambda: dicts().repartition(2).map(len),
     "an early limit": lambda: rr.items([1]).map(abs).limit(1).map(str),
@@ -108,6 +117,10 @@ COLLECTED: dict[str, Callable[[], rr.Dataset[Any]]] = {
 ACTIONS: dict[str, Callable[[], object]] = {
     **{name: lambda make=make: make().collect() for name, make in COLLECTED.items()},
     "the count of a join": lambda: dicts().join(names(), "k").count(),
+    "the count of a join with a small side": lambda: with_large_left(rr.Dataset.count),
+    "a small side before an aggregate": lambda: with_large_left(
+        lambda rows: rows.aggregate(TOTAL, "name").collect()
+    ),
     "take behind a join": lambda: dicts().join(names(), "k").take(1),
     "a written sort": lambda: dicts().sort("v").write_json("out"),
     "a written map behind a join": lambda: dicts().join(names(), "k").map(len).write("out"),
@@ -159,7 +172,7 @@ RECORDS: dict[str, dict[str, Any]] = {"optimized.txt": {}, "unoptimized.txt": {"
 @pytest.mark.parametrize("name", ACTIONS)
 def test_an_action_submits_the_recorded_jobs(name: str, file: str) -> None:
     plans = (PLANS / file).read_text().strip().split("\n\n")
-    assert [plan_text(name, **RECORDS[file])] == [plan for plan in plans if plan.startswith(f"# {name}\n")]
+    assert [plan_text(name, **RECORDS[file])] == [one for one in plans if one.startswith(f"# {name}\n")]
 
 
 @pytest.mark.parametrize("name", COLLECTED)
