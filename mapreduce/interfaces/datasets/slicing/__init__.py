@@ -19,7 +19,7 @@ the rows go to                                     the slices are
 the client, or a shuffle with no user's combiner   left apart: any split size gives the same result (G1)
 plain files of rows, on a ring                     *appended*: whoever fetches a part reads its slices' files
                                                    in order (`p2p.jobs.views.parts_of`)
-other files, a keep, a user's combiner, numbering  *joined*: a shuffle with a partition for each split
+other files, a keep, a user's combiner, numbering  *reassembled*: a shuffle with a partition for each split
                                                    restores its rows, and the step goes on from there, with
                                                    the tasks and task numbers that it would have had
 a named keep                                       not made: its tasks are the units of reuse
@@ -27,7 +27,7 @@ a named keep                                       not made: its tasks are the u
 
 `sizing` chooses the slices and `rewriting` puts them into the job, before it is packed. So every attempt and
 every resubmission has the same ones, and engines need not know of them. If a row cannot travel
-to the join, the action runs again without slices.
+to its `reassembly`, the action runs again without slices.
 
 Before a shuffle that leaves slices apart, the splits do not show either. On a ring they are then *aligned*
 with the runs of blocks, so that no task needs blocks of two peers.

@@ -1,4 +1,14 @@
-"""Puts slices into the job of a dataset.
+"""Puts slices into the job of a dataset; `mapreduce.interfaces.datasets.slicing` has the theory.
+
+`sliced` goes through the steps in order, and changes three kinds:
+
+=========================================  ==================================================================
+a step that                                gets
+=========================================  ==================================================================
+reads input with a user's function         slices, and a second step if its splits must be reassembled
+spreads its rows over the next step        enough pieces for all slots, if their number cannot show
+reads only parts with hidden borders       `is_sliceable`, since its tasks already follow from the slots
+=========================================  ==================================================================
 
 Shell: lists inputs.
 """
@@ -6,45 +16,36 @@ Shell: lists inputs.
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
-from contextlib import AbstractContextManager
 from dataclasses import replace
 from itertools import pairwise
-from typing import Any
 
 from mapreduce.errors import JobError
-from mapreduce.interfaces.datasets.chains import Chain, Stage
-from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.slicing import borders
 from mapreduce.interfaces.datasets.slicing.cutting import may_be_cut
+from mapreduce.interfaces.datasets.slicing.reassembly import can_reassemble, with_reassembly
 from mapreduce.interfaces.datasets.slicing.sizing import (
     Demand,
     can_be_sliced,
     slices_of_files,
     slices_of_items,
 )
-from mapreduce.interfaces.datasets.verb_functions import each_value, key_as_partition
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.job import Job, Step
 from mapreduce.packing.specs.bounds import MAX_STEPS
 from mapreduce.packing.specs.step_inputs import SPREAD_TASKS, OwnInputs, splits_of
-from mapreduce.plan import DEFAULT_SPLIT_BYTES, LAUNCH_VARIABLE, Split, default_partitions
-from mapreduce.records.inputs.split_planning import InputSource
+from mapreduce.plan import DEFAULT_SPLIT_BYTES, LAUNCH_VARIABLE, Split
 from mapreduce.records.readers import Text
 from mapreduce.slices import Layout, Slice
-from mapreduce.tasks.attempts.slice_records import unpacked
 from mapreduce.tasks.division.task_functions import TaskFunction, function_of_maps
 
 __all__ = ["has_fixed_tasks", "sliced"]
 
-# With fewer, slices could save little.
-MIN_SLOTS = 3
+MIN_SLOTS = 3  # with fewer, slices could save little
 MIN_PEERS_TO_ALIGN = 3  # with fewer, each holds every block
+# Splits that keep this share of the slots busy are left whole.
 BUSY_SHARE = 0.85
-# A join may double the work of a quick job, so about half of the slots must be free for it.
-BUSY_SHARE_BEFORE_JOIN = 0.6
-# Before a combiner or `reduce`, a join moves rows that would never have left their task.
-UNCOMBINED_BYTES_PER_SLOT = 256 << 10
+# Reassembly may double the work of a quick job, so about half of the slots must be free for it.
+BUSY_SHARE_BEFORE_REASSEMBLY = 0.6
 # With these options of a session, the engine plans other splits than `splits_of` would here.
 _OWN_SPLITS = ("split_bytes", "encoding", "errors")
 
@@ -52,47 +53,33 @@ _OWN_SPLITS = ("split_bytes", "encoding", "errors")
 def sliced(session: Session, job: Job, *, is_written: bool, may_append: bool = False) -> Job:
     """Return a job with the same result, whose functions of rows have tasks for all slots.
 
-    `may_append`: its output's format allows the files of several tasks to be one part.
+    Args:
+        is_written: The result goes to files, so the borders between its parts show.
+        may_append: The output's format allows the files of several tasks to be one part.
     """
-    if has_fixed_tasks(session, job):
-        return job
-    every = job.steps_with_sides
-    names = [name for name, step in every.items() if _may_be_sliced(step) or step.pieces == SPREAD_TASKS]
-    if not names or len(job.steps) + len(names) > MAX_STEPS:
-        return job
-    slots = session.slots_for_slices()
-    if not slots or (slots == 1 and session.engine.is_local):  # a ring may grow
+    slots = _slots_to_fill(session, job)
+    if not slots:
         return job
     demand = Demand(slots=slots, busy_share=BUSY_SHARE)
     steps: dict[str, Step] = {}
-    cut_freely: set[str] = set()  # the borders of these steps' parts follow from the slots
+    with_hidden_borders: set[str] = set()  # these steps' parts may follow from the slots
     for name, step in job.steps.items():
-        if step.after and cut_freely.issuperset(step.after):
+        if step.after and with_hidden_borders.issuperset(step.after):
             step = replace(step, is_sliceable=True)
-            cut_freely.add(name)
-        if step.pieces == SPREAD_TASKS and borders.parts_are_unseen(job, name, is_written=is_written):
-            cut_freely.add(name)
-            if slots > SPREAD_TASKS:
-                step = replace(step, pieces=demand.tasks)
-        if step.sides:
-            step = replace(step, sides={one: _side(session, one, side) for one, side in step.sides.items()})
-        if _may_be_sliced(step):
-            hides_borders = borders.output_hides_borders(job, name, is_written=is_written)
-            appends = may_append and name == job.last_step and _can_append(session, step)
-            steps |= _sliced_step(session, name, step, demand, hides_borders=hides_borders, appends=appends)
-            if steps[name].is_sliceable and step.map_only and hides_borders:
-                cut_freely.add(name)
-        else:
+            with_hidden_borders.add(name)
+        if _spreads_rows(step) and borders.parts_are_unseen(job, name, is_written=is_written):
+            step = _with_pieces_for(step, demand)
+            with_hidden_borders.add(name)
+        step = _with_marked_sides(session, step)
+        if not _may_be_sliced(step):
             steps[name] = step
+            continue
+        hides_borders = borders.output_hides_borders(job, name, is_written=is_written)
+        appends = may_append and _can_append(session, job, name)
+        steps |= _sliced_step(session, name, step, demand, hides_borders=hides_borders, appends=appends)
+        if steps[name].is_sliceable and step.map_only and hides_borders:
+            with_hidden_borders.add(name)
     return replace(job, steps=steps)
-
-
-def _side(session: Session, name: str, side: Step) -> Step:
-    """Return the side of a join with its `is_sliceable`. It gets no slices."""
-    if not _may_be_sliced(side):
-        return side
-    demand = Demand(slots=1, busy_share=BUSY_SHARE)
-    return _sliced_step(session, name, side, demand, hides_borders=False, appends=False)[name]
 
 
 def has_fixed_tasks(session: Session, job: Job) -> bool:
@@ -103,137 +90,138 @@ def has_fixed_tasks(session: Session, job: Job) -> bool:
     return has_named_keep or LAUNCH_VARIABLE in os.environ or any(map(session.options.get, _OWN_SPLITS))
 
 
+def _slots_to_fill(session: Session, job: Job) -> int:
+    """Return for how many slots a job needs tasks; 0 if it stays as it is."""
+    if has_fixed_tasks(session, job):
+        return 0
+    candidates = sum(_may_be_sliced(step) or _spreads_rows(step) for step in job.steps_with_sides.values())
+    if not candidates or len(job.steps) + candidates > MAX_STEPS:  # each may become two steps
+        return 0
+    slots = session.slots_for_slices()  # last, since it may ask the ring
+    if slots == 1 and session.engine.is_local:  # a ring of one slot may grow
+        return 0
+    return slots
+
+
+def _spreads_rows(step: Step) -> bool:
+    """Whether a step cuts its output into pieces, so that the next step has several tasks."""
+    return step.pieces == SPREAD_TASKS
+
+
+def _with_pieces_for(step: Step, demand: Demand) -> Step:
+    return replace(step, pieces=demand.tasks) if demand.slots > SPREAD_TASKS else step
+
+
+def _with_marked_sides(session: Session, step: Step) -> Step:
+    """Set `is_sliceable` on the tables that a join reads itself. With one slot, they get no slices."""
+    if not step.sides:
+        return step
+    one_slot = Demand(slots=1, busy_share=BUSY_SHARE)
+    sides = dict(step.sides)
+    for name, side in step.sides.items():
+        if _may_be_sliced(side):
+            sides[name] = _sliced_step(session, name, side, one_slot, hides_borders=False, appends=False)[
+                name
+            ]
+    return replace(step, sides=sides)
+
+
 def _may_be_sliced(step: Step) -> bool:
-    """Whether a first step begins with a user's function of rows, and the user has left its tasks to us."""
-    own = step.inputs
+    """Whether a step reads input with a user's function of rows, and the user has left its tasks to us."""
+    inputs = step.inputs
     chain = borders.chain_of(step)
-    if chain is None or not isinstance(own, OwnInputs) or own.split_bytes or own.window or own.batch_files:
+    if chain is None or not isinstance(inputs, OwnInputs):
         return False
-    if own.items is not None and not (own.items.may_vary and own.items.per_task > 1):
+    if inputs.split_bytes or inputs.window or inputs.batch_files:
+        return False
+    if inputs.items is not None and not (inputs.items.may_vary and inputs.items.per_task > 1):
         return False
     count, _ = borders.sliceable_stages(chain.stages)
     may_be_slow = any(not stage.call.is_ours for stage in chain.stages[:count])
     return may_be_slow and all(map(borders.takes_whole_task, chain.stages[count:]))
 
 
-def _can_append(session: Session, step: Step) -> bool:
-    writes_rows = step.map_only and not (step.uses_tables or step.keep)
+def _can_append(session: Session, job: Job, name: str) -> bool:
+    """Whether a step writes the job's output row by row, on a ring."""
+    step = job.steps[name]
+    writes_rows = name == job.last_step and step.map_only and not (step.uses_tables or step.keep)
     return writes_rows and session.engine.peers_for_ranges() > 0
 
 
 def _sliced_step(
     session: Session, name: str, step: Step, demand: Demand, *, hides_borders: bool, appends: bool
 ) -> dict[str, Step]:
-    """Return the one or two steps that stand for a first step."""
+    """Return the one or two steps that replace a step which `_may_be_sliced`.
+
+    Args:
+        hides_borders: The result is the same however the step's rows are divided among tasks.
+        appends: The files of a split's slices can be delivered as one part.
+    """
     chain = borders.chain_of(step)
-    own = step.inputs
+    inputs = step.inputs
     assert chain is not None
-    assert isinstance(own, OwnInputs)
+    assert isinstance(inputs, OwnInputs)
     if chain.gives == "located":  # a later function asks for the row's file
         return {name: step}
-    if not may_be_cut(step, own, session.options.get("divisible")):
+    if not may_be_cut(step, inputs, session.options.get("divisible")):
         return {name: step}
-    count, multiple = borders.sliceable_stages(chain.stages)
-    folds = chain.stages[count:]
-    needs_join = bool(folds) or not (hides_borders or appends)
-    if needs_join and own.items is None:  # items fit into one process, and travel anyway
-        demand = replace(demand, busy_share=BUSY_SHARE_BEFORE_JOIN)
-    hides_splits = not (needs_join or step.map_only) and multiple == 1
-    if hides_splits and session.engine.peers_for_ranges() >= MIN_PEERS_TO_ALIGN:
-        own = replace(own, is_aligned=True)
-        step = replace(step, inputs=own)
+
+    # The first stages can run on slices. The others are folds, which need all rows of a split.
+    sliced_stages, multiple = borders.sliceable_stages(chain.stages)
+    folds = chain.stages[sliced_stages:]
+    must_reassemble_splits = bool(folds) or not (hides_borders or appends)
     demand = replace(demand, multiple=multiple, may_divide=isinstance(function_of_maps(step), TaskFunction))
-    try:
-        splits, slices = _chosen(session, step, own, demand)
-    except (JobError, OSError):  # only the job can list this input, or it will say what is wrong with it
+    if not must_reassemble_splits:
+        step, inputs = _aligned_if_unseen(session, step, inputs, demand)
+    elif inputs.items is None:  # items fit into one process, and travel anyway
+        demand = replace(demand, busy_share=BUSY_SHARE_BEFORE_REASSEMBLY)
+
+    chosen = _splits_and_slices(session, step, inputs, demand)
+    if chosen is None:
         return {name: step}
-    if slices is None:
-        return {name: step}
-    if needs_join and not _can_be_joined(session, step, folds, splits, demand.slots):
+    splits, slices = chosen
+    if must_reassemble_splits and not can_reassemble(session, step, folds, splits, demand.slots):
         return {name: step}
     step = replace(step, is_sliceable=True)
-    if all(chosen.is_whole for chosen in slices):
+    if all(one.is_whole for one in slices):  # the splits are enough for these slots
         return {name: step}
-    layout = Layout(tuple(slices), needs_join, is_appended=appends and not needs_join)
-    own = replace(own, expected_splits=splits, has_part_per_split=step.map_only)
-    step = replace(step, inputs=own, slices=layout)
-    if not needs_join:
-        return {name: step}
-    if not (step.map_only or step.partitions or session.options.get("partitions")):
-        step = replace(step, partitions=default_partitions(sum(split.size_bytes for split in splits)))
-    return _with_join(name, step, chain, count, slices[-1].split + 1)
+
+    step = replace(step, inputs=replace(inputs, expected_splits=splits, has_part_per_split=step.map_only))
+    if must_reassemble_splits:
+        return with_reassembly(session, name, step, splits, slices)
+    return {name: replace(step, slices=Layout(tuple(slices), is_appended=appends))}
 
 
-def _chosen(
-    session: Session, step: Step, own: OwnInputs, demand: Demand
-) -> tuple[tuple[Split, ...], list[Slice] | None]:
-    """Return a step's splits and their slices, or None for these if no number of slots would get any.
+def _aligned_if_unseen(
+    session: Session, step: Step, inputs: OwnInputs, demand: Demand
+) -> tuple[Step, OwnInputs]:
+    """Let splits follow the ring's runs of blocks, unless parts or batches would show where they begin."""
+    if step.map_only or demand.multiple != 1 or session.engine.peers_for_ranges() < MIN_PEERS_TO_ALIGN:
+        return step, inputs
+    aligned = replace(inputs, is_aligned=True)
+    return replace(step, inputs=aligned), aligned
 
-    The splits of items are unknown until those are written.
+
+def _splits_and_slices(
+    session: Session, step: Step, inputs: OwnInputs, demand: Demand
+) -> tuple[tuple[Split, ...], list[Slice]] | None:
+    """Return a step's splits and their slices; None if no number of slots would get slices.
+
+    Items have no splits until they are written. Too few slots get no slices.
     """
     wants_slices = demand.slots >= MIN_SLOTS
-    if own.items is not None:
-        starts = own.items.starts(Job(steps={"first": step}))
-        counts = [stop - start for start, stop in pairwise([*starts, len(own.items.values)])]
-        return (), slices_of_items(counts, demand) if wants_slices else []
-    with _listed(session, own.paths) as sources:
-        splits = splits_of(Job(steps={"first": step}), step, sources, DEFAULT_SPLIT_BYTES)
-        reader = step.reader or Text()
-        slices = slices_of_files(splits, reader, demand) if wants_slices else []
-        if any(not chosen.is_whole for chosen in slices) or can_be_sliced(splits, reader, demand.multiple):
+    try:
+        alone = Job(steps={"first": step})
+        if inputs.items is not None:
+            starts = inputs.items.starts(alone)
+            counts = [stop - start for start, stop in pairwise([*starts, len(inputs.items.values)])]
+            return (), slices_of_items(counts, demand) if wants_slices else []
+        with session.engine.sources(inputs.paths, hidden=bool(session.options.get("hidden"))) as sources:
+            splits = splits_of(alone, step, sources, DEFAULT_SPLIT_BYTES)
+            reader = step.reader or Text()
+            slices = slices_of_files(splits, reader, demand) if wants_slices else []
+            if all(one.is_whole for one in slices) and not can_be_sliced(splits, reader, demand.multiple):
+                return None
             return tuple(splits), slices
-        return tuple(splits), None
-
-
-def _listed(session: Session, paths: Sequence[str]) -> AbstractContextManager[Sequence[InputSource]]:
-    return session.engine.sources(paths, hidden=bool(session.options.get("hidden")))
-
-
-def _can_be_joined(
-    session: Session, step: Step, folds: Sequence[Stage], splits: Sequence[Split], slots: int
-) -> bool:
-    if step.map_only and not folds and not step.uses_tables:
-        return True
-    skips = step.skip_limit or session.options.get("on_bad_record") not in (None, "fail")
-    if skips and (folds or step.uses_tables):  # these would have been applied record by record
-        return False
-    if any(split.files for split in splits):  # folds, tables and combiners begin anew with each file
-        return False
-    if not (splits or step.map_only or step.partitions):  # partitions follow from the bytes of the items
-        return False
-    combines = step.combiner is not None or any(not stage.call.is_ours for stage in folds)
-    return not combines or sum(split.size_bytes for split in splits) <= UNCOMBINED_BYTES_PER_SLOT * slots
-
-
-def _with_join(name: str, step: Step, chain: Chain, count: int, splits: int) -> dict[str, Step]:
-    """Run a chain's first `count` stages on slices, and the rest of the step on whole splits."""
-    unpacking = Stage(Call("fold", unpacked, label="join of slices", is_ours=True))
-    folds = chain.stages[count:]
-    if folds:
-        first_mapper: Any = replace(chain, stages=chain.stages[:count], gives="as is")
-        rest = Chain((unpacking, *folds), unwraps=True, gives=chain.gives, reads="ROWS")
-    else:
-        first_mapper = step.mapper
-        rest = Chain((unpacking,), unwraps=True, gives="as is", reads="ROWS")
-    rest = replace(rest, keeps_dtypes=chain.keeps_dtypes)
-    first = Step(
-        mapper=first_mapper,
-        reducer=each_value,
-        partitioner=key_as_partition,
-        partitions=splits,
-        pieces=1,
-        reader=step.reader,
-        inputs=step.inputs,
-        slices=step.slices,
-        on_bad_record=step.on_bad_record,
-        max_attempts=step.max_attempts,
-        task_timeout_s=step.task_timeout_s,
-        needs=step.needs,
-        backups=step.backups,
-        pickles=step.pickles,
-        divisible=step.divisible,
-        is_sliceable=True,
-    )
-    first_name = f"{name}-slices"
-    second = replace(step, reader=None, inputs=(), slices=None, needs=None, on_bad_record="fail")
-    return {first_name: first, name: replace(second, mapper=rest, after=(first_name,))}
+    except (JobError, OSError):  # only the job can list this input, or it will say what is wrong with it
+        return None
