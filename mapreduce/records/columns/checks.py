@@ -1,7 +1,21 @@
-"""Which parts of a step work on tables, and whether they fit together."""
+"""Decides whether a step works on pairs, Python rows or Arrow tables, and checks that its functions agree.
+
+A step `uses_tables` if its data are rows with named columns. There are two kinds:
+
+=======================================  ====================================================================
+a step with                              runs on
+=======================================  ====================================================================
+`@batch("arrow")` functions or `key=`    Arrow. Before a reducer of pairs, its rows become pairs
+an `operation`: a ready-made step        Arrow if each column has one type, else Python rows
+=======================================  ====================================================================
+
+The client, the planner and the tasks all ask here. The answers follow from the job alone, so they agree on
+every machine.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from mapreduce.errors import JobDefinitionError
@@ -27,28 +41,36 @@ def writes_tables(step: Step) -> bool:
 
 def has_typed_rows(job: Job, step: Step) -> bool:
     """Whether each column of a step has one type. Python values need not, so they stay Python values."""
+    return all(map(_makes_typed_rows, _origins_of_rows(job, step)))
+
+
+def _origins_of_rows(job: Job, step: Step) -> Iterator[Step]:
+    """Yield the steps whose function or reader has made a step's rows. That may be the step itself."""
     steps = job.steps_with_sides
     waiting = [step.without_sides()]
     seen: set[str] = set()  # joins make the number of paths grow exponentially
     while waiting:
-        one = waiting.pop()
-        if one.operation is None:
-            is_typed = writes_tables(one)
-        elif one.mapper is not None:
-            is_typed = is_arrow(one.mapper)
+        current = waiting.pop()
+        keeps_earlier_types = current.operation is not None and current.mapper is None and current.after
+        if keeps_earlier_types:
+            waiting += [steps[name] for name in current.after if name not in seen]
+            seen.update(current.after)
         else:
-            is_typed = (
-                bool(one.after) or one.reader is None or getattr(one.reader, "has_typed_columns", False)
-            )
-            waiting += [steps[name] for name in one.after if name not in seen]
-            seen.update(one.after)
-        if not is_typed:
-            return False
-    return True
+            yield current
+
+
+def _makes_typed_rows(origin: Step) -> bool:
+    if origin.operation is None:  # a user's step
+        return writes_tables(origin)
+    if origin.mapper is not None:
+        return is_arrow(origin.mapper)
+    if origin.reader is None:  # the default reader gives lines of text
+        return True
+    return getattr(origin.reader, "has_typed_columns", False)
 
 
 def runs_on_arrow(job: Job, step: Step) -> bool:
-    """Whether a step's tasks use Arrow. This follows from the job alone, so that all peers agree."""
+    """Whether a step's tasks use Arrow."""
     if step.operation is None:
         return step.uses_tables
     return step.operation.use_arrow and has_typed_rows(job, step)
@@ -59,26 +81,26 @@ def check_table_results(job: Job) -> None:
     for name, step in job.steps_with_sides.items():
         for function in filter(is_arrow, (step.mapper, step.combiner, step.reducer)):
             check_returns(function, f"{name_of(function)} in step {name!r}")
-            for call in getattr(function, "table_calls", ()):
+            for call in getattr(function, "table_calls", ()):  # a dataset's mapper holds several functions
                 check_returns(call.function, call.place)
 
 
 def check_table_step(where: str, step: Step) -> None:
-    """Check a step that uses tables.
+    """Check a step that uses tables. `where` names it in messages.
 
     Raises:
-        UsageError: its parts do not fit together, or the extra is missing.
+        UsageError: its functions and options do not fit together, or Arrow is not installed.
     """
     from mapreduce.records.columns.plain_rows import names_of
 
     key = names_of(f"{where}: key", step.key)
     if step.operation is None or is_arrow(step.mapper):
         require_arrow(f'{where}: @batch("arrow") or key=')
-    if step.map_only or step.operation is not None:
+    if step.map_only or step.operation is not None:  # the rest concerns a user's own shuffle
         return
     if step.combiner is not None and is_arrow(step.combiner) != writes_tables(step):
         raise JobDefinitionError(f'{where}: mark both combiner and reducer @batch("arrow"), or neither')
-    if not writes_tables(step):
+    if not writes_tables(step):  # a reducer of pairs follows the rules for pairs
         return
     if not key:
         raise JobDefinitionError(f'{where}: name the columns to group by, as in Job(…, key="city")')

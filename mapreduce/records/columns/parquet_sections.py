@@ -1,8 +1,14 @@
-"""Tables as sections by folder (`mapreduce.records.outputs.sections`), and Parquet files made of those.
+"""Writes Parquet with `partition_by`, in two passes, so that all files get one schema.
 
-A frame holds an Arrow record batch. Its layout is the msgpack list [survey, size of a large row or 0], with
-a survey as in `mapreduce.records.columns.parquet_widening`. So each file is written once, with the schema of
-the whole output.
+1. A task cannot know the types that other tasks will find. So it writes no Parquet yet: `table_spills` sorts
+   its rows by folder, for a part in the format of `mapreduce.records.outputs.sections`.
+2. When all tasks are done, `parquet_writer` chooses the schema, and turns each folder's rows into a file.
+
+In such a part, a *frame* holds rows of one folder as an Arrow record batch, without their schema. That is in
+the frame's *layout*, a msgpack list of two items:
+
+- the *survey*: the schema, and what limits its widening (`mapreduce.records.columns.parquet_widening`)
+- `LARGE_ROW_BYTES` if some row is that large, else 0. Large rows need other options of the Parquet writer.
 
 Shell: writes files.
 """
@@ -33,12 +39,15 @@ from mapreduce.records.values.memory_sizes import chunks
 
 __all__ = ["parquet_writer", "table_spills"]
 
-SLICE_BYTES = 2 << 20
-JOINED_FRAMES = 256
+SLICE_BYTES = 2 << 20  # a large table is taken in slices, so that no spill is much too large
+JOINED_FRAMES = 256  # frames may be tiny, so up to this many are converted together
 
 
 def table_spills(tables: Iterable[pa.Table]) -> Iterator[Spill]:
-    """Gather tables that have the `FOLDER_COLUMN`. One without rows still tells its schema."""
+    """Gather tables into spills that are sorted by folder. `FOLDER_COLUMN` names each row's folder.
+
+    A table without rows counts too, since it has a schema.
+    """
     held: list[pa.Table] = []
     held_bytes = 0
     for table in map(imported, tables):
@@ -46,68 +55,79 @@ def table_spills(tables: Iterable[pa.Table]) -> Iterator[Spill]:
             held.append(some)
             held_bytes += some.nbytes + TABLE_BYTES
             if held_bytes >= sections.SPILL_BYTES:
-                yield _drained(held)
+                yield _spill_and_clear(held)
                 held_bytes = 0
     if held:
-        yield _drained(held)
+        yield _spill_and_clear(held)
 
 
-def _drained(held: list[pa.Table]) -> Spill:
+def _spill_and_clear(held: list[pa.Table]) -> Spill:
+    """Make one spill of the tables. Empty their list, so that they are freed before the rows are sorted."""
     table = concatenated(held).combine_chunks()
     held.clear()
-    sizes = row_sizes(table)
-    large_bytes = LARGE_ROW_BYTES if sizes.max(initial=0) >= LARGE_ROW_BYTES else 0
-    layout = msgpack.packb([survey_table(table.drop_columns([FOLDER_COLUMN])), large_bytes])
-    return Spill(layout, _pieces(table, sizes) if len(table) else ())
+    row_bytes = row_sizes(table)
+    large_row_bytes = LARGE_ROW_BYTES if row_bytes.max(initial=0) >= LARGE_ROW_BYTES else 0
+    layout = msgpack.packb([survey_table(table.drop_columns([FOLDER_COLUMN])), large_row_bytes])
+    return Spill(layout, _rows_by_folder(table, row_bytes) if len(table) else ())
 
 
-def _pieces(table: pa.Table, sizes: np.ndarray) -> Iterator[tuple[str, bytes, int]]:
-    groups, firsts = grouped(table.select([FOLDER_COLUMN]))
-    names = table[FOLDER_COLUMN].take(array_of(firsts)).to_pylist()
-    counts = np.bincount(groups)
-    ends = np.cumsum(counts)
-    weights = np.bincount(groups, sizes)
-    (rows,) = table.take(array_of(np.argsort(groups, kind="stable"))).to_batches()
+def _rows_by_folder(table: pa.Table, row_bytes: np.ndarray) -> Iterator[tuple[str, bytes, int]]:
+    """Yield (folder, its rows as a record batch, their size in memory), sorted by folder."""
+    folder_of_row, first_rows = grouped(table.select([FOLDER_COLUMN]))
+    # These four have an item for each folder, by the numbers in `folder_of_row`.
+    names = table[FOLDER_COLUMN].take(array_of(first_rows)).to_pylist()
+    row_counts = np.bincount(folder_of_row)
+    starts = np.cumsum(row_counts) - row_counts
+    folder_bytes = np.bincount(folder_of_row, weights=row_bytes)
+
+    # After a stable sort, each folder is one range of rows, in their original order.
+    (rows,) = table.take(array_of(np.argsort(folder_of_row, kind="stable"))).to_batches()
     rows = rows.select([name for name in table.column_names if name != FOLDER_COLUMN])
-    del table
-    for name, count, end, weight in sorted(zip(names, counts, ends, weights, strict=True)):
-        yield name, rows.slice(end - count, count).serialize().to_pybytes(), int(weight)
+    del table  # frees the unsorted rows
+    for name, start, count, size_bytes in sorted(zip(names, starts, row_counts, folder_bytes, strict=True)):
+        yield name, rows.slice(start, count).serialize().to_pybytes(), int(size_bytes)
 
 
 def parquet_writer(
     layouts: Sequence[bytes], compress: str, stored: Callable[[Sequence[bytes]], list[bytes]] | None = None
 ) -> WriteFile | None:
-    """Return what writes frames of these layouts with one schema; None if that has no columns.
+    """Return a function that writes frames as one Parquet file; None if the output has no columns.
 
     Args:
-        stored: Given the surveys of the frames, it returns those of files that the schema must suit too.
+        layouts: The layouts of all frames of the output.
+        stored: For a table that keeps some of its files. Given the surveys of the frames, it returns those of
+            the files, which the schema must suit too.
 
     Raises:
-        BadValue: they have no common schema, or Parquet cannot store it.
+        BadValue: the rows have no common schema, or Parquet cannot store it.
     """
-    surveys, large_bytes = zip(*map(msgpack.unpackb, layouts), strict=True)
-    schema, _ = common_schema([*surveys, *(stored(surveys) if stored else ())])
-    if not pa.ipc.read_schema(pa.py_buffer(schema)).names:
+    surveys, large_row_bytes = zip(*map(msgpack.unpackb, layouts), strict=True)
+    stored_surveys = stored(surveys) if stored else []
+    packed_schema, _ = common_schema([*surveys, *stored_surveys])
+    if not pa.ipc.read_schema(pa.py_buffer(packed_schema)).names:
         return None
-    by_id = dict(zip(map(layout_id, layouts), surveys, strict=True))
-    return partial(_write_file, schema, by_id, compress, max(large_bytes))
+    surveys_by_layout = dict(zip(map(layout_id, layouts), surveys, strict=True))
+    return partial(_write_file, packed_schema, surveys_by_layout, compress, max(large_row_bytes))
 
 
 def _write_file(
     packed_schema: bytes,
-    surveys: Mapping[bytes, bytes],
+    surveys_by_layout: Mapping[bytes, bytes],
     compress: str,
-    row_bytes: int,
+    large_row_bytes: int,
     frames: Iterable[tuple[bytes, bytes]],
     file: BinaryIO,
 ) -> None:
     schema = pa.ipc.read_schema(pa.py_buffer(packed_schema))
+    write_groups(_as_tables(frames, surveys_by_layout, schema), schema, file, compress, large_row_bytes)
 
-    def tables() -> Iterator[pa.Table]:
-        for layout, alike in groupby(frames, itemgetter(0)):
-            own = schema_in(surveys[layout])
-            for some in chunks(map(itemgetter(1), alike), JOINED_FRAMES):
-                batches = [pa.ipc.read_record_batch(pa.py_buffer(rows), own) for rows in some]
-                yield conformed(pa.Table.from_batches(batches), schema).combine_chunks()
 
-    write_groups(tables(), schema, file, compress, row_bytes)
+def _as_tables(
+    frames: Iterable[tuple[bytes, bytes]], surveys_by_layout: Mapping[bytes, bytes], schema: pa.Schema
+) -> Iterator[pa.Table]:
+    """Read each frame, a pair (layout's id, rows), with its own schema, and convert it to the output's."""
+    for layout, frames_of_layout in groupby(frames, itemgetter(0)):
+        own_schema = schema_in(surveys_by_layout[layout])
+        for encoded in chunks(map(itemgetter(1), frames_of_layout), JOINED_FRAMES):
+            batches = [pa.ipc.read_record_batch(pa.py_buffer(rows), own_schema) for rows in encoded]
+            yield conformed(pa.Table.from_batches(batches), schema).combine_chunks()

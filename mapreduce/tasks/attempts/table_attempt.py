@@ -1,11 +1,20 @@
 """One attempt of a step that works on Arrow tables; see `mapreduce.records.columns.shuffle`.
 
+    map       read tables → mapper → prepare → combine → divide by partition → runs
+    reduce    runs → sort by key → reduce → write the part
+
+What it means to prepare, combine and reduce is up to the step's `Reduction`: a user's functions, or a
+ready-made operation such as an aggregate or a join. This module moves the tables, within the task's memory.
+
+A step whose reducer takes pairs only reads tables. `_streams` turns them into pairs, and the base class does
+the rest.
+
 Shell: runs user code on files.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, groupby, islice, repeat
 from random import Random
 from typing import Any, BinaryIO
@@ -16,7 +25,7 @@ import pyarrow as pa
 from mapreduce.job import Job, TotalOrder
 from mapreduce.plan import Split
 from mapreduce.records import compiled
-from mapreduce.records.columns.arrays import Numbers, filled_up, piece_bytes, resized, table_of, taken
+from mapreduce.records.columns.arrays import Numbers, filled_up, piece_bytes, resized, taken
 from mapreduce.records.columns.blocks import read_tables, write_block
 from mapreduce.records.columns.checks import writes_tables
 from mapreduce.records.columns.conversion import keys_of, rows_in_chunks
@@ -27,7 +36,6 @@ from mapreduce.records.columns.plain_rows import Names, key_among, names_of
 from mapreduce.records.columns.reduction import CALL_BYTES, Reduction, UserReduction
 from mapreduce.records.columns.schemas import empty_table
 from mapreduce.records.columns.shuffle import (
-    CONTINUED,
     Sorter,
     TableOutput,
     divided,
@@ -45,26 +53,27 @@ from mapreduce.steps import aggregates, joins, operations, rearranging
 from mapreduce.steps.column_fields import with_csv_types
 from mapreduce.steps.spilled_blocks import SpilledBlocks
 from mapreduce.system.failpoints import failpoint
+from mapreduce.tasks.attempts.absent_columns import announce_absent, without_notes
 from mapreduce.tasks.attempts.dataset_rows import in_pieces
 from mapreduce.tasks.attempts.row_attempt import RowAttempt
 from mapreduce.tasks.orders import MapOrder, ReduceOrder, SampleOrder
 from mapreduce.tasks.task_files import stay_one
 
-MAX_ROUND_BYTES = 32 << 20
+# A task's *held bytes* are the size of the rows that it may sort at once. Its other limits follow from them.
 MAX_HELD_BYTES = 256 << 20
-# The states of an aggregate are not sorted, so a map task can hold so many times as much of them.
+# An aggregate does not sort its states, so it can hold three times as much.
 STATE_FACTOR = 3
-# Nor is its output. Each spill adds a run to every partition, so that of a usual split should fit.
-HELD_FACTOR = 4
-# With this much memory, a task keeps some of what it has freed.
+# A map task does not sort its output, so it can buffer four times as much. Each spill adds a run to every
+# partition, so the output of a usual split should fit.
+OUTPUT_FACTOR = 4
+# A map task combines at most this much at once.
+MAX_ROUND_BYTES = 32 << 20
+# With this much memory, a task keeps some of what it has freed, for its next tables.
 ROOMY_BYTES = 512 << 20
 # Of a task's memory, the libraries take this much before any row is read.
 LIBRARY_BYTES = 128 << 20
-# A map task whose files lack columns says so in a table without rows, whose column names begin with these.
-_ABSENT = "#absent."
-_PRESENT = "#present."
 
-_REDUCTIONS: dict[type, Any] = {
+_REDUCTIONS: dict[type, Callable[[Any], Reduction]] = {
     operations.CountDistinct: aggregates.CountDistinctColumns,
     operations.Distinct: aggregates.DistinctColumns,
     operations.Top: aggregates.TopColumns,
@@ -74,55 +83,71 @@ _REDUCTIONS: dict[type, Any] = {
 
 
 class TableAttempt(RowAttempt):
-    """An attempt whose rows are Arrow tables. It takes the arguments of `Attempt`.
-
-    Before a reducer of pairs, rows become pairs and go through their shuffle.
-    """
+    """An attempt whose rows are Arrow tables. It takes the arguments of `Attempt`."""
 
     def __init__(self, job: Job, *arguments: Any) -> None:
         super().__init__(job, *arguments)
-        step = self._step
-        # Sorting or grouping rows takes about ten times their size.
+        operation = self._step.operation
         memory_bytes = self._setup.memory_bytes
-        self._held_bytes = min(MAX_HELD_BYTES, max(memory_bytes - LIBRARY_BYTES, memory_bytes // 2) // 16)
-        self._writes_tables = writes_tables(step)
-        self._reduction: Reduction = UserReduction(step, names_of("key", step.key))
-        if isinstance(step.operation, operations.Join):
-            self._reduction = joins.JoinColumns(
-                step.operation, self._fields.blank_keys, self._fields.remedy, self._held_bytes, SpilledBlocks
-            )
-        elif isinstance(step.operation, operations.Aggregate):
-            self._reduction = aggregates.AggregateColumns(step.operation, STATE_FACTOR * self._held_bytes)
-        elif step.operation is not None:
-            self._reduction = _REDUCTIONS[type(step.operation)](step.operation)
-        if self._evolving and isinstance(step.operation, operations.Aggregate):
-            aggregate = step.operation
-            values = {column for _, _, column in aggregate.results}
-            self._evolving.encoded = tuple(name for name in aggregate.key if name not in values)
-        self._has_whole_rows = getattr(step.operation, "by_name", False)
-        # Of a step behind other code: the columns that it has met. Some tables may lack those that it needs.
-        is_mapped = step.after or step.mapper is not None
-        is_behind = is_mapped and not isinstance(
-            step.operation, operations.Join | operations.Rearrange | None
-        )
-        self._seen: dict[str, None] | None = {} if is_behind and not self._has_whole_rows else None
+        self._held_bytes = _held_bytes(memory_bytes)
+        self._writes_tables = writes_tables(self._step)
+        self._reduction = self._new_reduction()
+        # `distinct` without a key compares all columns, and so learns its key from the tables.
+        self._key_is_whole_row = getattr(operation, "by_name", False)
+        # The columns that this task has met, in order; None if it need not watch them.
+        self._seen_columns: dict[str, None] | None = {} if self._tables_may_lack_columns() else None
+        if self._evolving and isinstance(operation, operations.Aggregate):
+            # Parquet columns that are only grouped by can stay in their dictionary encoding.
+            aggregated = {column for _, _, column in operation.results}
+            self._evolving.encoded = tuple(name for name in operation.key if name not in aggregated)
         is_own_process = self._cores is not None
         if compiled.core and is_own_process and memory_bytes >= ROOMY_BYTES:
             compiled.core.keep_freed_memory(min(MAX_HELD_BYTES, memory_bytes // 8))
 
+    def _new_reduction(self) -> Reduction:
+        step = self._step
+        match step.operation:
+            case None:
+                return UserReduction(step, names_of("key", step.key))
+            case operations.Join() as join:
+                fields = self._fields
+                return joins.JoinColumns(
+                    join, fields.blank_keys, fields.remedy, self._held_bytes, SpilledBlocks
+                )
+            case operations.Aggregate() as aggregate:
+                return aggregates.AggregateColumns(aggregate, STATE_FACTOR * self._held_bytes)
+            case other:
+                return _REDUCTIONS[type(other)](other)
+
+    def _tables_may_lack_columns(self) -> bool:
+        """Whether an operation needs columns of a mapper or an earlier step, whose tables may differ."""
+        step = self._step
+        if self._key_is_whole_row or isinstance(
+            step.operation, operations.Join | operations.Rearrange | None
+        ):
+            return False
+        return bool(step.after) or step.mapper is not None
+
+    # -- reading ---------------------------------------------------------------------------------------
+
     def _tables(self, split: Split) -> Iterator[pa.Table]:
+        """Yield the tables of a split, mapped and prepared for the reduction."""
         for file in self._mapped_apart(split):
             for table in self._mapped_tables(file, self._reduction.key):
-                if self._join and table.num_columns and self._join.renames(file.name):
-                    table = table.rename_columns(self._join.right_names(table.column_names))
                 if self._step.operation is not None:
-                    table = with_csv_types(table, self._fields)
-                    if self._seen is not None and table.num_columns:
-                        self._seen.update(dict.fromkeys(table.column_names))
-                        table = filled_up(table, (*table.column_names, *self._step.operation.needed))
-                    table = with_one_zero(table, self._step.operation.grouped(table.column_names))
+                    table = self._fitted_to(self._step.operation, table, file)
                 if table.num_columns or len(table):
                     yield self._reduction.prepare(table, file.name)
+
+    def _fitted_to(self, operation: operations.Operation, table: pa.Table, file: Split) -> pa.Table:
+        """Give a table the column names and types that a ready-made step expects."""
+        if self._join and table.num_columns and self._join.renames(file.name):
+            table = table.rename_columns(self._join.right_names(table.column_names))
+        table = with_csv_types(table, self._fields)
+        if self._seen_columns is not None and table.num_columns:
+            self._seen_columns.update(dict.fromkeys(table.column_names))
+            table = filled_up(table, (*table.column_names, *operation.needed))  # with nulls
+        return with_one_zero(table, operation.grouped(table.column_names))  # -0.0 and 0.0 are one key
 
     def _key_of(self, table: pa.Table) -> Names:
         if self._step.operation is not None:
@@ -130,17 +155,18 @@ class TableAttempt(RowAttempt):
         return key_among(table.column_names, self._reduction.key)
 
     def _streams(self, split: Split) -> Iterator[Iterable[Pair]]:
+        """Yield each table as pairs: its first keys for a sample, or its rows for a reducer of pairs."""
         for table in self._tables(split):
             key = self._key_of(table)
             if isinstance(self._order, SampleOrder):
-                first_keys = self._reduction.keys(
-                    table.slice(0, 2 * self._all_keys if self._order.quotas else self._order.keys)
-                )
-                yield zip(
-                    keys_of(first_keys, self._reduction.key if self._writes_tables else key), repeat(None)
-                )
+                count = 2 * self._all_keys if self._order.quotas else self._order.keys
+                first_keys = self._reduction.keys(table.slice(0, count))
+                shuffle_key = self._reduction.key if self._writes_tables else key
+                yield zip(keys_of(first_keys, shuffle_key), repeat(None))
             else:
                 yield chain.from_iterable(rows.pairs() for rows in rows_in_chunks(table, key))
+
+    # -- a map task ------------------------------------------------------------------------------------
 
     def _map(self, order: MapOrder) -> None:
         if not self._writes_tables:
@@ -149,36 +175,41 @@ class TableAttempt(RowAttempt):
         failpoint("attempt.map")
         if self._step.map_only:
             self._write_part(self._tables(order.split), order.out_path)
-            return
+        else:
+            self._shuffle(order.split)
+
+    def _shuffle(self, split: Split) -> None:
+        """Combine the tables of a split, and write them as runs."""
         label = f"{self._setup.step}/{self._name}"
         spills = Spills(self._files, self._files.output, self._most_spills)
         output = TableOutput(
-            self._setup.partitions, self._divide, spills, label, HELD_FACTOR * self._held_bytes
+            self._setup.partitions, self._divide, spills, label, OUTPUT_FACTOR * self._held_bytes
         )
         heavy = HeavyKeys()
         heavy.describe = short_repr  # the keys of tables are as the user wrote them
         rows = 0
-        large: set[str] = set()
+        large: set[str] = set()  # the columns with integers that a float would round
 
-        def watched(table: pa.Table) -> pa.Table:
-            """Sees rows before `min` or `top` drops some, and again if a combiner may have made others."""
+        def note_large_integers(table: pa.Table) -> pa.Table:
+            """Look at rows before `min` or `top` drops some, and again after a user's combiner."""
             large.update(self._reduction.large_columns(table))
             return table
 
-        def observe(table: pa.Table, counts: Numbers | None) -> None:
+        def count_keys(table: pa.Table, counts: Numbers | None) -> None:
+            """Find frequent keys for the report. `counts` says for how many rows each row stands."""
             nonlocal rows
             rows += len(table) if counts is None else int(counts.sum())
-            if isinstance(self._step.operation, operations.Rearrange):  # its keys may be no keys of a job
+            if isinstance(self._step.operation, operations.Rearrange):  # its keys may be of any type
                 return
-            key = tuple(table.column_names) if self._has_whole_rows else self._reduction.key
+            key = tuple(table.column_names) if self._key_is_whole_row else self._reduction.key
             heavy.observe(*_frequent_keys(table, key, counts))
 
-        tables = _begun(self._tables(order.split))  # `distinct` of whole rows learns its key from the first
+        tables = _with_first_computed(self._tables(split))  # the reduction may learn its key from the first
         # A user's combiner may round floats, so its rounds must not depend on memory.
         round_bytes = min(MAX_ROUND_BYTES, self._held_bytes) if self._step.combiner is None else CALL_BYTES
-        for table in self._reduction.combined(map(watched, tables), round_bytes, observe):
+        for table in self._reduction.combined(map(note_large_integers, tables), round_bytes, count_keys):
             if table.num_columns:
-                output.add(table if self._step.combiner is None else watched(table))
+                output.add(table if self._step.combiner is None else note_large_integers(table))
         output.announce_large(large)
         self._announce_absent(output)
         heavy.pairs = rows
@@ -186,15 +217,13 @@ class TableAttempt(RowAttempt):
 
     def _announce_absent(self, output: TableOutput) -> None:
         """Tell every partition which of the needed columns this task has not met."""
-        seen = self._evolving.seen if self._evolving else self._seen
+        seen = self._evolving.seen if self._evolving else self._seen_columns
         if self._step.operation and seen is not None and not output.is_empty:
             self._watch_columns(seen)
-            absent = [_ABSENT + name for name in self._step.operation.needed if name not in seen]
-            if absent:
-                names = absent + [_PRESENT + name for name in seen]
-                output.announce(table_of({name: pa.nulls(0) for name in names}))
+            announce_absent(output, self._step.operation.needed, seen)
 
     def _divide(self, table: pa.Table) -> list[pa.Table]:
+        """Return a table for each partition."""
         count = self._setup.partitions
         if count == 1 and not callable(self._step.partitioner):
             return [table]
@@ -202,9 +231,10 @@ class TableAttempt(RowAttempt):
         return parts[::-1] if self._reduction.descending else parts
 
     def _partitions(self, keys: pa.Table, count: int) -> Numbers:
+        """Return the partition of each row."""
         key = self._reduction.key
         partitioner = self._step.partitioner
-        if self._has_whole_rows:
+        if self._key_is_whole_row:
             return partitions_of_rows(keys, count)
         if self._setup.borders is not None:
             return partitions_by_borders(keys, key, self._setup.borders)
@@ -212,23 +242,25 @@ class TableAttempt(RowAttempt):
             return partitions_of(keys, key, count)
         return partitions_by_function(keys, key, partitioner, count)
 
+    # -- a reduce task ---------------------------------------------------------------------------------
+
     def _reduce(self, order: ReduceOrder) -> None:
         if not self._writes_tables:
             super()._reduce(order)
             return
         failpoint("attempt.reduce")
         reduction = self._reduction
-        if self._has_whole_rows:  # the sorter needs all column names first
+        if self._key_is_whole_row:  # the sorter needs all column names first
             for table in self._received(order):
                 reduction.receive(table)
-        tables = _begun(map(reduction.receive, self._received(order)))
-        if self._has_whole_rows:
+        tables = _with_first_computed(map(reduction.receive, self._received(order)))
+        if self._key_is_whole_row:
             tables = (filled_up(table, reduction.key) for table in tables)
-        # Beside wide rows, the arrays for sorting them count for less.
+        # Sorting needs memory for each row, so more bytes fit if the rows are wide.
         has_wide_rows = isinstance(reduction, aggregates.AggregateColumns | rearranging.RearrangeColumns)
         sorted_bytes = self._held_bytes * (2 if has_wide_rows else 1)
         sorter = Sorter(reduction.key, reduction.then, self._files, sorted_bytes, reduction.sort)
-        chunks = _begun(sorter.sorted(tables, only_groups=reduction.only_groups))
+        chunks = _with_first_computed(sorter.sorted(tables, only_groups=reduction.only_groups))
         self._meter.input_read()
         self._write_part(reduction.reduce(chunks), order.out_path)
         self._done.records_in = sum(run.values for run in order.runs)
@@ -236,26 +268,16 @@ class TableAttempt(RowAttempt):
 
     def _received(self, order: ReduceOrder) -> Iterator[pa.Table]:
         """Yield the tables of a partition. Raise `JobDefinitionError` if no input has a needed column."""
-        notes = []
-        tasks = len(order.runs)
-        for run in order.runs:
-            for table in read_tables(run, self._files):
-                mark = "" if len(table) else table.field(0).name
-                if mark == CONTINUED:
-                    tasks -= 1
-                elif self._step.operation and mark.startswith(_ABSENT):
-                    notes.append(table.column_names)
-                else:
-                    yield table
-        if len(notes) == tasks:
-            present = dict.fromkeys(_with_prefix(_PRESENT, chain.from_iterable(notes)))
-            operations.check_absent([_with_prefix(_ABSENT, names) for names in notes], list(present))
+        tables = chain.from_iterable(read_tables(run, self._files) for run in order.runs)
+        return without_notes(tables, len(order.runs), is_ready_made=self._step.operation is not None)
+
+    # -- writing a part --------------------------------------------------------------------------------
 
     def _write(self, output: Iterator[Any], file: BinaryIO) -> None:
         if not self._writes_tables:
             super()._write(output, file)
             return
-        tables = self._with_columns(output)
+        tables = self._counted_output(output)
         style = style_of(self._setup.out_format) if self._setup.out_format else None
         if style is None or style.by_key:
             self._write_run(tables, file)
@@ -274,7 +296,8 @@ class TableAttempt(RowAttempt):
         else:
             write_encoded(encoded_tables(style.format, tables, self._key_of), style.compress, file)
 
-    def _with_columns(self, tables: Iterator[pa.Table]) -> Iterator[pa.Table]:
+    def _counted_output(self, tables: Iterator[pa.Table]) -> Iterator[pa.Table]:
+        """Count the rows of the output, and leave out tables without columns."""
         for table in tables:
             stay_one()
             if table.num_columns:
@@ -290,16 +313,18 @@ class TableAttempt(RowAttempt):
             for table in resized(alike, piece_bytes(schema, BLOCK_BYTES)):
                 for some in in_pieces(table, self._pieces if writer.values_written == 0 else 1):
                     write_block(writer, some, self._key_of(some))
-            if writer.values_written == before:
+            if writer.values_written == before:  # the next step needs the columns even without rows
                 write_block(writer, empty, self._key_of(empty))
         self._finish_run(writer)
 
 
-def _with_prefix(prefix: str, names: Iterable[str]) -> list[str]:
-    return [name.removeprefix(prefix) for name in names if name.startswith(prefix)]
+def _held_bytes(memory_bytes: int) -> int:
+    """Return how many bytes of rows a task may sort or group. That takes about ten times their size."""
+    usable_bytes = max(memory_bytes - LIBRARY_BYTES, memory_bytes // 2)
+    return min(MAX_HELD_BYTES, usable_bytes // 16)
 
 
-def _begun(items: Iterator[Any]) -> Iterator[Any]:
+def _with_first_computed(items: Iterator[Any]) -> Iterator[Any]:
     """Return the same items, after computing the first."""
     return chain(iter(list(islice(items, 1))), items)
 
