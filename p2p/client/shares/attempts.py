@@ -5,11 +5,11 @@ Pure: reports go in, facts come out. Any thread may use it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 from p2p.messages.shares import Author, Writer
 
-__all__ = ["Attempts"]
+__all__ = ["Attempts", "has_no_outcome"]
 
 
 class Attempts:
@@ -56,10 +56,7 @@ class Attempts:
 
     def is_surely_lost(self, author: Author) -> bool:
         """Return whether an author is a call without an outcome, whichever call of its batch it is."""
-        batch = author.writer.batch
-        if batch is None or batch not in self._finished_calls:
-            return False
-        return (author.call or 0) >= self._finished_calls[batch]
+        return has_no_outcome(author, self._finished_calls)
 
     def may_be_lost(self, author: Author, batches: Collection[int]) -> bool:
         """Return whether an author may be a call that one of these batches has left without an outcome."""
@@ -83,3 +80,11 @@ class Attempts:
             return is_same_task and later.attempt > earlier.attempt
         # The successor of a lost job numbers its tasks anew.
         return earlier in self.lost_writers or first_site in self.lost_sites
+
+
+def has_no_outcome(author: Author, finished_calls: Mapping[int, int]) -> bool:
+    """Whether an author surely comes after the finished calls of an interrupted batch."""
+    batch = author.writer.batch
+    if batch is None or batch not in finished_calls:
+        return False
+    return (author.call or 0) >= finished_calls[batch]

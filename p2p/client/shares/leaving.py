@@ -11,9 +11,11 @@ work may have made as well.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from functools import partial
 from itertools import takewhile
 
 from p2p.client.shares.arrivals import Destination
+from p2p.client.shares.attempts import has_no_outcome
 from p2p.client.shares.ledger import Ledger, Version
 from p2p.client.shares.rollback import Rollback
 from p2p.messages.shares import ABSENT, EMPTY, FOLDER, Author
@@ -32,6 +34,7 @@ class LostCalls:
         self._needs_claims = needs_claims
         self.batches = finished_calls.keys()
         self._finished_calls = finished_calls
+        self._is_surely_lost = partial(has_no_outcome, finished_calls=finished_calls)
 
     def doubtful_paths(self, ledger: Ledger) -> Iterator[str]:
         """Yield the paths that can neither stay nor be taken back."""
@@ -58,12 +61,6 @@ class LostCalls:
         """Whether it is a folder, or a file that a new worker may have opened for later."""
         is_begun = self._needs_claims and (version.base, version.state) == (ABSENT, EMPTY)
         return version.state == FOLDER or (is_begun and not version.is_claimed)
-
-    def _is_surely_lost(self, author: Author) -> bool:
-        batch = author.writer.batch
-        if batch is None or batch not in self._finished_calls:
-            return False
-        return (author.call or 0) >= self._finished_calls[batch]
 
     def _may_include(self, authors: Collection[Author]) -> bool:
         return any(
