@@ -6,8 +6,8 @@ effect outside the process, so "did it take effect" is always no: outputs become
 rename that follows the last successful step.
 
 Between processes an error travels as its class name, its text and its `Cause`, never as a pickle; see
-`error_named`. The text is for people. Code decides by the class or by the cause, and only `read_cause` looks
-at a text.
+`error_named`. The text is for people. Code decides by the class or by the cause.
+`tests/test_decisions.py` lists where it must look at words, as in the records of earlier releases.
 """
 
 from __future__ import annotations
@@ -54,10 +54,10 @@ class Cause(StrEnum):
 
 
 def read_cause(stated: Cause, text: str) -> Cause:
-    """Return the cause of a failure or a refusal that was stored or sent.
+    """Return the cause of a stored failure.
 
-    Up to 0.5 they have only a text, and a peer of 0.5 drops the code when it rewrites a record. The words
-    below are those of that release, and do not follow today's messages.
+    Records of releases up to 0.5 have only a text. The words below are those of that release, and do not
+    follow today's messages.
     """
     if stated is not Cause.UNSTATED:
         return stated
@@ -65,10 +65,6 @@ def read_cause(stated: Cause, text: str) -> Cause:
         return Cause.NO_ROOM
     if "is on no running peer" in text:
         return Cause.BLOCK_LOST
-    if text.endswith(": try again"):
-        return Cause.CONTESTED
-    if text == "the job's code is being loaded, which takes long":
-        return Cause.STILL_LOADING
     return Cause.OTHER
 
 

@@ -143,3 +143,21 @@ def test_a_decision_by_words_is_seen(decision: str) -> None:
         "client": f'_LOST = "is lost"\ndef retries(text): return {decision}',
     }
     assert readers_of_own_words(sources) == {"client": "is lost"}
+
+
+# The words may also be put together at run time, so the fields that hold messages are watched too.
+_MESSAGE = r"(?:(?:event|one|answer|message)\.text|\w+\.(?:message|waiting_for)|reason|warning|str\(error\))"
+_SEARCH_IN_MESSAGE = re.compile(
+    rf"\b{_MESSAGE}\.(?:startswith|endswith)\(|\b[a-z]\w* in {_MESSAGE}(?= for |[):]|  #|$)", re.MULTILINE
+)
+MAY_SEARCH_MESSAGES = {
+    "p2p.jobs.recovery.pair_rules": "an event that a peer of 0.10.0 has written has no subject",
+    "mapreduce.tasks.attempts.damaged_inputs": "only rewords an error, if it begins with the input's name",
+    "mapreduce.records.inputs.input_errors": "a store's words",
+    "mapreduce.engines.backends.spark_backend": "Spark's words",
+}
+
+
+def test_no_decision_searches_the_text_of_an_event_a_warning_or_an_error() -> None:
+    searching = {module for module, source in SOURCES.items() if _SEARCH_IN_MESSAGE.search(source)}
+    assert searching == MAY_SEARCH_MESSAGES.keys()

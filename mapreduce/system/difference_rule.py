@@ -43,6 +43,7 @@ from mapreduce.system.warning_lines import warn
 __all__ = [
     "Difference",
     "catching",
+    "command_for",
     "fail",
     "has_stand_in",
     "is_in_force",
@@ -168,10 +169,16 @@ def value_in_workers(variable: str) -> str | None:
     return (os.environ if earlier is None else earlier).get(variable)
 
 
+def command_for(found: Sequence[Difference]) -> str:
+    """Return the command that would move a pool to the ring; "" if there is none."""
+    by_cause = {difference.cause: difference.options for difference in found}
+    return command_with(Options().joined(*by_cause.values()))
+
+
 def reason_to_stay(found: Sequence[Difference]) -> str:
     """Return the line that says why a pool runs here, and what would move it to the ring."""
     found = list({difference.cause: difference for difference in found}.values())
-    command = command_with(Options().joined(*(difference.options for difference in found)))
+    command = command_for(found)
     found.sort(key=lambda one: bool(one.options))  # the command does not answer those without options
     texts = [one.finding if command and one.options else one.text for one in found[:MAX_FINDINGS_SHOWN]]
     return "; ".join([*texts, f"to use the ring, run: {command}"] if command else texts)

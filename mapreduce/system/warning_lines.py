@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from typing import Self
 
 from mapreduce.system.line_starts import say
 from mapreduce.system.peer_names import named, without_peers
@@ -34,7 +35,24 @@ class DelayLine(str):
     __slots__ = ()
 
 
-class ReuseLine(str):
+class CutListLine(str):
+    """The warning that the file of `bad_records` lists only some of them."""
+
+    __slots__ = ()
+
+
+class KeepLine(str):
+    """A line about the kept steps that have these `names`."""
+
+    names: tuple[str, ...] = ()
+
+    def about(self, *names: str) -> Self:
+        """Set `names`, and return this line."""
+        self.names = names
+        return self
+
+
+class ReuseLine(KeepLine):
     """A line about what one job has reused.
 
     Attributes:

@@ -46,8 +46,7 @@ def running_progress(view: JobView | None) -> Progress | None:
     job_s = max(0.0, view.age_s)
     running = [(one.task, live.share_done, live.running_s) for one, live in lives]
     # A stage's event enters the record with its first commit, and each new leader repeats it.
-    named = f"{kind} of step {step!r}:"
-    starts = [one.at_s for one in view.events if one.kind == "stage" and one.text.startswith(named)]
+    starts = [one.at_s for one in view.events if one.kind == "stage" and one.subject == str(number)]
     stage_s = view.born_at_s + job_s - min(starts) if starts else max([0.0, *(one[2] for one in running)])
     kinds = [one.name.partition(" ")[0] for one in view.stages]
     job = outlook(kinds, number, share, min(job_s, max(0.0, stage_s)), job_s, running)

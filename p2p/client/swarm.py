@@ -222,7 +222,7 @@ class Swarm(Ring):
             work.remove()
             raise
         if options["kept"] is not None and "reuse" in (report := result.report()):
-            tell(ReuseLine(f"{', '.join(job.kept_names)}: {reuse_text(report)}"))
+            tell(ReuseLine(f"{', '.join(job.kept_names)}: {reuse_text(report)}").about(*job.kept_names))
         return result
 
     def plan_reuse(self, job: Job, inputs: Sequence[str], options: RunOptions) -> ReusePlan:

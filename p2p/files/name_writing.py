@@ -279,8 +279,8 @@ class NameWriting:
 
     def _answer_to(self, message: f.KeepName, now: float) -> f.NameKept:
         """Return the refusal of an entry that may not be written; else the answer once it is on disk."""
-        kept = f.NameKept(number=message.number, stated_cause=Cause.OTHER)
-        contested = replace(kept, stated_cause=Cause.CONTESTED)
+        kept = f.NameKept(number=message.number, cause=Cause.OTHER)
+        contested = replace(kept, cause=Cause.CONTESTED)
         entry = message.entry
         known = self._catalogue.known(entry.name)
         if message.number >= 0:

@@ -74,7 +74,7 @@ class Named:
         """Return the message for the client."""
         _, number = self.client
         if not self.lacking:
-            return FileNamed(number=number, reason=self.reason, text=self.text, stated_cause=self.cause)
+            return FileNamed(number=number, reason=self.reason, text=self.text, cause=self.cause)
         entry = self.entry
         text = f"{entry.name}: no peer holds {self.lacking.bit_count()} of its {entry.blocks} blocks any more"
         packed = self.lacking.to_bytes((entry.blocks + 7) // 8, "little")

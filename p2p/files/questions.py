@@ -172,7 +172,7 @@ class HeldQuestions:
             case f.BeginPut():
                 answer = f.PutBegun(**fields)
             case f.NameFile():
-                answer = f.FileNamed(**fields, stated_cause=Cause.CONTESTED if is_behind else Cause.OTHER)
+                answer = f.FileNamed(**fields, cause=Cause.CONTESTED if is_behind else Cause.OTHER)
             case f.AskFile() | f.AskFiles() if not question.patience_s:
                 answer = Refused(number=question.number, kind="behind", text=text[:1024])
             case f.AskFile():

@@ -49,7 +49,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from mapreduce.errors import Cause, read_cause
+from mapreduce.errors import Cause
 from mapreduce.packing.specs.bounds import Hex, LongText
 from membership.bounds import Finite, Many, MemberId, UInt
 from p2p.bounds import (
@@ -301,12 +301,7 @@ class FileNamed(Struct, frozen=True, kw_only=True, array_like=True):
     text: LongText = ""
     lacking: BlockBits = b""
     is_behind: bool = False
-    stated_cause: Cause = Cause.UNSTATED
-
-    @property
-    def cause(self) -> Cause:
-        """Why the name is refused, where that matters beyond `reason`."""
-        return read_cause(self.stated_cause, self.text)
+    cause: Cause = Cause.OTHER
 
 
 class AskFiles(Struct, frozen=True, kw_only=True, array_like=True):
@@ -645,12 +640,7 @@ class NameKept(Struct, frozen=True, kw_only=True, array_like=True):
 
     number: UInt
     reason: LongText = ""
-    stated_cause: Cause = Cause.UNSTATED
-
-    @property
-    def cause(self) -> Cause:
-        """`CONTESTED` if the same entry may be stored in a moment."""
-        return read_cause(self.stated_cause, self.reason)
+    cause: Cause = Cause.OTHER
 
 
 class NameBundle(Struct, frozen=True, kw_only=True, array_like=True):

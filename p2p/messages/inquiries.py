@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from mapreduce.errors import Cause, read_cause
+from mapreduce.errors import Cause
 from mapreduce.packing.specs.bounds import Hex, LongText
 from membership.bounds import Many, MaybeNode, Text, UInt
 from p2p.bounds import AnyStage, Chunk, CountOrNone, Paths
@@ -60,13 +60,8 @@ class Vetted(Struct, frozen=True, kw_only=True, array_like=True):
     reason: SubmitReason = SubmitReason.NONE
     text: LongText = ""
     paths: Paths = ()
-    stated_cause: Cause = Cause.UNSTATED
+    cause: Cause = Cause.OTHER
     write_error: Text = ""
-
-    @property
-    def cause(self) -> Cause:
-        """Why the peer refuses, where that matters beyond `reason`."""
-        return read_cause(self.stated_cause, self.text)
 
 
 class FetchSegment(Struct, frozen=True, kw_only=True, array_like=True):

@@ -281,6 +281,7 @@ class Submitted(Struct, frozen=True, kw_only=True, array_like=True):
     With CODE, `unfit` is set if other peers may be able to run the job: see `JobPlan.unfit`.
     `absence` is the one of the warnings that absent peers have caused; a client of `up` has better advice.
     `unwritable` lists the peers that cannot write to the job's task folder, each with the store's error.
+    `warned_of` lists the peers that have a warning of their own.
     """
 
     number: UInt
@@ -296,6 +297,7 @@ class Submitted(Struct, frozen=True, kw_only=True, array_like=True):
     unfit: Many[tuple[MaybeNode, Text]] = ()
     absence: Text = ""
     unwritable: Many[tuple[MaybeNode, Text]] = ()
+    warned_of: Many[MaybeNode] = ()
 
 
 class AskJobs(Struct, frozen=True, kw_only=True, array_like=True):

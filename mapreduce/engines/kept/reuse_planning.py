@@ -69,7 +69,7 @@ from mapreduce.job import Job, Keep
 from mapreduce.packing.specs.options import JobOptions
 from mapreduce.plan import Split
 from mapreduce.records.inputs.split_planning import InputSource
-from mapreduce.system.warning_lines import ReuseLine
+from mapreduce.system.warning_lines import KeepLine, ReuseLine
 
 __all__ = ["ReusePlan"]
 
@@ -322,7 +322,7 @@ class ReusePlan:
         """Whether tasks run whose records will be needed."""
         return any(step.kept_as and not step.is_whole for step in self.steps.values())
 
-    def reasons(self) -> list[str]:
+    def reasons(self) -> list[KeepLine]:
         """Say why steps cannot be reused, a line for each cause."""
         first = dict(self._recorded_doubts)
         for name, step in self.steps.items():
@@ -365,7 +365,7 @@ class ReusePlan:
             if why.text and why.text not in self._recorded_doubts:
                 line = ReuseLine(
                     f"{step.kept_as}: {'some tasks are ' if step.reused else ''}not reused: {why.text}"
-                )
+                ).about(step.kept_as)
                 line.surprise = "" if why.is_new_work else why.text
                 lines.setdefault((step.kept_as, why.text), line)
         return lines
@@ -396,17 +396,17 @@ class ReusePlan:
         return f"{len(step.parts):,} tasks"
 
 
-def _how_to_vouch(keep: Keep, doubt: str, runs_calls: bool) -> str:
+def _how_to_vouch(keep: Keep, doubt: str, runs_calls: bool) -> KeepLine:
     if runs_calls:
         remedy = f"keep='{keep.name}@1'"
     elif keep.id:
         remedy = f"keep({keep.name!r}, version=1)"
     else:
         remedy = f"--keep {keep.name}@1"
-    return (
+    return KeepLine(
         f"{keep.name!r} is not reused: {doubt}; "
         f"to reuse it anyway, write {remedy}, and raise the number when it changes"
-    )
+    ).about(keep.name or "")
 
 
 def _of_ingredient(label: str, change: str) -> _Why:

@@ -139,7 +139,7 @@ class ReusingJobRun(JobRun):
     def _tell_reasons(self, steps: Sequence[PlannedStep] = ()) -> None:
         for reason in self._plan.reasons():
             if reason not in self._told:
-                self._told[reason] = reason
+                self._told[reason] = str(reason)
                 self._on_message(f"warning: {reason}")
         for cause, line in self._plan.changes(steps).items():
             if cause not in self._told:

@@ -25,10 +25,12 @@ __all__ = [
 
 INPUT_GONE = FailureKind.INPUT_GONE
 NOT_BEGUN = FailureKind.NOT_BEGUN
+
+# Codes for a failed transfer. They travel as its whole `reason`, so their values never change.
 NOT_HELD = "the output is not here any more"
-"""Why a push fails whose sender lacks the output."""
+"""The sender lacks the output."""
 NO_ROOM = "the peer's disk is full"
-"""Ends the message of a failure with `Cause.NO_ROOM`. A leader of 0.5 decides by these words."""
+"""The receiver cannot store it. A task that fails for this reason gets `Cause.NO_ROOM`."""
 
 # How the C libraries word ENOSPC and EDQUOT. A command that fails gives us only its text.
 _NO_SPACE_TEXTS = ("no space left on device", "quota exceeded")

@@ -126,9 +126,12 @@ class EventRecord(Struct, frozen=True, kw_only=True, array_like=True):
             Events that are counted per second (`mapreduce.engines.ring.leader.activity`) have one of
             `mapreduce.reports.traces.event_kinds.ROUTINE_KINDS`.
         node: The event concerns this peer, unless it is "".
+        subject: What code needs to know, since `text` is for people: the index of a "stage", or the digest of
+            a "replaced" result. A peer of 0.10.0 sets none, and drops it from the events that it passes on.
     """
 
     at_s: Finite
     kind: Text
     node: MaybeNode = NOBODY
     text: LongText = ""
+    subject: Text = ""

@@ -20,6 +20,7 @@ from mapreduce.reports.report.job_report import check_reports, is_page, write_re
 from mapreduce.system import warning_lines
 from mapreduce.system.line_starts import say
 from mapreduce.system.plain_text import counted, plain_lines
+from mapreduce.system.warning_lines import CutListLine
 
 if TYPE_CHECKING:
     from mapreduce.reports.report.progress import Reporter
@@ -98,7 +99,9 @@ class Watch:
                 listing = options["bad_records"] = os.path.join(
                     stack.enter_context(WorkDirectory()), "skipped"
                 )
-                options["on_message"] = lambda text: None if str(listing) in text else self.tell(text)
+                options["on_message"] = lambda text: (
+                    None if isinstance(text, CutListLine) else self.tell(text)
+                )
             yield options
             if skipped := reports[-1]["counters"].get("bad_records"):
                 self._show(plain_lines(_skipped_text(skipped, listing)))

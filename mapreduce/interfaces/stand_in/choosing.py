@@ -116,7 +116,8 @@ def or_here() -> Iterator[None]:
     except ShareFailed:  # it fails the script in any case
         raise
     except (RunsHere, RingreduceError) as error:
-        say_runs_here(str(error).partition("\nTraceback")[0])
+        differences = error.differences if isinstance(error, RunsHere) else ()
+        say_runs_here(str(error).partition("\nTraceback")[0], differences)
     except Exception as error:  # pickling runs any code
         cause = error.__cause__ if isinstance(error, concurrent.futures.BrokenExecutor) else error
         say_runs_here("; ".join([f"{type(cause).__name__}: {cause}", *getattr(cause, "__notes__", ())]))

@@ -69,7 +69,7 @@ class _Fallback:
         self._has_finished_calls = standing.has_finished_calls
         why_not = obstacle(met, self._facts(standing), standing)
         if not why_not:
-            _announce(rule.reason_to_stay(met), standing.lost_call_count)
+            _announce(met, standing.lost_call_count)
             return True
         fatal = [one for one in met if not one.may_be_harmless]
         for difference in met:
@@ -137,11 +137,12 @@ class _Fallback:
         self._checked.add(identity)
 
 
-def _announce(reason: str, lost_call_count: int) -> None:
+def _announce(met: Sequence[Difference], lost_call_count: int) -> None:
     """A reason alone is told once, but every pool that repeats calls says so."""
+    reason = rule.reason_to_stay(met)
     start = "a pool runs on this machine from now on"
     if not lost_call_count:
-        warn(f"{start}: {reason}", kind=reason.partition(" run: ")[2])
+        warn(f"{start}: {reason}", kind=rule.command_for(met))
         return
     repeated = f"up to {counted(lost_call_count, 'begun call')} will run again"
     if earlier_count := next(_repeating_pools):

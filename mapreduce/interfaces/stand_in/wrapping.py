@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mapreduce.interfaces.sessions.default_engine import HERE
 from mapreduce.interfaces.stand_in.installation import current_installation
-from mapreduce.system.difference_rule import is_in_force
+from mapreduce.system.difference_rule import command_for, is_in_force
 from mapreduce.system.warning_lines import warn
 
 if TYPE_CHECKING:
@@ -100,14 +100,14 @@ def can_stand_in(kind: type, standard: type) -> bool:
     return True
 
 
-def say_runs_here(reason: str) -> None:
+def say_runs_here(reason: str, differences: Sequence[Difference] = ()) -> None:
     """Tell the user in one line why a pool stays the standard one."""
     installation = current_installation()
     if installation is not None:
         installation.is_used = True
     line = re.sub(r"\s*\n\s*", " ", reason.strip())  # other spaces may belong to a quoted word
     # A loop of pools may name other files in each round, but it needs one command.
-    warn(f"a pool runs on this machine: {line}", kind=line.partition(" run: ")[2])
+    warn(f"a pool runs on this machine: {line}", kind=command_for(differences))
 
 
 def is_too_late() -> bool:

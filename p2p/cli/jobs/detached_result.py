@@ -26,7 +26,7 @@ from mapreduce.system.warning_lines import warn
 from p2p.cli.jobs.following import ID_CHARS, FollowOptions
 from p2p.cli.jobs.launch_files import write_files
 from p2p.client.launches import run_notes
-from p2p.client.launches.changes import NEEDS_UPGRADE, Change, changes_in
+from p2p.client.launches.changes import Change, changes_in, without_upgrade_row
 from p2p.client.launches.copying_back import PassResult, copy_back, local_obstacle
 from p2p.client.launches.departure import Departure, SinceDeparture
 from p2p.client.launches.detached.findings import NextRun, judged
@@ -65,6 +65,7 @@ def _read_up_to_content(
     job: str, rows: Iterator[Any], receiver: Receiver, next_run: NextRun
 ) -> tuple[list[Change], Iterator[bytes]]:
     changes: list[Change] = []
+    rows = without_upgrade_row(rows)
     for row in rows:
         match row:
             case bytes():
@@ -79,7 +80,7 @@ def _read_up_to_content(
                 receiver.failures += judged(data, is_from_here=is_from_here, next_run=next_run)
             case "command", data:
                 next_run.take_row(data)
-            case _ if tuple(row) != NEEDS_UPGRADE:
+            case _:
                 receiver.take(row)
     return changes, iter(())
 

@@ -112,7 +112,7 @@ class Courier:
         self._originals = originals
         self._on_done = on_done
         self._patience = peers.contact.sibling()
-        self._warnings: tuple[str, ...] = ()
+        self._warned_of: tuple[str, ...] = ()
         self._was_accepted = False
         self._latest: tuple[Code | None, PackedParams | None] = (None, None)  # for a carrier's successor
         self._stop_bringing = threading.Event()
@@ -133,8 +133,8 @@ class Courier:
         self._removing.add(partial(self._remove, files, job))
 
     def has_warned_of(self, node: str) -> bool:
-        """Whether a warning of the latest submission has a peer's id. It only avoids a repeated line."""
-        return any(node in warning for warning in self._warnings)
+        """Whether the latest submission has warned of a peer. It only avoids a repeated line."""
+        return node in self._warned_of
 
     def close(self) -> None:
         """Interrupt what is being brought, and give the removals a little time."""
@@ -207,7 +207,7 @@ class Courier:
                 self._stop_bringing.wait(PAUSE_S)
             else:
                 self._was_accepted = True
-                self._warnings = submitted.handle.warnings
+                self._warned_of = submitted.warned_of
                 self._latest = (program.code, draft.params)
                 self._originals.watch(draft.own_paths, draft.began_at_ns)
                 if (share := self._session.lazy_share.share) is not None:

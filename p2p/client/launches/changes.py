@@ -11,7 +11,7 @@ there were. Each change names its *base*, the state of the path at the start (`p
 ==========================  ==================================================================
 rows, in this order         hold
 ==========================  ==================================================================
-`NEEDS_UPGRADE`             a failure that only a client shows which would ignore the rest
+`NEEDS_UPGRADE`             a failure for clients before 0.7, which would ignore the rest
 `("changes", bytes)` …      some `Change`s, sorted by path
 `bytes` …                   the content of each file among them, in pieces of `PIECE_BYTES`
 ==========================  ==================================================================
@@ -47,11 +47,11 @@ from mapreduce.system.sharing.paths import relative_to, with_parents
 from membership.bounds import UInt
 from p2p.messages.shares import ABSENT, FOLDER, Link, Mode, RelativePath
 
-__all__ = ["NEEDS_UPGRADE", "Change", "Start", "changes_in"]
+__all__ = ["NEEDS_UPGRADE", "Change", "Start", "changes_in", "without_upgrade_row"]
 
 PIECE_BYTES = 1 << 20
 CHANGES_PER_ROW = 1_000
-# Results store this row, and clients recognise it by its words, so they must not change.
+# Clients up to 0.10.0 recognise this row by its words, so they must not change.
 NEEDS_UPGRADE = ("failed", b"attach", "only ringreduce 0.7 or later brings the script's files home")
 _FS_IOC_GETVERSION = 0x80087601
 
@@ -88,6 +88,25 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unkno
     def pieces(self) -> int:
         """How many rows hold its content."""
         return -(-self.size_bytes // PIECE_BYTES)
+
+
+def without_upgrade_row(rows: Iterator[Any]) -> Iterator[Any]:
+    """Yield a result's rows without `NEEDS_UPGRADE`, which is the failure right before the first changes."""
+    held: list[Any] = []  # the previous row, if it may be that one
+    for row in rows:
+        match row:
+            case "changes", _:
+                yield row
+                yield from rows
+                return
+            case "failed", b"attach", _:  # a script may have this name too
+                yield from held
+                held = [row]
+            case _:
+                yield from held
+                held = []
+                yield row
+    yield from held
 
 
 def changes_in(data: bytes) -> list[Change]:

@@ -31,6 +31,7 @@ from mapreduce.system import terminal
 from mapreduce.system.machine import current_directory
 from mapreduce.system.peer_names import named
 from mapreduce.system.sharing.lazy_share import check_action
+from mapreduce.system.warning_lines import CutListLine
 from p2p.client.connection import Moved
 from p2p.client.jobs import ID_CHARS, JobClient, JobEvent, JobHandle
 from p2p.client.progress import running_progress
@@ -94,7 +95,7 @@ def write_reports(
     if report is not None:
         write_report(report, handle.trace() if is_page(report) else handle.report(), has_failed=has_failed)
     if bad_records and (cut := write_bad_records(bad_records, view.left_out, count, has_failed=has_failed)):
-        tell(f"warning: {cut}")
+        tell(CutListLine(f"warning: {cut}"))
 
 
 class DeliveringHandle(JobHandle):

@@ -75,7 +75,7 @@ __all__ = [
 
 POLL_S = 0.1
 PUBLISHERS_TRIED = 3
-_SILENT = "it does not answer"
+_SILENT = DeliveryIs(number=0, is_over=True, error="it does not answer")
 SILENCE_S = 15.0
 
 
@@ -130,7 +130,7 @@ class DeliveryClient(Client):
                             ended[address] = answer
             for address in waiting - ended.keys():
                 if address in self._failed or time.monotonic() - heard_at[address] > SILENCE_S:
-                    ended[address] = DeliveryIs(number=0, is_over=True, error=_SILENT)
+                    ended[address] = _SILENT
         return ended
 
 
@@ -361,7 +361,7 @@ def stage_on_peers(
         except RequestRefused:  # a key of role `observe` may read a result, but not make peers write
             return staged
         for address, state in ended.items():
-            if state.error == _SILENT and tries_left and client.outlast() and address in client.peers():
+            if state is _SILENT and tries_left and client.outlast() and address in client.peers():
                 tries_left -= 1  # it is still in the ring, so the outage may have been ours
                 continue
             if state.error:

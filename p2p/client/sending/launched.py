@@ -17,6 +17,7 @@ from mapreduce.job import UNNAMED, Job, Keep
 from mapreduce.packing.specs.options import RunOptions
 from mapreduce.packing.user_code.environment import variables_of
 from mapreduce.plan import LAUNCH_ACTIONS_VARIABLE, LAUNCH_KEEP, LAUNCH_VARIABLE, lineage
+from mapreduce.system.warning_lines import KeepLine
 from p2p.client.jobs import ID_CHARS
 from p2p.client.receiving.delivery import print_message
 from p2p.errors import NoPeerReached
@@ -52,7 +53,8 @@ def reusable(job: Job, options: RunOptions, peers: tuple[str, ...]) -> Job:
     name = f"{LAUNCH_KEEP}{launch}.{position}"
     tell = options["on_message"] or print_message
     options["kept"] = options["kept"] or _kept(peers)
-    options["on_message"] = lambda text: None if name in text else tell(text)
+    # The user has not chosen this name, and is told nothing about it.
+    options["on_message"] = lambda line: None if _is_about(line, name) else tell(line)
     if sys.excepthook in (sys.__excepthook__, print_error):
         sys.excepthook = partial(_end_life, sys.excepthook)
     # A name before one of the user's would change its key, and so hide what earlier runs have kept.
@@ -72,6 +74,10 @@ def reusable(job: Job, options: RunOptions, peers: tuple[str, ...]) -> Job:
 @cache
 def _kept(_peers: tuple[str, ...]) -> KeptSteps:
     return KeptSteps()
+
+
+def _is_about(line: str, keep_name: str) -> bool:
+    return isinstance(line, KeepLine) and keep_name in line.names
 
 
 def _end_life(show: Callable[..., object], kind: type[BaseException], *more: Any) -> None:

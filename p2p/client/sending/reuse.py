@@ -35,7 +35,7 @@ from mapreduce.packing.specs.step_inputs import is_from_memory
 from mapreduce.plan import Split
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.system.plain_text import size_text
-from mapreduce.system.warning_lines import ReuseLine
+from mapreduce.system.warning_lines import KeepLine, ReuseLine
 from p2p.answers.kept_index import Index, ReadStep, StepStages
 from p2p.client.connection import Client
 from p2p.client.jobs import JobHandle
@@ -116,11 +116,11 @@ class SwarmReuse:
                     f"{', '.join(plan.job.kept_names)}: joining job {other[0][:12]}, with the same work; "
                     f"to start anew, end it with 'ringreduce cancel {other[0][:12]}'"
                 )
-                self._say(ReuseLine(line))
+                self._say(ReuseLine(line).about(*plan.job.kept_names))
             awaited.add(other)
             self._store.wait_for(*other)
         for reason in self.planned.reasons():
-            self._tell(f"warning: {reason}")
+            self._tell(KeepLine(f"warning: {reason}").about(*reason.names))
         if runs:
             for line in self.planned.changes(self.planned.steps.values()).values():
                 self._say(line)
@@ -217,7 +217,7 @@ class SwarmReuse:
         """The job exists: let later runs find its parts, and have the handle report its end."""
         plan = self.planned
         stages = self._stages()
-        handle.reuse_reasons = [*plan.reasons(), *map(str, plan.changes(plan.steps.values()).values())]
+        handle.reuse_reasons = list(map(str, [*plan.reasons(), *plan.changes(plan.steps.values()).values()]))
         always = [stages[name] for name in plan.never_reused]
         # Only the last two stages of a step count: one before them takes samples.
         handle._never_reused = {at for one in always for at in one.stages[-2:] if at != one.uncounted}

@@ -64,11 +64,13 @@ class SubmittedJob:
     Attributes:
         where: This text says where peers read the inputs.
         reads_stdin: Peers read the file into which standard input was copied.
+        warned_of: The user has been warned of these peers.
     """
 
     handle: JobHandle
     where: str
     reads_stdin: bool
+    warned_of: tuple[str, ...]
 
 
 def submit_job(
@@ -146,7 +148,7 @@ def submit_job(
     _prepare_for_end(handle, job, job_inputs, draft, options, tell)
     for warning in without_repeats(handle.warnings, accepted.absence, client.contact.members):
         tell(f"warning: {warning}")
-    return SubmittedJob(handle, where, reads_stdin)
+    return SubmittedJob(handle, where, reads_stdin, accepted.warned_of)
 
 
 def _check_job_id(job_id: str) -> None:

@@ -261,6 +261,7 @@ class SubmitClient(JobClient):
         warnings = list(answer.warnings)
         absence = answer.absence
         unwritable = answer.unwritable
+        warned_of = answer.warned_of
         if answer.reason == SubmitReason.GROUP:
             # Fixed from now on: with another group, another peer would begin the job a second time.
             request.question = replace(request.question, group=answer.group)
@@ -268,6 +269,7 @@ class SubmitClient(JobClient):
             halt_if_terminating()  # the signal's handler may have missed the id
             answer = self._decision(request)
             warnings += [line for line in answer.warnings if line not in warnings]
+            warned_of += answer.warned_of
         elif question.job and not answer.reason:
             warnings.append(f"job {job} already exists: it is not run again, even if its inputs have changed")
         for peer in answer.peers:
@@ -279,7 +281,9 @@ class SubmitClient(JobClient):
             self.submitted = answer.job
         finally:
             self.submitting = ""  # last: a signal's handler must find the id in one of the two
-        return replace(answer, warnings=tuple(warnings), absence=absence, unwritable=unwritable)
+        return replace(
+            answer, warnings=tuple(warnings), absence=absence, unwritable=unwritable, warned_of=warned_of
+        )
 
     def _decision(self, request: _Request) -> q.Submitted:
         """Repeat the request until it gets an answer that neither waiting nor another peer would change."""

@@ -73,6 +73,7 @@ from random import Random
 from msgspec import Struct
 
 from mapreduce.engines.protocol.generations import LEAST_LEAP
+from mapreduce.engines.protocol.outcome import EventRecord
 from mapreduce.engines.protocol.record import JobRecord, JobStatus
 from mapreduce.packing.specs.bounds import Hex, JobId
 from membership.bounds import Few, MaybeNode, UInt
@@ -292,7 +293,13 @@ def hides_result(record: JobRecord, other: str) -> bool:
     """Whether a record would replace the result with the digest `other` by other bytes, without saying so."""
     if not other or result_digest(record) in ("", other):
         return False
-    return not any(event.kind == REPLACED and other in event.text for event in record.events)
+    return not any(_names_result(event, other) for event in record.events if event.kind == REPLACED)
+
+
+def _names_result(event: EventRecord, digest: str) -> bool:
+    if event.subject:
+        return event.subject == digest
+    return digest in event.text  # a peer of 0.10.0 has written the record
 
 
 def on_meeting(mine: Standing, theirs: Standing, *, hides: bool = False) -> Move:

@@ -436,7 +436,8 @@ class JobPairs(JobPart):
         event = self._event("healed", f"shares the job's record with peer {other.node} again", now)
         for kind, text in _losses(record, theirs):
             self._context.warn(f"job {record.job[:12]} is {record.status} and {text}")
-            record = replace(record, events=(*record.events, self._event(kind, text, now))[-MAX_EVENTS:])
+            loss = replace(self._event(kind, text, now), subject=theirs.result)
+            record = replace(record, events=(*record.events, loss)[-MAX_EVENTS:])
             if kind == rules.REPLACED:  # shown to whoever fetches the result
                 notice = notices.Notice(notices.WARNING, f"job {record.job[:12]} {text}")
                 record = replace(record, notices=notices.merged(record.notices, [notice.line()]))
@@ -460,6 +461,7 @@ def _losses(record: JobRecord, theirs: Standing) -> Iterator[tuple[str, str]]:
     is_other_spec = theirs.spec_digest not in ("", record.spec_digest)
     if rules.hides_result(record, theirs.result):
         cause = "it is not deterministic" + (", or the two submissions differed" if is_other_spec else "")
+        # A peer of 0.10.0 looks for the digest in this text.
         text = f"replaces another result ({theirs.result}), which {peer} gave while it was cut off: {cause}"
         yield rules.REPLACED, f"{text}. Fetch the result again if it came from that peer"
     elif is_other_spec and not theirs.result:

@@ -297,6 +297,7 @@ class Submission:
     until: float
     willing: list[NodeId] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    warned_of: set[NodeId] = field(default_factory=set)
     refusal: Submitted | None = None
     # The job's keepers, if a peer reported that it exists.
     known: tuple[NodeId, ...] = ()
@@ -319,8 +320,13 @@ class Submission:
 
     def leave_out(self, node: NodeId, why: str) -> None:
         """Warn that a peer cannot take part."""
-        self.excuses[node] = f"peer {node} {why}"
-        self.warnings.append(self.excuses[node])
+        self.warn_of(node, why)
+        self.excuses[node] = self.warnings[-1]
+
+    def warn_of(self, node: NodeId, what: str) -> None:
+        """Add a warning about one peer."""
+        self.warnings.append(f"peer {node} {what}"[:MAX_WARNING_CHARS])
+        self.warned_of.add(node)
 
 
 @dataclass(frozen=True, slots=True)
@@ -398,13 +404,13 @@ class OpenSubmissions:
             if message.write_error:
                 submission.write_errors[sender] = message.write_error
             if message.text:
-                submission.warnings.append(f"peer {sender} {message.text}"[:MAX_WARNING_CHARS])
+                submission.warn_of(sender, message.text)
         elif message.reason == SubmitReason.PACKAGES and not message.paths:
             submission.leave_out(sender, f"is left out of the job: {message.text}")
             if is_only_answer:
                 submission.refusal = replace(refused, text=f"no peer can run the job: {message.text}")
         elif message.reason == SubmitReason.BUSY and message.cause is Cause.STILL_LOADING:
-            submission.warnings.append(f"peer {sender} is slow to load the job, and takes tasks when it has")
+            submission.warn_of(sender, "is slow to load the job, and takes tasks when it has")
             if is_only_answer:
                 submission.refusal = refused
         elif message.reason == SubmitReason.UNABLE:
@@ -446,7 +452,7 @@ class OpenSubmissions:
             text = f"only {told} of {submission.asked} peers answered: submit it again, or to another peer"
             return self._answer(submission, reason=SubmitReason.QUORUM, text=text)
         for silent in sorted(submission.waiting):
-            submission.warnings.append(f"peer {silent} did not say whether it can run the job")
+            submission.warn_of(silent, "did not say whether it can run the job")
         if refused is not None:
             unfit = tuple(submission.load_errors.items()) if submission.may_load_somewhere else ()
             return self._answer(
@@ -497,10 +503,11 @@ class OpenSubmissions:
         full = full_disks(view)
         for node, reason in left_out(plan, view).items():
             if not (node in full and reason == NO_SPACE):
-                submission.warnings.append(f"peer {node} {reason}, so it is left out of the job")
+                submission.warn_of(node, f"{reason}, so it is left out of the job")
         for node in full:  # one line with the cause replaces that with its effect
-            others = [line for line in submission.warnings if line != submission.excuses.get(node)]
-            submission.warnings = [*others, f"peer {node} {full_warning(view, plan.replicas)}"]
+            excuse = submission.excuses.get(node)
+            submission.warnings = [line for line in submission.warnings if line != excuse]
+            submission.warn_of(node, full_warning(view, plan.replicas))
         # A script submits its carrier again, so its calls do not wait for a lost record.
         may_warn = len(willing) >= plan.replicas and not plan.is_carrier
         warning = shortfall(members, plan.replicas, view, voters) if may_warn else ""
@@ -517,5 +524,11 @@ class OpenSubmissions:
 
     def _answer(self, submission: Submission, **fields: Any) -> Answered:
         del self._open[submission.job]
-        answer = Submitted(number=0, job=submission.job, warnings=tuple(submission.warnings), **fields)
+        answer = Submitted(
+            number=0,
+            job=submission.job,
+            warnings=tuple(submission.warnings),
+            warned_of=tuple(sorted(submission.warned_of)),
+            **fields,
+        )
         return Answered(tuple(submission.clients), answer)

@@ -405,7 +405,7 @@ class JobVetting(JobPart):
                 reason=reason,
                 text=text,
                 paths=paths,
-                stated_cause=cause,
+                cause=cause,
                 write_error=self._write_errors.get(job, ""),
             )
             self._context.send(sender, vetted)

@@ -8,11 +8,12 @@ import pytest
 from msgspec import Struct, defstruct, msgpack
 from msgspec.structs import fields
 
-from mapreduce.engines.protocol.failures import blame_disk, is_for_lack_of_room
+from mapreduce.engines.protocol.failures import NO_ROOM, NOT_HELD, blame_disk, is_for_lack_of_room
 from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.errors import Cause
-from p2p.messages.files import FileNamed, NameKept
-from p2p.reasons import FileReason
+from p2p.client.launches.changes import NEEDS_UPGRADE, without_upgrade_row
+from p2p.messages.files import NameKept
+from p2p.reasons import restart_advice
 
 WITH_CAUSES: list[tuple[Any, Cause]] = [
     (blame_disk(Failure(kind="UserCode", message="OSError: No space left on device")), Cause.NO_ROOM),
@@ -25,19 +26,6 @@ WITH_CAUSES: list[tuple[Any, Cause]] = [
         Cause.BLOCK_LOST,
     ),
     (Failure(kind="UserCode", message="KeyError: 'a'", stated_cause=Cause.OTHER), Cause.OTHER),
-    (
-        FileNamed(
-            number=1,
-            reason=FileReason.BUSY,
-            text="a has just changed: try again",
-            stated_cause=Cause.CONTESTED,
-        ),
-        Cause.CONTESTED,
-    ),
-    (
-        NameKept(number=1, reason="its claim has expired: try again", stated_cause=Cause.CONTESTED),
-        Cause.CONTESTED,
-    ),
 ]
 
 
@@ -63,3 +51,24 @@ def test_a_stated_cause_overrules_the_words() -> None:
 def test_a_cause_of_a_later_release_is_taken_for_any_other() -> None:
     later = msgpack.encode([1, "its claim has expired: try again", "not invented yet"])
     assert msgpack.decode(later, type=NameKept).cause is Cause.OTHER
+
+
+def test_the_words_that_release_0_10_reads_stay() -> None:
+    assert NO_ROOM == "the peer's disk is full"
+    assert NOT_HELD == "the output is not here any more"
+    assert NEEDS_UPGRADE == (
+        "failed",
+        b"attach",
+        "only ringreduce 0.7 or later brings the script's files home",
+    )
+    assert restart_advice("ab") == "; if the loss is permanent, run 'ringreduce restart ab'"
+
+
+@pytest.mark.parametrize(
+    "before", [[], [["failed", b"attach", "exit code 1"]], [["failed", b"attach", ""], b"x"]]
+)
+def test_attach_knows_the_row_for_older_clients_by_its_place(before: list[Any]) -> None:
+    changes = [["changes", b"1"], ["changes", b"2"], b"content"]
+    rows = [*before, ["failed", b"attach", "reworded"], *changes]
+    assert list(without_upgrade_row(iter(rows))) == [*before, *changes]
+    assert list(without_upgrade_row(iter(before))) == before

@@ -507,7 +507,9 @@ class Leader:
         if (failure := self._stage.enter(self.record, self._view, now)) is not None:
             self._fail(failure, now)
             return
-        self._out.event("stage", self._me, self._stage.describe(), now)
+        assert self._stage.run is not None
+        index = self._stage.run.stage.index
+        self._out.event("stage", self._me, self._stage.describe(), now, subject=str(index))
         self._broadcasts.make_offer(self.record, self._view)
 
     # -- progress --------------------------------------------------------------------------------------------

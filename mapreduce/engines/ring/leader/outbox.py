@@ -44,15 +44,17 @@ class Outbox:
         """Send each worker its message."""
         self._effects += [Send(to=to, message=message) for to, message in messages]
 
-    def event(self, kind: str, node: NodeId, text: str, now: float, *, is_recorded: bool = True) -> None:
+    def event(
+        self, kind: str, node: NodeId, text: str, now: float, *, subject: str = "", is_recorded: bool = True
+    ) -> None:
         """Announce an event. With `is_recorded`, also write it to the record.
 
         Args:
-            kind: It is one word; see `EventRecord`.
+            kind, subject: See `EventRecord`.
             text: It is cut to `MAX_EVENT_CHARS`.
         """
         shown = plain(text, MAX_EVENT_CHARS)
-        event = EventRecord(at_s=now + self.wall_offset_s, kind=kind, node=node, text=shown)
+        event = EventRecord(at_s=now + self.wall_offset_s, kind=kind, node=node, text=shown, subject=subject)
         self._effects.append(Announce(event=Happened(job=self._job, event=event)))
         if is_recorded:
             self._note(event)

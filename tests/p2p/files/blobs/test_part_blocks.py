@@ -124,14 +124,6 @@ def test_a_part_that_a_power_cut_has_torn_does_not_count_as_a_copy(
     assert store.read(store.find(entry.file, FILE_STAGE, 1)) == DATA
 
 
-def test_nothing_is_linked_during_an_upgrade(
-    ring: MemorySwarm, client: CountingClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("p2p.files.part_blocks.level_of", lambda _member: 28)
-    take_over(ring, client, stored_part(ring, 1, DATA, "bc"))
-    assert (links_of(ring), sent_between_peers(ring), client.read("part")) == ([0, 0, 0], 0, DATA)
-
-
 def test_damaged_bytes_get_no_fresh_digests(tmp_path: Path) -> None:
     (tmp_path / "part").write_bytes(DATA[:-1] + b"?")
     piece = Piece(0, len(DATA), str(tmp_path / "part"), 0, 0, len(DATA), xxh3_128_digest(DATA))

@@ -23,6 +23,7 @@ from tests.p2p.jobs.submitting.test_submissions import JOB, NODES, VIEW, vetted
 
 LOADING = BUSY_TEXTS[Cause.LOADING]
 STILL_LOADING = BUSY_TEXTS[Cause.STILL_LOADING]
+SLOW = replace(vetted(SubmitReason.BUSY), cause=Cause.STILL_LOADING)
 
 
 class Peer:
@@ -86,23 +87,13 @@ def test_the_client_learns_from_the_cause_whether_an_import_has_failed(cause: Ca
     assert [one.answer.cause for one in submissions.due(VIEW, 1.0)] == [cause]
 
 
-@pytest.mark.parametrize(
-    "loading",
-    [
-        vetted(SubmitReason.BUSY, STILL_LOADING),
-        replace(vetted(SubmitReason.BUSY), stated_cause=Cause.STILL_LOADING),
-    ],
-    ids=["by the words of 0.5", "by its cause"],
-)
 @pytest.mark.parametrize(("slow", "reason"), [(1, SubmitReason.GROUP), (4, SubmitReason.BUSY)])
-def test_a_peer_that_is_still_loading_is_waited_for_only_if_no_other_is_ready(
-    loading: Vetted, slow: int, reason: str
-) -> None:
+def test_a_peer_that_is_still_loading_is_waited_for_only_if_no_other_is_ready(slow: int, reason: str) -> None:
     submissions = OpenSubmissions()
     client: Any = None
     submissions.begin(JOB, "digest", plan(), client, NODES, 0.0)
     for place, node in enumerate(NODES):
-        submissions.on_vetted(loading if place < slow else vetted(), node)
+        submissions.on_vetted(SLOW if place < slow else vetted(), node)
     assert [one.answer.reason for one in submissions.due(VIEW, 1.0)] == [reason]
 
 
@@ -111,8 +102,17 @@ def test_nobody_is_asked_to_add_peers_while_enough_are_loading() -> None:
     client: Any = None
     submissions.begin(JOB, "digest", plan(replicas=2), client, NODES, 0.0)
     for place, node in enumerate(NODES):
-        submissions.on_vetted(vetted(SubmitReason.BUSY, STILL_LOADING) if place else vetted(), node)
+        submissions.on_vetted(SLOW if place else vetted(), node)
     (answered,) = submissions.due(VIEW, 1.0)
     assert answered.answer.warnings[-1] == (
         "2 copies are required, but only 1 peer is available: copies are missing until the others are ready"
     )
+
+
+def test_the_client_learns_which_peers_the_warnings_are_about() -> None:
+    submissions = OpenSubmissions()
+    client: Any = None
+    submissions.begin(JOB, "digest", plan(), client, NODES, 0.0)
+    for node in NODES:
+        submissions.on_vetted(SLOW if node == NODES[1] else vetted(), node)
+    assert [one.answer.warned_of for one in submissions.due(VIEW, 1.0)] == [(NODES[1],)]

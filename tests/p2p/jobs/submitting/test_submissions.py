@@ -7,7 +7,7 @@ from typing import cast
 import pytest
 from msgspec.structs import replace
 
-from mapreduce.engines.ring.replicas.placement import FULL
+from mapreduce.engines.ring.replicas.placement import FAILING
 from membership.view import Member, NodeId, View
 from p2p.jobs.submitting.submissions import VET_LIMIT_S, OpenSubmissions
 from p2p.messages.inquiries import Vetted
@@ -119,11 +119,11 @@ def test_a_birth_that_finds_no_majority_is_told(submissions: OpenSubmissions) ->
     assert told.answer.reason == "quorum"
 
 
-def test_full_disks_are_named_with_the_remedy(submissions: OpenSubmissions) -> None:
+def test_failing_disks_are_named_with_the_remedy(submissions: OpenSubmissions) -> None:
     for node in NODES:
         submissions.on_vetted(vetted(), node)
-    full = View.of(replace(member, meta=((DISK_META, "disk"), (FULL, "1"))) for member in VIEW)
-    (answered,) = submissions.due(full, 1.0)
+    failing = View.of(replace(member, meta=((DISK_META, "disk"), (FAILING, "EIO"))) for member in VIEW)
+    (answered,) = submissions.due(failing, 1.0)
     assert answered.answer.reason == SubmitReason.QUORUM
     assert "the disk is nearly full or fails at 127.0.0.1:1, " in answered.answer.text
     assert "free some space there" in answered.answer.text
