@@ -10,7 +10,7 @@ It is stored in `Member.meta`, which every release passes on as it is. Older pee
 only if every member's level is high enough, so the level never falls.
 
 A ring of the previous release upgrades peer by peer. Meanwhile its peers gossip, serve files, and run the
-jobs of that release's clients. They are not sent the messages that are new in this release.
+jobs of that release's clients.
 **New work of this release needs this release on every peer.** Otherwise it is refused, with the advice to run
 `ringreduce up`. Three guards keep new work from an older peer:
 

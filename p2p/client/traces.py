@@ -18,7 +18,6 @@ from mapreduce.reports.traces.analysis import build_trace
 from mapreduce.reports.traces.joining import session_trace
 from mapreduce.reports.traces.output_holders import with_holders
 from mapreduce.reports.traces.trace import JobSummary, JobTrace, LogLine
-from membership.features import LEVEL, level_of
 from membership.view import Member, Status
 from p2p.bounds import Recent
 from p2p.client.connection import Client
@@ -136,12 +135,7 @@ class TraceClient(JobClient):
             return with_holders(trace, {}, ())
         job = trace.summary.job_id
         members = self._reachable_members()
-        # A peer of an earlier release does not know the question.
-        asked = [
-            one
-            for one in members
-            if one.status is Status.ALIVE and level_of(one) >= LEVEL and one.id not in not_asked
-        ]
+        asked = [one for one in members if one.status is Status.ALIVE and one.id not in not_asked]
         questions = [(one.address, t.AskHeld(number=0, job=job)) for one in asked]
         held: dict[str, set[int]] = {}
         for member, page in zip(

@@ -35,7 +35,6 @@ from mapreduce.engines.ring.replicas.placement import (
     with_reserves,
 )
 from mapreduce.records.outputs.listed_files import outputs_around
-from membership.features import LEVEL, level_of
 from membership.view import Member, NodeId, View
 from p2p.blobs import family_of
 from p2p.core.context import Context
@@ -223,7 +222,7 @@ class RingFiles(JobPart):
             case f.PutBlock():
                 self.blocks.puts.on_put(question, connection, now)
             case f.AbandonPut(file=file):
-                self._tell_current_peers(f.DropPut(file=file))
+                self._tell_all(f.DropPut(file=file))
                 self._context.answer(connection, f.PutAbandoned(number=number))
             case f.AskHolders(file=file, first=first):
                 last = min(question.blocks, first + f.TARGET_ROWS_AT_A_TIME)
@@ -234,16 +233,15 @@ class RingFiles(JobPart):
                 scarce = () if question.only_renews else self._scarce_blocks(question, now)
                 self._context.answer(connection, f.BlobsLack(number=number, rows=scarce))
             case ReleaseBlocks():
-                self._tell_current_peers(f.BlocksMapped(job=question.job, rows=question.rows))
+                self._tell_all(f.BlocksMapped(job=question.job, rows=question.rows))
                 self._context.answer(connection, BlocksReleased(number=number))
             case AskScrub():
                 self._context.answer(connection, self._scrubber.answer(question, now))
 
-    def _tell_current_peers(self, message: object) -> None:
-        """Send a message to all members, this one too, except those of an earlier release."""
+    def _tell_all(self, message: object) -> None:
+        """Send a message to all members, this one too."""
         for member in self._context.view.ring_members:
-            if level_of(member) >= LEVEL:
-                self._context.send(member.id, message)
+            self._context.send(member.id, message)
 
     def on_peer(self, message: Any, sender: NodeId, now: float) -> None:
         """Handle a message from a peer, which may be this one."""

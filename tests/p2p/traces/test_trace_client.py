@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.reports.traces.head import HEAD, Head, pack_head
-from membership.features import said_of_us
+from membership.features import PREVIOUS_LEVEL
 from membership.view import Member, NodeId
 from p2p.client.contact import Contact
 from p2p.client.traces import TraceClient
@@ -35,20 +35,22 @@ class TwoPeers(TraceClient):
         self.contact = Contact()
         self._copies = OrderedDict()
         self._due: list[tuple[float, Any]] = []
-        self.held: dict[str, list[int]] = {}  # of the peers that are of this release
+        self.held: dict[str, list[int]] = {}  # of the peers that answer `AskHeld`
 
     def find(self, prefix: str) -> str:
         return prefix
 
     def ask(self, question: Any, _answer_type: Any, **_: Any) -> Any:
         assert isinstance(question, AskMembers)
-        metas = {at: said_of_us() if at in self.held else () for at in self._peers}
-        members = [Member(NodeId(at), at, session=1, slots=1, meta=meta) for at, meta in metas.items()]
+        meta = (("level", str(PREVIOUS_LEVEL)),)  # those peers know the question too
+        members = [Member(NodeId(at), at, session=1, slots=1, meta=meta) for at in self._peers]
         return SimpleNamespace(me="127.0.0.1:1", members=members)
 
     def _send(self, address: str, message: Any) -> None:
         copy, delay_s = self._peers[address]
         if isinstance(message, AskHeld):
+            if address not in self.held:
+                return
             attempts = tuple([one for one in self.held[address] if one > message.after][:MAX_HELD])
             self._due.append(
                 (self.now + delay_s * self.lateness, HeldIs(number=message.number, attempts=attempts))
@@ -134,13 +136,13 @@ def test_a_peer_tells_of_more_outputs_than_fit_into_one_answer(monkeypatch: pyte
     assert client.trace(JOB).stages[0].holders == {"127.0.0.1:1": 5, "127.0.0.1:2": 2}
 
 
-@pytest.mark.parametrize("is_older", [False, True])
-def test_a_peer_that_is_silent_or_older_is_named_and_not_awaited(
-    is_older: bool, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_peer_that_is_late_or_silent_is_named_and_not_awaited(
+    is_silent: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client = client_of(whole_copy(1), whole_copy(1), monkeypatch)
     client.lateness = 100
-    client.held = {"127.0.0.1:1": [1]} | ({} if is_older else {"127.0.0.1:2": [1]})
+    client.held = {"127.0.0.1:1": [1]} | ({} if is_silent else {"127.0.0.1:2": [1]})
     trace = client.trace(JOB)
     assert (trace.attempts[0].holders, trace.unanswered) == (("127.0.0.1:1",), ("127.0.0.1:2",))
     assert client.now < 2
