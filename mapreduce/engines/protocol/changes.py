@@ -67,7 +67,7 @@ result, one error, or one cancellation.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import assert_never
 
 from msgspec import Struct
@@ -398,6 +398,7 @@ def _open(record: JobRecord, change: OpenStage) -> JobRecord:
 
 
 def _commit(record: JobRecord, change: CommitTasks) -> JobRecord:
+    """Make attempts the winners of their tasks, unless these have one."""
     totals = replace(
         record.totals,
         attempts=record.totals.attempts + change.attempts,
@@ -405,13 +406,38 @@ def _commit(record: JobRecord, change: CommitTasks) -> JobRecord:
         speculated=record.totals.speculated + change.speculated,
         peers_lost=record.totals.peers_lost + change.peers_lost,
     )
-    stage = record.stages[change.stage] if change.stage < len(record.stages) else None
-    fresh = [] if stage is None or stage.is_dropped else _without_winner(stage, change.commits)
-    if stage is None or not fresh:
+    if change.stage >= len(record.stages):
         return replace(record, totals=totals)
-    nodes, index_of = _named(record.nodes, (n for c in fresh for n in (c.worker, *c.places)))
+    stage = record.stages[change.stage]
+    winning = [] if stage.is_dropped else _without_winner(stage, change.commits)
+    if not winning:
+        return replace(record, totals=totals)
+    # A task that runs again after a loss was counted when it first won.
+    again = frozenset(stage.again)
+    uncounted = [commit for commit in winning if commit.task not in again]
+
+    nodes, index_of = _named(record.nodes, (node for one in winning for node in (one.worker, *one.places)))
+    stage = _with_winners(stage, winning, index_of)
+    stage = _without_spent_tapes(stage)
+    stage = _with_uses(stage, winning, index_of, record, may_have_pages=change.may_have_pages)
+    stage = _with_tallies(stage, uncounted)
+    lines = ((commit.task, commit.result.left_out) for commit in uncounted)
+    return replace(
+        record,
+        nodes=nodes,
+        stages=_with(record.stages, change.stage, stage),
+        counters=_counters_after(record, uncounted),
+        totals=_added(totals, stage.kind, uncounted, is_result=change.is_result),
+        left_out=merged_lines(record.left_out, change.stage, lines),
+        notices=_notices_after(record, winning),
+    )
+
+
+def _with_winners(
+    stage: StageRecord, commits: Sequence[Commit], index_of: Mapping[NodeId, int]
+) -> StageRecord:
     winners = list(stage.winners)
-    for commit in fresh:
+    for commit in commits:
         winners[commit.task] = Winner(
             attempt=commit.attempt,
             worker=index_of[commit.worker],
@@ -423,29 +449,51 @@ def _commit(record: JobRecord, change: CommitTasks) -> JobRecord:
             cuts=commit.result.cuts,
             places=tuple([index_of[node] for node in commit.places]),
         )
-    again = frozenset(stage.again)
-    first = [commit for commit in fresh if commit.task not in again]
-    counted = [commit.result.counters for commit in first]
-    news = [commit.result.notices for commit in fresh if commit.result.notices]
-    if stage.uses or any(commit.result.uses is not None for commit in fresh):
-        records = {one.task: (index_of[one.worker], one.result.uses) for one in fresh}
-        uses = stage.uses or StageUses(by_task=(None,) * stage.tasks)
-        most_bytes = USES_BYTES if change.may_have_pages else UNPAGED_USES_BYTES
-        stage = replace(stage, uses=uses.added(records, _room_for_uses(record, most_bytes)))
-    if stage.tapes:
-        tapes = [None if tape and winners[tape.task] else tape for tape in stage.tapes]
-        stage = replace(stage, tapes=tuple(tapes) if None in winners else ())
-    if stage.tallies is not None:
-        stage = replace(stage, tallies=stage.tallies.added({one.task: _tally(one.result) for one in first}))
-    return replace(
-        record,
-        nodes=nodes,
-        stages=_with(record.stages, change.stage, replace(stage, winners=tuple(winners))),
-        counters=summed((record.counters, *counted)) if any(counted) else record.counters,
-        totals=_added(totals, stage.kind, first, is_result=change.is_result),
-        left_out=merged_lines(record.left_out, change.stage, ((c.task, c.result.left_out) for c in first)),
-        notices=notices.merged(record.notices, *news) if news else record.notices,
-    )
+    return replace(stage, winners=tuple(winners))
+
+
+def _without_spent_tapes(stage: StageRecord) -> StageRecord:
+    """Drop the tapes of tasks that have a winner. The others keep their positions."""
+    if not stage.tapes:
+        return stage
+    if None not in stage.winners:
+        return replace(stage, tapes=())
+    tapes = [None if tape and stage.winners[tape.task] else tape for tape in stage.tapes]
+    return replace(stage, tapes=tuple(tapes))
+
+
+def _with_uses(
+    stage: StageRecord,
+    commits: Sequence[Commit],
+    index_of: Mapping[NodeId, int],
+    record: JobRecord,
+    *,
+    may_have_pages: bool,
+) -> StageRecord:
+    """Add what the tasks have used on their peers, which decides whether a later job may reuse them."""
+    if not stage.uses and all(commit.result.uses is None for commit in commits):
+        return stage
+    by_task = {commit.task: (index_of[commit.worker], commit.result.uses) for commit in commits}
+    uses = stage.uses or StageUses(by_task=(None,) * stage.tasks)
+    room_bytes = _room_for_uses(record, USES_BYTES if may_have_pages else UNPAGED_USES_BYTES)
+    return replace(stage, uses=uses.added(by_task, room_bytes))
+
+
+def _with_tallies(stage: StageRecord, commits: Sequence[Commit]) -> StageRecord:
+    """Add each task's own counters, if the stage keeps those."""
+    if stage.tallies is None:
+        return stage
+    return replace(stage, tallies=stage.tallies.added({one.task: _tally(one.result) for one in commits}))
+
+
+def _counters_after(record: JobRecord, commits: Sequence[Commit]) -> Mapping[str, int]:
+    added = [commit.result.counters for commit in commits]
+    return summed((record.counters, *added)) if any(added) else record.counters
+
+
+def _notices_after(record: JobRecord, commits: Sequence[Commit]) -> tuple[str, ...]:
+    added = [commit.result.notices for commit in commits if commit.result.notices]
+    return notices.merged(record.notices, *added) if added else record.notices
 
 
 def _room_for_uses(record: JobRecord, most_bytes: int) -> int:

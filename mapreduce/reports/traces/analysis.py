@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import groupby, pairwise, zip_longest
 from math import ceil
 from operator import attrgetter
@@ -62,37 +62,31 @@ def build_trace(parts: Parts, head: Head | None = None) -> JobTrace:
     replay = Replay(stages)
     for ballot in sorted(parts.keys() - {HEAD}):
         replay.read(ballot, parts[ballot])
-    now_s = summary.started_at_s + summary.wall_s
-    attempts = replay.attempts(now_s, has_ended=summary.ended_at_s is not None)
-    committed = (one for one in attempts if one.state == "committed")
-    winners = {index: list(some) for index, some in groupby(committed, attrgetter("stage"))}
-    taped = (one for one in attempts if one.state == "divided")
-    divided = {task: list(some) for task, some in groupby(taped, attrgetter("stage", "index"))}
     _link(stages, replay.steps)
+    now_s = summary.started_at_s + summary.wall_s
+    has_ended = summary.ended_at_s is not None
+    attempts = replay.attempts(now_s, has_ended=has_ended)
+    winners = _grouped(attempts, "committed", by=attrgetter("stage"))
+    divided = _grouped(attempts, "divided", by=attrgetter("stage", "index"))
     for stage in stages:
-        if some := winners.get(stage.index):
-            tasks = [_with_parts(one, divided.get((one.stage, one.index), ())) for one in some]
-            stage.quantiles = {name: _quantiles(sorted(map(attrgetter(name), tasks))) for name in MEASURED}
-            _add_shuffle(stage, some, replay.details, winners.get(stage.index + 1, ()))
-            if stage.done == stage.tasks:
-                stage.ended_at_s = max(one.committed_at_s or 0.0 for one in some)
-        if stage.started_at_s is not None and stage.ended_at_s is None:
-            stage.ended_at_s = summary.ended_at_s
+        _add_figures(stage, winners, divided, replay.details)
+        _add_end(stage, winners.get(stage.index, ()), summary)
     _drop_minor_skew(stages, winners)
+
+    running = dict(head.get("running", ()))
     share_done = left_s = None
-    if summary.ended_at_s is None:
-        _add_live(attempts, dict(head.get("running", ())), now_s)
-        share_done, left_s = _outlook(stages, attempts, summary, head.get("divided", ())) or (None, None)
+    if has_ended:
+        _drop_unreached_skew(stages)
     else:
-        for stage, following in pairwise(stages):
-            if following.started_at_s is None:  # the job has failed before skew could matter
-                stage.skew = None
-    has_all = all(len(winners.get(stage.index, ())) >= stage.done for stage in stages)
-    if stages and stages[0].step == CARRIER_STEP:
-        spans = list(unpack_spans([*dict(head.get("running", ())).values(), *replay.spans]))
+        _add_live(attempts, running, now_s)
+        share_done, left_s = _outlook(stages, attempts, summary, head.get("divided", ())) or (None, None)
+
+    if stages and stages[0].step == CARRIER_STEP:  # a pool has batches of calls instead of tasks
+        spans = list(unpack_spans([*running.values(), *replay.spans]))
         attempts = _add_calls(stages[0], spans)
-        ordinals = {span.ordinal for span in spans if span.ordinal}
-        has_all = len(ordinals) == max(ordinals, default=0)
+        has_all = _has_all_spans(spans)
+    else:
+        has_all = all(len(winners.get(stage.index, ())) >= stage.done for stage in stages)
     return JobTrace(
         summary=summary,
         stages=tuple(stages),
@@ -107,6 +101,46 @@ def build_trace(parts: Parts, head: Head | None = None) -> JobTrace:
         share_done=share_done,
         left_s=left_s,
     )
+
+
+def _grouped(
+    attempts: Sequence[AttemptRecord], state: str, by: Callable[[AttemptRecord], Any]
+) -> dict[Any, list[AttemptRecord]]:
+    """Group the attempts in one state. They are sorted by stage and task."""
+    in_state = (one for one in attempts if one.state == state)
+    return {key: list(group) for key, group in groupby(in_state, by)}
+
+
+def _add_figures(
+    stage: StageTrace,
+    winners: Mapping[int, Sequence[AttemptRecord]],
+    divided: Mapping[tuple[int, int], Sequence[AttemptRecord]],
+    details: Mapping[int, bytes],
+) -> None:
+    """Fill in a stage's quantiles and shuffle. `winners` are by stage, and `divided` by stage and task."""
+    if own := winners.get(stage.index):
+        stage.quantiles = _measured(
+            [_with_parts(one, divided.get((one.stage, one.index), ())) for one in own]
+        )
+        _add_shuffle(stage, own, details, winners.get(stage.index + 1, ()))
+
+
+def _measured(attempts: Sequence[AttemptRecord]) -> dict[str, Quantiles]:
+    return {name: _quantiles(sorted(map(attrgetter(name), attempts))) for name in MEASURED}
+
+
+def _add_end(stage: StageTrace, winners: Sequence[AttemptRecord], job: JobSummary) -> None:
+    """A stage that has begun ends with its last commit, or else with its job."""
+    if winners and stage.done == stage.tasks:
+        stage.ended_at_s = max(one.committed_at_s or 0.0 for one in winners)
+    elif stage.started_at_s is not None and stage.ended_at_s is None:
+        stage.ended_at_s = job.ended_at_s
+
+
+def _has_all_spans(spans: Sequence[Span]) -> bool:
+    """Ordinals count from 1, so a gap means that a span is lost."""
+    ordinals = {span.ordinal for span in spans if span.ordinal}
+    return len(ordinals) == max(ordinals, default=0)
 
 
 def _with_parts(winner: AttemptRecord, parts: Sequence[AttemptRecord]) -> AttemptRecord:
@@ -127,7 +161,7 @@ def _add_calls(stage: StageTrace, told: Sequence[Span]) -> list[AttemptRecord]:
     attempts = [attempt_of(span, stage) for span in spans]
     stage.peers = peer_calls(spans)
     if ended := [one for one in attempts if one.records_in and one.state != "running"]:
-        stage.quantiles = {name: _quantiles(sorted(map(attrgetter(name), ended))) for name in MEASURED}
+        stage.quantiles = _measured(ended)
         times_s = {name: call_time_s(spans, share) for name, share in _SHARES.items()}
         stage.quantiles["duration_s"] = Quantiles(**times_s)
     return attempts
@@ -225,6 +259,13 @@ def _drop_minor_skew(stages: Sequence[StageTrace], winners: Mapping[int, Sequenc
         minor &= {index for index, total in totals.items() if total < least}
     for index in minor:
         stages[index].skew = None
+
+
+def _drop_unreached_skew(stages: Sequence[StageTrace]) -> None:
+    """Skew has not mattered if the job has ended before the reduce tasks began."""
+    for stage, following in pairwise(stages):
+        if following.started_at_s is None:
+            stage.skew = None
 
 
 def _column_sums(rows: Sequence[Sequence[int]]) -> tuple[int, ...]:
