@@ -1,7 +1,7 @@
-"""One job's run on this machine: its steps, their stages, and what becomes of attempts.
+"""One job's run on this machine: its steps, their stages, and the parts that they leave.
 
 For each step, in order: splits -> (sample) -> map tasks -> runs -> reduce tasks -> parts.  The parts of a
-step are the splits of the steps that read it.
+step are the splits of the steps that read it. `local_attempts` runs the tasks of each stage.
 
 Only renames made here make anything visible: an attempt writes under a name of its own, a task's first
 finished attempt wins, and `_SUCCESS` is written when every part has its final name.
@@ -13,20 +13,19 @@ from __future__ import annotations
 
 import os
 import time
-from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from math import inf
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from mapreduce.engines.local.disk_watch import DiskWatch
+from mapreduce.engines.local.local_attempts import LocalAttempts, RemoteWorkers, Sums, Workers
 from mapreduce.engines.local.local_limits import free_runs, is_disk_tight
 from mapreduce.engines.local.recorder import Recorder
-from mapreduce.engines.local.stage import LocalStage, death, final_error, out_of_time
+from mapreduce.engines.local.stage import LocalStage
 from mapreduce.engines.local.warm import warm_executor
-from mapreduce.errors import RanTooLong, TooManyBadRecords
-from mapreduce.fragments import TapeExtent
+from mapreduce.errors import TooManyBadRecords
 from mapreduce.job import UNNAMED, Job, Step, TotalOrder
 from mapreduce.needs import MEMORY, amounts_of
 from mapreduce.packing.specs.options import RunOptions, output_style
@@ -53,18 +52,14 @@ from mapreduce.reports.report.job_report import job_report
 from mapreduce.reports.report.progress import Progress
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import discard
-from mapreduce.tasks.child_output import Logged, Printed
-from mapreduce.tasks.child_pool import ChildDied, ChildPool
+from mapreduce.tasks.child_pool import ChildPool
 from mapreduce.tasks.orders import (
-    CheckOrder,
     MapOrder,
     Order,
     ReduceOrder,
     SampleOrder,
     StepSetup,
     TaskDone,
-    TaskError,
-    TaskProgress,
 )
 from mapreduce.tasks.starting.interpreter import uses_installed_arrow
 
@@ -72,73 +67,7 @@ if TYPE_CHECKING:
     from mapreduce.records.outputs.early_uploads import EarlyUploads
     from mapreduce.records.outputs.publishing import Output
 
-POLL_S = 0.2
-# So long a task that has to end may take to say where it is.
-LAST_WORDS_S = 1.0
 PROGRESS_INTERVAL_S = 0.1
-
-
-@dataclass
-class _Sums:
-    """What a job did, summed over its committed attempts."""
-
-    counters: Counter[str] = field(default_factory=Counter)
-    input_bytes: int = 0
-    shuffle_bytes: int = 0
-    output_bytes: int = 0
-    output_records: int = 0
-    spilled_bytes: int = 0
-    map_tasks: int = 0
-    reduce_tasks: int = 0
-    attempts: int = 0
-    failed_attempts: int = 0
-    bad_records: int = 0
-
-
-class Workers(Protocol):
-    """What runs orders: a `ChildPool`, or a `mapreduce.tasks.inline.InlineExecutor`."""
-
-    children: Any
-    failure: BaseException | None
-    cpu_s: float
-    peak_memory_bytes: int
-
-    def begin_step(self, setup: StepSetup) -> None:
-        """Make all further orders belong to this step."""
-
-    def child_with_room(self, waiting: int, among: Sequence[Any] | None = None) -> Any:
-        """Return who should have the next order; None if all are full."""
-
-    def submit(self, child: Any, order: Order) -> None:
-        """Give it an order."""
-
-    def wait(self, timeout_s: float) -> Iterator[tuple[Any, Any]]:
-        """Give what happens."""
-
-    def close(self) -> None:
-        """End all that was started."""
-
-
-class RemoteWorkers(Workers, Protocol):
-    """Workers on other machines. Only the last step's parts are local files; other paths may be URLs."""
-
-    name: str
-
-    @property
-    def slots(self) -> int:
-        """How many tasks can run at a time."""
-
-    def indexed_bytes(self) -> list[int]:
-        """After a step's map tasks: each partition's bytes in the runs that their reports do not list."""
-
-    def discard(self, path: str) -> None:
-        """Remove a task's output that no later task reads."""
-
-    def upload(self, path: str) -> str:
-        """Make a local part readable for the workers; return its path there."""
-
-    def download(self, path: str, target: str) -> None:
-        """Make a task's part readable at a local path."""
 
 
 class JobRun:
@@ -215,7 +144,7 @@ class JobRun:
             self._executor.preloads_arrow = code.environment == Environment() and uses_installed_arrow(job)
         if executor is None and any(step.needs for step in job.steps.values()):
             self._provide_for_needs(workers)
-        self._totals = _Sums()
+        self._totals = Sums()
         self.recorder = Recorder(job) if executor is None else Recorder(job, executor.name)
         self._cpu_before_s = 0.0  # what this process had used when the job began
         self._seconds: dict[str, float] = {}  # that each finished step took
@@ -465,15 +394,14 @@ class JobRun:
         if self._writes_result(stage):
             for reused in filter(None, stage.reports):
                 self._hand_over(reused)
+        attempts = self._attempts()
         told_at = time.monotonic()
         while not stage.is_done:
             if (now := time.monotonic()) >= self._ends_at:
-                raise self._out_of_time(stage, now)
+                raise attempts.out_of_time(stage, now)
             if self._uploads is None or self._uploads.make_room():
-                self._hand_out(stage)
-                self._hand_out_fragments(stage, now)
-            for child, event in self._executor.wait(POLL_S):
-                self._take(stage, child, event)
+                attempts.hand_out(stage, now)
+            attempts.take_news(stage)
             now = time.monotonic()
             self._watch_disk(stage, now)
             if now - told_at >= PROGRESS_INTERVAL_S:
@@ -490,6 +418,19 @@ class JobRun:
         if stage.kind == "map" and sum(done.bad_records for done in reports) > limit > 0:
             raise TooManyBadRecords(f"step {setup.step!r}: more than {limit} bad records")
         return reports
+
+    def _attempts(self) -> LocalAttempts:
+        return LocalAttempts(
+            job=self._job,
+            executor=self._executor,
+            slots=self._slots,
+            is_inline=self._options["inline"],
+            recorder=self.recorder,
+            totals=self._totals,
+            out_path=self._out_path,
+            on_commit=self._on_commit,
+            on_message=self._on_message,
+        )
 
     def _watch_disk(self, stage: LocalStage, now: float) -> None:
         if (
@@ -521,24 +462,6 @@ class JobRun:
         """Take note of a task's winning attempt."""
         self.recorder.done(done)
 
-    def _out_of_time(self, stage: LocalStage, now: float) -> RanTooLong:
-        """End the task that has run for longest, and say what it did."""
-        assert self._job.max_runtime_s is not None, "this job's time is never over"
-        busy = [child for child in self._executor.children if child.orders]
-        order = None
-        took_s = 0.0
-        printed = ""
-        if busy:
-            slowest = min(busy, key=lambda child: child.busy_since)
-            order = slowest.orders[0]
-            took_s = now - slowest.busy_since
-            slowest.end_with_stack("the job has reached its time limit")
-            while not printed and time.monotonic() < now + LAST_WORDS_S:
-                for child, event in self._executor.wait(POLL_S):
-                    if child is slowest and isinstance(event, ChildDied):
-                        printed = event.output or " "
-        return out_of_time(self._job.name, self._job.max_runtime_s, stage, order, took_s, printed.strip())
-
     def _tell_progress(self, stage: LocalStage) -> None:
         running = sum(1 for child in self._executor.children if child.orders)
         self.recorder.divided(stage.advance_divided(self.recorder.lives()))
@@ -556,92 +479,22 @@ class JobRun:
         if text := why_idle(progress.stage, progress.step, lives, idle=slots - progress.running, slots=slots):
             warn(text, kind=f"idle slots of {self.recorder.job_id} in {progress.stage} {progress.step}")
 
-    def _hand_out(self, stage: LocalStage) -> None:
-        while stage.may_begin_another:
-            child = self._executor.child_with_room(stage.pool.waiting_count)
-            if child is None:
-                return
-            task, attempt = stage.begin(child.pid)
-            self.recorder.granted(task, attempt, child, stage.orders[task])
-            out_path = self._out_path(stage.setup.step, task, attempt)
-            self._executor.submit(child, stage.order(task, attempt, out_path))
+    def _on_commit(self, stage: LocalStage, done: TaskDone) -> None:
+        if done.notices:
+            from mapreduce.tasks.noticing import differences  # a local job seldom needs it
 
-    def _hand_out_fragments(self, stage: LocalStage, now: float) -> None:
-        """Give each idle worker a fragment, or else ask the running attempts for their rest."""
-        if (fragments := stage.fragments) is None:
-            return
-        while (child := self._executor.child_with_room(self._slots)) is not None and not child.orders:
-            if not fragments.divisions.gaps():
-                fragments.ask(stage.attempts, now)
-                return
-            order = fragments.begin(self._slots, stage.attempts, now)
-            self.recorder.granted(order.task, order.attempt, child, order)
-            self._executor.submit(child, order)
-
-    def _take(self, stage: LocalStage, child: Any, event: object) -> None:
-        if isinstance(event, TaskDone | TaskError) and hasattr(child, "name"):
-            self.recorder.placed(event.task, event.attempt, child)
-        match event:
-            case TaskDone(tape=TapeExtent() as extent):
-                fragments = stage.dividing()
-                fragments.taped(event)
-                is_discarded = fragments.divisions.is_discarded(event.task, extent)
-                self._totals.attempts += is_discarded
-                self.recorder.taped(event, is_used=not is_discarded)
-            case TaskProgress(offers_rest=True):
-                stage.dividing()
-                stage.pool.attempts[event.task].offers_rest = True
-            case TaskDone():
-                if stage.done(event):
-                    if event.notices:
-                        from mapreduce.tasks.noticing import differences  # a local job seldom needs it
-
-                        differences.tell(event.notices)
-                    self.task_committed(stage, event)
-                    self._free_runs_of(stage.setup, stage.orders[event.task])
-                    if self._writes_result(stage):
-                        self._hand_over(event)
-                        if self._uploads is not None:
-                            self._uploads.add(event.task, event.attempt)
-            case TaskProgress():
-                self.recorder.progress(event)
-                if event.status is not None:
-                    stage.status = event.status
-                if not stage.is_fragment(event.task, event.attempt):
-                    stage.bytes_of[event.task] = event.bytes_read
-            case TaskError():
-                self._failed(stage, child, event)
-            case ChildDied():
-                for order in event.unbegun:
-                    stage.returned(order.task, order.attempt)
-                    self.recorder.returned(order.task, order.attempt)
-                if event.order is not None and not isinstance(event.order, CheckOrder):
-                    self._failed(stage, child, death(event.order, event))
-            case Logged():
-                from mapreduce.packing.user_code.inherited.log_records import replay
-
-                replay(event.record)
-            case Printed():
-                self._on_message(event.text)
+            differences.tell(done.notices)
+        self.task_committed(stage, done)
+        self._free_runs_of(stage.setup, stage.orders[done.task])
+        if self._writes_result(stage):
+            self._hand_over(done)
+            if self._uploads is not None:
+                self._uploads.add(done.task, done.attempt)
 
     def _free_runs_of(self, setup: StepSetup, order: Order) -> None:
         """On a tight disk, free what a committed reduce task has read. It has no other attempt."""
         if setup.compresses_runs and self._remote is None and isinstance(order, ReduceOrder):
             free_runs(order.runs)
-
-    def _failed(self, stage: LocalStage, child: Any, error: TaskError) -> None:
-        self._totals.failed_attempts += 1
-        self.recorder.failed(error, child)
-        if stage.is_fragment(error.task, error.attempt):
-            self._totals.attempts += 1
-            tried = stage.dividing().ended(error.task, error.attempt, has_failed=True)
-        else:
-            tried = stage.failed(error.task, child.pid)
-        max_attempts = self._job.steps[stage.setup.step].max_attempts or self._job.max_attempts
-        if self._options["inline"]:
-            max_attempts = 1
-        if tried and (final := final_error(stage, error, tried, max_attempts)):
-            raise final from self._executor.failure
 
     # -- the end ---------------------------------------------------------------------------------------
 

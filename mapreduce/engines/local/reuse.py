@@ -20,7 +20,8 @@ from mapreduce.engines.kept.file_contents import digest_of_ranges
 from mapreduce.engines.kept.parts import Part, PlannedStep
 from mapreduce.engines.kept.reuse_planning import ReusePlan
 from mapreduce.engines.kept.steps import KeptJob
-from mapreduce.engines.local.job_run import JobRun, RemoteWorkers
+from mapreduce.engines.local.job_run import JobRun
+from mapreduce.engines.local.local_attempts import RemoteWorkers
 from mapreduce.engines.local.stage import LocalStage
 from mapreduce.engines.protocol.tallies import BAD_RECORDS, TASKS, Tally, counters_of, summed, tally_of
 from mapreduce.job import Job, Step

@@ -1,0 +1,223 @@
+"""The attempts of a run on this machine: hands a stage's tasks to workers, and takes what they report.
+
+`mapreduce.engines.local.job_run` calls `hand_out` and `take_news` in turns until the stage is done. It hears
+only of the attempts that win. Retries and the fragments of divided tasks are handled here.
+
+Shell: talks to workers.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+from mapreduce.engines.local.recorder import Recorder
+from mapreduce.engines.local.stage import LocalStage, death, final_error, out_of_time
+from mapreduce.errors import RanTooLong
+from mapreduce.fragments import TapeExtent
+from mapreduce.job import Job
+from mapreduce.tasks.child_output import Logged, Printed
+from mapreduce.tasks.child_pool import ChildDied
+from mapreduce.tasks.orders import (
+    CheckOrder,
+    Order,
+    StepSetup,
+    TaskDone,
+    TaskError,
+    TaskProgress,
+)
+
+__all__ = ["LocalAttempts", "RemoteWorkers", "Sums", "Workers"]
+
+POLL_S = 0.2
+# So long a task that has to end may take to say where it is.
+LAST_WORDS_S = 1.0
+
+
+@dataclass
+class Sums:
+    """What a job did, summed over its committed attempts."""
+
+    counters: Counter[str] = field(default_factory=Counter)
+    input_bytes: int = 0
+    shuffle_bytes: int = 0
+    output_bytes: int = 0
+    output_records: int = 0
+    spilled_bytes: int = 0
+    map_tasks: int = 0
+    reduce_tasks: int = 0
+    attempts: int = 0
+    failed_attempts: int = 0
+    bad_records: int = 0
+
+
+class Workers(Protocol):
+    """What runs orders: a `ChildPool`, or a `mapreduce.tasks.inline.InlineExecutor`."""
+
+    children: Any
+    failure: BaseException | None
+    cpu_s: float
+    peak_memory_bytes: int
+
+    def begin_step(self, setup: StepSetup) -> None:
+        """Make all further orders belong to this step."""
+
+    def child_with_room(self, waiting: int, among: Sequence[Any] | None = None) -> Any:
+        """Return who should have the next order; None if all are full."""
+
+    def submit(self, child: Any, order: Order) -> None:
+        """Give it an order."""
+
+    def wait(self, timeout_s: float) -> Iterator[tuple[Any, Any]]:
+        """Give what happens."""
+
+    def close(self) -> None:
+        """End all that was started."""
+
+
+class RemoteWorkers(Workers, Protocol):
+    """Workers on other machines. Only the last step's parts are local files; other paths may be URLs."""
+
+    name: str
+
+    @property
+    def slots(self) -> int:
+        """How many tasks can run at a time."""
+
+    def indexed_bytes(self) -> list[int]:
+        """After a step's map tasks: each partition's bytes in the runs that their reports do not list."""
+
+    def discard(self, path: str) -> None:
+        """Remove a task's output that no later task reads."""
+
+    def upload(self, path: str) -> str:
+        """Make a local part readable for the workers; return its path there."""
+
+    def download(self, path: str, target: str) -> None:
+        """Make a task's part readable at a local path."""
+
+
+@dataclass(eq=False, repr=False, kw_only=True)
+class LocalAttempts:
+    """Connects the stages of a job with its workers.
+
+    Attributes:
+        totals: Failed and discarded attempts are counted there.
+        out_path: Given step, task and attempt, it returns where the attempt writes its part.
+        on_commit: It gets each task's winning attempt.
+        on_message: It gets what tasks print.
+    """
+
+    job: Job
+    executor: Workers
+    slots: int
+    is_inline: bool
+    recorder: Recorder
+    totals: Sums
+    out_path: Callable[[str, int, int], str]
+    on_commit: Callable[[LocalStage, TaskDone], None]
+    on_message: Callable[[str], None]
+
+    def hand_out(self, stage: LocalStage, now: float) -> None:
+        """Give work to each worker that has room."""
+        self._hand_out_tasks(stage)
+        self._hand_out_fragments(stage, now)
+
+    def take_news(self, stage: LocalStage) -> None:
+        """Wait briefly for the workers' reports. Raise the error of a task that has no attempt left."""
+        for child, event in self.executor.wait(POLL_S):
+            self._take(stage, child, event)
+
+    def _hand_out_tasks(self, stage: LocalStage) -> None:
+        while stage.may_begin_another:
+            child = self.executor.child_with_room(stage.pool.waiting_count)
+            if child is None:
+                return
+            task, attempt = stage.begin(child.pid)
+            self.recorder.granted(task, attempt, child, stage.orders[task])
+            out_path = self.out_path(stage.setup.step, task, attempt)
+            self.executor.submit(child, stage.order(task, attempt, out_path))
+
+    def _hand_out_fragments(self, stage: LocalStage, now: float) -> None:
+        """Give each idle worker a fragment, or else ask the running attempts for their rest."""
+        if (fragments := stage.fragments) is None:
+            return
+        while (child := self.executor.child_with_room(self.slots)) is not None and not child.orders:
+            if not fragments.divisions.gaps():
+                fragments.ask(stage.attempts, now)
+                return
+            order = fragments.begin(self.slots, stage.attempts, now)
+            self.recorder.granted(order.task, order.attempt, child, order)
+            self.executor.submit(child, order)
+
+    def _take(self, stage: LocalStage, child: Any, event: object) -> None:
+        if isinstance(event, TaskDone | TaskError) and hasattr(child, "name"):
+            self.recorder.placed(event.task, event.attempt, child)
+        match event:
+            case TaskDone(tape=TapeExtent() as extent):
+                fragments = stage.dividing()
+                fragments.taped(event)
+                is_discarded = fragments.divisions.is_discarded(event.task, extent)
+                self.totals.attempts += is_discarded
+                self.recorder.taped(event, is_used=not is_discarded)
+            case TaskProgress(offers_rest=True):
+                stage.dividing()
+                stage.pool.attempts[event.task].offers_rest = True
+            case TaskDone():
+                if stage.done(event):
+                    self.on_commit(stage, event)
+            case TaskProgress():
+                self.recorder.progress(event)
+                if event.status is not None:
+                    stage.status = event.status
+                if not stage.is_fragment(event.task, event.attempt):
+                    stage.bytes_of[event.task] = event.bytes_read
+            case TaskError():
+                self._failed(stage, child, event)
+            case ChildDied():
+                for order in event.unbegun:
+                    stage.returned(order.task, order.attempt)
+                    self.recorder.returned(order.task, order.attempt)
+                if event.order is not None and not isinstance(event.order, CheckOrder):
+                    self._failed(stage, child, death(event.order, event))
+            case Logged():
+                from mapreduce.packing.user_code.inherited.log_records import replay
+
+                replay(event.record)
+            case Printed():
+                self.on_message(event.text)
+
+    def _failed(self, stage: LocalStage, child: Any, error: TaskError) -> None:
+        self.totals.failed_attempts += 1
+        self.recorder.failed(error, child)
+        if stage.is_fragment(error.task, error.attempt):
+            self.totals.attempts += 1
+            tried = stage.dividing().ended(error.task, error.attempt, has_failed=True)
+        else:
+            tried = stage.failed(error.task, child.pid)
+        max_attempts = self.job.steps[stage.setup.step].max_attempts or self.job.max_attempts
+        if self.is_inline:
+            max_attempts = 1
+        if tried and (final := final_error(stage, error, tried, max_attempts)):
+            raise final from self.executor.failure
+
+    def out_of_time(self, stage: LocalStage, now: float) -> RanTooLong:
+        """End the task that has run for longest, and say what it did."""
+        assert self.job.max_runtime_s is not None, "this job's time is never over"
+        busy = [child for child in self.executor.children if child.orders]
+        order = None
+        took_s = 0.0
+        printed = ""
+        if busy:
+            slowest = min(busy, key=lambda child: child.busy_since)
+            order = slowest.orders[0]
+            took_s = now - slowest.busy_since
+            slowest.end_with_stack("the job has reached its time limit")
+            while not printed and time.monotonic() < now + LAST_WORDS_S:
+                for child, event in self.executor.wait(POLL_S):
+                    if child is slowest and isinstance(event, ChildDied):
+                        printed = event.output or " "
+        return out_of_time(self.job.name, self.job.max_runtime_s, stage, order, took_s, printed.strip())
