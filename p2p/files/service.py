@@ -5,10 +5,6 @@ manages blocks. This module connects the two and answers queries. Requests about
 knows that it is not behind (`p2p.files.questions`). To keep catalogues equal, each peer compares its own with
 one other peer's every `COMPARE_EVERY_S` (less often if it is large), and with a new member's immediately.
 
-It also marks this peer's gossiped meta when the disk is full (`placement.FULL`) or failing
-(`placement.FAILING`). The peer is then not chosen for copies until there is space again or a disk probe
-succeeds. The mark also says if the disk cannot be read (`p2p.storage.disk_watch`).
-
 Reads and writes entries on disk.
 """
 
@@ -24,13 +20,7 @@ from typing import Any, assert_never
 from msgspec.structs import astuple, replace
 
 from mapreduce.bitmaps import is_set
-from mapreduce.engines.ring.replicas.broken_disks import BROKEN
 from mapreduce.engines.ring.replicas.placement import (
-    DRAINING,
-    FAILING,
-    FULL,
-    KEEPS_RECORDS,
-    can_hold,
     holders_ring,
     with_reserves,
 )
@@ -56,6 +46,7 @@ from p2p.files.name_bundles import SharedAnswer, send_bundled
 from p2p.files.name_files import NameFiles
 from p2p.files.name_writing import NameWriting
 from p2p.files.naming import Named, Namings, Step, Told
+from p2p.files.own_marks import OwnMarks
 from p2p.files.questions import HeldQuestions, Question
 from p2p.files.roster import Roster
 from p2p.files.scrub_file import SCRUB_FILE
@@ -65,12 +56,10 @@ from p2p.files.voter_file import VoterFile
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
 from p2p.messages.jobs import BlocksReleased, ReleaseBlocks
-from p2p.messages.keys import DISK_META, NAMES_META
+from p2p.messages.keys import DISK_META
 from p2p.messages.ring import AskScrub
 from p2p.messages.roles import Role
 from p2p.reasons import FileReason
-from p2p.storage.disk_watch import DiskWatch
-from p2p.storage.full_mark import FullMark
 from p2p.storage.reserve import DiskReserve
 from p2p.storage.store import Store
 from p2p.transfers.outgoing import Transfers
@@ -83,8 +72,6 @@ COMPARE_EVERY_S = 5.0
 # During a put catalogues nearly always differ, and then a comparison reads all names.
 REST_PER_NAME_S = 0.002
 LONGEST_REST_S = 120.0
-MARKS_EVERY_S = 1.0
-PROBE_DISK_EVERY_S = 30.0
 FORGETS_AFTER_S = 30.0
 """A peer drops no removal and no file until it has been in touch with the voters for this long. In that time
 those that missed a removal learn of it, and it learns which files jobs read."""
@@ -131,7 +118,6 @@ class RingFiles(JobPart):
     ) -> None:
         self._context = context
         self._give_up_dead = give_up_dead
-        self._store = store
         self._rng = rng
         self.catalogue = Catalogue(filterfalse(outputs.is_stripped, names.load() if names else ()))
         self._catching_up = CatchingUp(has_run_before=self.has_names, now=now)
@@ -177,11 +163,7 @@ class RingFiles(JobPart):
         )
         self._compare_at = self._rests_until = now
         self._known_peers: frozenset[NodeId] = frozenset()
-        self._marks_at = now
-        self._probe_disk_at = now
-        self._disk_watch = DiskWatch(store.directory, store.threads, context.warn, now)
-        self._is_draining = False
-        self._full_mark = FullMark()
+        self._marks = OwnMarks(context, store, self._lost_names, now)
         self._ticked_at = self._out_of_touch_at = now
 
     @property
@@ -483,8 +465,7 @@ class RingFiles(JobPart):
 
     def drain(self, now: float) -> None:
         """Announce that this peer is leaving, and hand over its blocks."""
-        self._is_draining = True
-        self._say_marks(now)
+        self._marks.drain(now)
         self._inputs.look_soon()
         self.confirming.drain(now)
 
@@ -516,10 +497,10 @@ class RingFiles(JobPart):
         for node in sorted(newcomers):
             if node != self._context.me:
                 self._context.send(node, f.CompareNames(state=self.catalogue.state))
-        if now >= self._marks_at:
+        if now >= self._marks.due_at:
             self._lost_names.review(now, has_joined=self._catching_up.is_done)
             self.blocks.keeps_unnamed = self._lost_names.keeps_unnamed
-            self._say_marks(now)
+            self._marks.update(now)
             self.shortfalls.save()
         self.blocks.jobs_read(self._inputs.tick(now))
         self.blocks.tick(now)
@@ -597,54 +578,6 @@ class RingFiles(JobPart):
         self.blocks.names_changed(named)
         self._inputs.look_soon()
 
-    def _say_marks(self, now: float) -> None:
-        """Gossip whether this peer accepts copies."""
-        self._marks_at = now + MARKS_EVERY_S
-        ours = (NAMES_META, FULL, FAILING, DRAINING)
-        marks = {name: value for name, value in self._context.swim.me.meta if name not in ours}
-        marks |= self._disk_marks(now)
-        if self._lost_names.mark:
-            marks[NAMES_META] = self._lost_names.mark
-            if FAILING in marks:  # a record has no room for all three, and this one also keeps copies away
-                marks.pop(FULL, None)
-        if self._is_draining:
-            marks[DRAINING] = "1"
-        meta = tuple(sorted(marks.items()))
-        if meta != self._context.swim.me.meta and not self._context.swim.stopped:
-            self._context.set_own_meta(meta, now)
-
-    def _disk_marks(self, now: float) -> dict[str, str]:
-        self._disk_watch.tick(now)
-        if self._disk_watch.broken:
-            self._probe_disk_at = now  # the writes that failed meanwhile say nothing once it is back
-            return {FAILING: BROKEN + self._disk_watch.broken}
-        marks = {}
-        if self._is_full(now):
-            marks[FULL] = KEEPS_RECORDS if self._store.has_room_for_records() else "1"
-        if failing := self._failing(now):
-            marks[FAILING] = failing
-        return marks
-
-    def _is_full(self, now: float) -> bool:
-        others = (member for member in self._context.view.ring_members if member.id != self._context.me)
-        return self._full_mark.update(
-            self._store.refusals,
-            now,
-            is_full=self._store.is_full(),
-            others_take_copies=any(map(can_hold, others)),
-            has_recovered=self._store.has_recovered(),
-        )
-
-    def _failing(self, now: float) -> str:
-        """Return the error of a failing disk, or "". A failing disk is probed periodically."""
-        store = self._store
-        if not store.failing:
-            self._probe_disk_at = now + PROBE_DISK_EVERY_S
-        elif now >= self._probe_disk_at:
-            self._probe_disk_at = now + PROBE_DISK_EVERY_S
-            store.probe()
-        return store.failing
-
     def next_deadline(self) -> float:
         """When to be ticked again."""
         now = self._ticked_at
@@ -654,7 +587,7 @@ class RingFiles(JobPart):
         return min(
             self._namings.next_deadline(),
             self._compare_at,
-            self._marks_at,
+            self._marks.due_at,
             self._catching_up.next_deadline(now),
             self._comparisons.next_deadline(),
             self.confirming.next_deadline(now),

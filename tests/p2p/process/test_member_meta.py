@@ -21,7 +21,7 @@ from mapreduce.engines.ring.replicas.environment_rules import LACKS_META
 from mapreduce.engines.ring.replicas.link_shares import LINK
 from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
 from membership.view import Member
-from p2p.files.service import RingFiles
+from p2p.files.own_marks import OwnMarks
 from p2p.messages.keys import DISK_META, GIVEN_UP_META, NAMES_META
 from p2p.peer.cut_off import CUT_OFF
 from p2p.process import runner
@@ -81,7 +81,7 @@ def test_a_disk_and_its_names_take_two_keys(disk: tuple[str, ...], names: str, e
         _lost_names=SimpleNamespace(mark=names),
         _is_draining=False,
     )
-    RingFiles._say_marks(files, 0.0)
+    OwnMarks.update(files, 0.0)
     assert said.keys() == expected
 
 
