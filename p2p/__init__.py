@@ -12,7 +12,8 @@ TYPE_CHECKING = False  # of `typing`, which takes longer to import than all that
 if TYPE_CHECKING:
     from p2p.client.drain import DrainFailed
     from p2p.client.files import FileExists, FileLost, FileUnknown
-    from p2p.client.jobs import JobEvent, JobHandle, JobTimeout, JobUnknown, QuorumMissing
+    from p2p.client.job_client import JobUnknown
+    from p2p.client.jobs import JobEvent, JobHandle, JobTimeout, QuorumMissing
     from p2p.client.local_peers import PeerStartFailed
     from p2p.client.local_swarm import LocalSwarm
     from p2p.client.restart import NotRestarted

@@ -108,7 +108,7 @@ def shared_ring(_ring_of_this_process, checkout_stays_here):
     Each pytest process starts it once. A module finds it without files and running jobs, but with the ended
     jobs of other modules.
     """
-    from p2p.client.jobs import JobUnknown
+    from p2p.client.job_client import JobUnknown
 
     ring = _ring_of_this_process
     yield ring

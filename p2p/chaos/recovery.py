@@ -16,7 +16,7 @@ from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.errors import JobError
 from membership.view import Status
 from p2p.client.files import FileClient
-from p2p.client.jobs import JobUnknown
+from p2p.client.job_client import JobUnknown
 from p2p.client.local_peers import PeerProcess
 from p2p.client.results import ResultGone
 from p2p.errors import PeerError

@@ -21,7 +21,7 @@ from mapreduce.system.plain_text import plain
 
 if TYPE_CHECKING:
     from p2p.client.connection import Client
-    from p2p.client.jobs import JobClient
+    from p2p.client.job_client import JobClient
     from p2p.transport.key_source import KeySource
     from p2p.transport.keys import KeySet
 
@@ -249,7 +249,7 @@ class Where:
         Raises:
             PeerError: there are no such keys.
         """
-        from p2p.client.jobs import JobClient
+        from p2p.client.job_client import JobClient
 
         return self.connect(JobClient)
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from mapreduce.errors import InputError
 from mapreduce.system.warning_lines import warn
 from p2p.bounds import MAX_NAME_CHARS
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.client.releases import refuse_too_old
 from p2p.errors import FileRefused, NoPeerReached, PeerError
 from p2p.files.catalogue import INPUTS, why_no_name

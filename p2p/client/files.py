@@ -44,7 +44,7 @@ from p2p.blocks import (
 )
 from p2p.client.file_lookups import FileUnknown
 from p2p.client.file_reading import FileLost, FileReader
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.client.storing.block_sending import BlockSender
 from p2p.client.storing.file_blocks import FileBlocks
 from p2p.client.storing.lanes import Block

@@ -1,4 +1,4 @@
-"""The timers and counts of a client that follows a job; `p2p.client.jobs` sends and receives.
+"""The timers and counts of a client that follows a job; `p2p.client.job_client` sends and receives.
 
 A *denial* is a peer's answer that it does not know the job. A newly started peer knows no jobs, so it takes
 several denials to make a job unknown. Those of peers that are unsure count only after `DOUBT_LIMIT_S`.

@@ -1,17 +1,8 @@
-"""Follows and manages submitted jobs: `JobHandle` for one job, and the requests behind it in `JobClient`.
+"""`JobHandle`: follows and controls one submitted job, through the requests of `p2p.client.job_client`.
 
-Theory
-------
 A handle has a connection of its own, so that several can be followed at once; it ends with the handle and its
 result, or earlier by `close` or at the end of a `with` block.  Nothing of the job depends on it: a handle
 that is closed, or dies, leaves the job running.
-
-A client talks to one peer at a time and keeps others as fallbacks: those it was given and those it
-learns while it follows. It repeats its `Follow`, which renews a lease. Every reply thus shows that the peer
-is alive, and after `SILENCE_S` without one the client switches to the next peer. It reports the switch in one
-line. Nothing else changes, because any peer can answer for any job. If no peer answers, a handle that
-follows its job waits for one until Ctrl-C or its timeout, also while it fetches the result
-(`p2p.client.contact`).
 """
 
 from __future__ import annotations
@@ -27,21 +18,19 @@ from msgspec.structs import asdict, replace
 
 from mapreduce.engines.protocol.outcome import NOBODY, EventRecord, JobStatus
 from mapreduce.errors import JobError, error_named
-from mapreduce.packing.specs.spec import MIN_ID_CHARS, RingOutput, TaskFolder, unique_prefix
+from mapreduce.packing.specs.spec import RingOutput, TaskFolder
 from mapreduce.records.columns.layouts import without_layouts
 from mapreduce.reports.report.job_report import job_report
 from mapreduce.system.peer_names import named
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import differences
 from membership.view import NodeId
-from p2p.client.connection import MAX_PEERS, PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
-from p2p.client.following import DOUBT_LIMIT_S, Following
-from p2p.client.logs import LogClient
+from p2p.client.connection import Moved
+from p2p.client.job_client import JobClient, JobUnknown
 from p2p.client.progress import running_progress, running_stage
-from p2p.client.results import ResultGone, SwarmResult
+from p2p.client.results import SwarmResult
 from p2p.errors import NoPeerReached, PeerError
 from p2p.messages import jobs as q
-from p2p.messages.questions import AskMembers, MembersAre
 from p2p.messages.shortfall import Shortfall
 from p2p.reasons import Condition
 
@@ -65,21 +54,8 @@ __all__ = [
 
 QUORUM_LOST = Condition.QUORUM_LOST.value
 MAX_TOLD = 4_096
-CANCEL_WAIT_S = 10.0
-FULL_ID_CHARS = 32
-ASKED_IN_DOUBT = 3
-PARTS_LIMIT_S = 60.0
-MEMBERS_EVERY_S = 2.0
 ID_CHARS = 12
 """How much of a job's id is shown to people."""
-_WHY_UNKNOWN = (
-    "its --ttl may have expired, its peers lost, or its result dropped after a script received it "
-    "(RINGREDUCE_KEEP_RESULTS=1 prevents that); 'ringreduce history' says if it was deleted for lack of room"
-)
-
-
-class JobUnknown(PeerError):
-    """No peer knows a job of that id."""
 
 
 class JobTimeout(PeerError):
@@ -424,225 +400,6 @@ class JobHandle(AbstractContextManager["JobHandle"]):
             at_end(view)
 
 
-class JobClient(LogClient):
-    """A client that asks about jobs; see `Client` for its arguments."""
-
-    topics = frozenset({"jobs"})
-    _followed = -1  # the number of the running `follow`
-    _missed: Sequence[q.JobIs] = ()
-
-    def _arrived(self, timeout_s: float) -> list[Any]:
-        """Set aside the last news for `follow`, whose caller may be asking something else."""
-        messages = super()._arrived(timeout_s)
-        news = [one for one in messages if isinstance(one, q.JobIs) and one.number == self._followed]
-        self._missed = news[-1:] or self._missed
-        return messages
-
-    def jobs(self, prefix: str = "") -> q.JobsAre:
-        """Return the jobs that the ring knows, youngest first."""
-        return self.ask(q.AskJobs(number=0, prefix=prefix), q.JobsAre)
-
-    def find(self, prefix: str) -> str:
-        """Return the full id of a job.
-
-        Raises:
-            JobUnknown: the prefix fits no job, or several, or is too short.
-        """
-        if not is_id_prefix(prefix):
-            raise JobUnknown(f"{prefix!r} is not a job id: 'ringreduce jobs' lists them")
-        if len(prefix) == FULL_ID_CHARS:
-            return prefix  # whether it is known shows when it is asked for
-        for _ in range(self._asked_in_doubt()):
-            found = [row.job for row in self.jobs(prefix).jobs]
-            if found:
-                break
-            self._go_round()
-        if not found and len(prefix) >= MIN_ID_CHARS:
-            raise JobUnknown(f"no job {prefix!r} is known; {_WHY_UNKNOWN}")
-        return matching_id(prefix, found)
-
-    def view(self, job: str) -> q.JobView:
-        """Return a job's state.
-
-        Raises:
-            JobUnknown: nobody knows it.
-        """
-        deadline = time.monotonic() + DOUBT_LIMIT_S
-        is_sure = False
-        while not is_sure and time.monotonic() < deadline:
-            is_sure = True
-            for _ in range(self._asked_in_doubt()):
-                answer = self.ask(q.Follow(number=0, job=job), q.JobIs)
-                if answer.view is not None:
-                    return answer.view
-                is_sure &= answer.is_sure
-                self._go_round()
-        raise JobUnknown(f"no job {job!r} is known; {_WHY_UNKNOWN}")
-
-    def follow(self, job: str) -> Iterator[q.JobView | Moved | None]:
-        """Yield each new state of a job until it ends, `Moved` on a change of peer, and `None` when idle.
-
-        Raises:
-            JobUnknown: nobody knows it.
-            NoPeerReached: no peer answers any more.
-        """
-        question = self._numbered(q.Follow(number=0, job=job, lease_s=4 * RENEW_S))
-        self._followed = question.number
-        self._missed = ()
-        self._failed = {}
-        following = Following(question, self._asked_in_doubt(), time.monotonic())
-        if len(self._addresses) > 1:  # with a fallback at hand, the members can wait for the first renewal
-            following.asked_members_at = time.monotonic() + RENEW_S - MEMBERS_EVERY_S
-        while True:
-            address = self._addresses[0]
-            self._renew_lease(following, address)
-            has_news = False
-            for view in self._received_views(following):
-                yield view
-                if view.state.is_final:
-                    return
-                has_news = True
-                following.silent_since = time.monotonic()  # the caller may have taken long
-            is_disconnected = address in self._failed
-            if not is_disconnected and address != self._addresses[0]:
-                continue  # we have already turned to another peer
-            if is_disconnected or time.monotonic() - following.silent_since >= SILENCE_S:
-                yield from self._fail_over(following, address)
-            elif not has_news:
-                yield None
-
-    def _renew_lease(self, following: Following, address: str) -> None:
-        """Repeat the request if that is due."""
-        now = time.monotonic()
-        if now - following.renewed_at < RENEW_S:
-            return
-        self._send(address, following.question)
-        following.renewed_at = now
-        # Peers come and go during a long job, and all that we know may be replaced.
-        if now - following.asked_members_at >= MEMBERS_EVERY_S:
-            following.asked_members_at = now
-            self._send(address, AskMembers(number=following.question.number))
-
-    def _received_views(self, following: Following) -> Iterator[q.JobView]:
-        """Wait briefly and yield the states that arrive. Leave a peer that does not know the job."""
-        messages = self._missed or self._arrived(RENEW_S / 4)
-        self._missed = ()
-        for message in messages:
-            if getattr(message, "number", None) != following.question.number:
-                continue
-            following.answered(time.monotonic())
-            if isinstance(message, MembersAre):
-                self._learn_all(message)
-            elif isinstance(message, q.JobIs):
-                self._failed = {}
-                if message.view is None:
-                    following.denied(time.monotonic(), is_sure=message.is_sure)
-                    if following.denials_left <= 0:
-                        raise JobUnknown(f"no job {following.question.job!r} is known; {_WHY_UNKNOWN}")
-                    self._go_round()
-                    following.renew_at_once()
-                    return
-                yield message.view
-
-    def _fail_over(self, following: Following, address: str) -> Iterator[Moved]:
-        """Leave a silent or disconnected peer, and yield the move. If all have failed, pause or give up."""
-        is_down = address in self._failed and not isinstance(self._failed[address], Timeout)
-        patience_s = SILENCE_S if is_down else PATIENCE_S
-        try:
-            moved = self._moved(address)
-        except NoPeerReached:
-            now = time.monotonic()
-            has_timed_out = -inf < self.contact.until <= now
-            if has_timed_out or now - following.answered_at >= patience_s:
-                raise
-            # All failed at once: give a restarting ring as much time as a silent peer.
-            self._failed = {}
-            self._let_pass(RETRY_S)
-        else:
-            yield moved
-            if not self._failed:  # after an outage, in which the peers may have restarted
-                following.reset_denials(self._asked_in_doubt(), time.monotonic())
-        following.silent_since = time.monotonic()
-        following.renew_at_once()
-
-    def cancel(self, job: str) -> q.JobView | None:
-        """Cancel a job; return its state afterwards, or None if no leader was reached."""
-        view = self.view(job)
-        if view.state.is_final:
-            return view
-        more_s = CANCEL_WAIT_S - self._timeout_s
-        return self.ask(q.CancelJob(number=0, job=job), q.Cancelled, more_s=more_s).view
-
-    def release(
-        self,
-        job: str,
-        *,
-        is_spare: bool = False,
-        is_forced: bool = False,
-        gives_up_output: bool = False,
-        stays: bool = False,
-    ) -> None:
-        """Let the peers forget an ended job: now, or if `is_spare`, when they need the room.
-
-        A job with kept steps stays, unless `is_forced`. So does one whose ring output is not written, unless
-        `gives_up_output`. With `is_spare` and `stays`, the result is merely marked as fetched.
-        """
-        request = q.CancelJob(
-            number=0,
-            job=job,
-            releases=True,
-            is_spare=is_spare,
-            is_forced=is_forced,
-            gives_up_output=gives_up_output,
-            stays=stays,
-        )
-        self._ask_one(self._addresses[0], request, q.Cancelled)  # once: no result should wait for this
-
-    def parts(self, job: str) -> list[q.PartRow]:
-        """Return the parts of a job's result, in order.
-
-        Raises:
-            ResultGone: the job has no result.
-            JobUnknown: its time to live has ended meanwhile.
-            NoPeerReached: it is there, and no peer says where.
-        """
-        rows: list[q.PartRow] = []
-        deadline = time.monotonic() + PARTS_LIMIT_S
-        pause_s = RETRY_S
-        while True:
-            answer = self.ask(q.AskParts(number=0, job=job, first=len(rows)), q.PartsAre)
-            if answer.total < 0:
-                view = self.view(job)
-                if view.state.is_final and view.state is not JobStatus.COMMITTED:
-                    raise ResultGone(f"job {job[:12]} has no result: its state is {view.state}")
-                # The result exists, but the peer that knows its holders is busy, dead or being elected.
-                if time.monotonic() >= deadline:
-                    raise NoPeerReached(
-                        f"no peer knows where the parts of job {job[:12]} are; "
-                        f"'ringreduce result {job}' asks again"
-                    )
-                self._let_pass(pause_s)
-                pause_s = min(1.0, 2 * pause_s)
-                continue
-            rows += answer.rows
-            if len(rows) >= answer.total:
-                return rows
-            if not answer.rows:
-                raise ResultGone(f"job {job[:12]}: some of its parts are lost")
-
-    def _asked_in_doubt(self) -> int:
-        """How many peers to ask before a job counts as unknown; a newly started peer knows no jobs."""
-        return max(1, min(len(self._addresses), ASKED_IN_DOUBT))
-
-    def _learn_all(self, answer: MembersAre) -> None:
-        self._members = time.monotonic(), answer.members
-        present = [member.address for member in answer.members if member.status.in_ring]
-        if len({*self._addresses, *present}) > MAX_PEERS:  # make room: drop those that have left the ring
-            self._addresses[1:] = [address for address in self._addresses[1:] if address in present]
-        for address in present:
-            self._learn(address)
-
-
 def close_task_folder(folder: TaskFolder | None) -> None:
     """Remove the parts that a job has uploaded and nobody has published, if this machine may."""
     if folder is not None:
@@ -650,19 +407,6 @@ def close_task_folder(folder: TaskFolder | None) -> None:
         from mapreduce.records.outputs.task_folders import close
 
         close(Staging.of(folder.url, folder.token))
-
-
-def is_id_prefix(text: str) -> bool:
-    """Return whether a job's id can begin so."""
-    return len(text) <= FULL_ID_CHARS and set(text) <= set("0123456789abcdef")
-
-
-def matching_id(prefix: str, jobs: Sequence[str]) -> str:
-    """Return the one id that begins with a prefix, or raise `JobUnknown`."""
-    try:
-        return unique_prefix(prefix, jobs)
-    except ValueError as error:
-        raise JobUnknown(str(error)) from None
 
 
 def progress_line(view: q.JobView) -> str:

@@ -18,7 +18,7 @@ from p2p.files.absences import REPAIR_AFTER_META
 from p2p.messages.questions import AskMembers, MembersAre
 
 if TYPE_CHECKING:
-    from p2p.client.jobs import JobClient
+    from p2p.client.job_client import JobClient
     from p2p.messages.jobs import JobRow
 
 __all__ = ["KINDS", "PeerSpace", "largest_jobs", "shortage", "space_of", "what_to_free"]

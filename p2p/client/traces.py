@@ -21,7 +21,7 @@ from mapreduce.reports.traces.trace import JobSummary, JobTrace, LogLine
 from membership.view import Member, Status
 from p2p.bounds import Recent
 from p2p.client.connection import Client
-from p2p.client.jobs import JobClient, JobUnknown, is_id_prefix, matching_id
+from p2p.client.job_client import JobClient, JobUnknown, is_id_prefix, matching_id
 from p2p.messages import traces as t
 from p2p.messages.jobs import JobView
 from p2p.traces.copies import TraceCopy

@@ -19,7 +19,7 @@ from starlette.routing import Route
 from starlette.types import ASGIApp
 
 from mapreduce.reports.report.page import document
-from p2p.client.jobs import JobUnknown
+from p2p.client.job_client import JobUnknown
 from p2p.dashboard.access import Access
 from p2p.dashboard.feeds import Feeds
 from p2p.dashboard.topics import JOB_ID, JSON_TOPIC

@@ -24,7 +24,7 @@ from membership.features import release_of
 from membership.ring import Ring
 from membership.ring_types import CIRCLE
 from membership.view import Member, View
-from p2p.client.jobs import JobUnknown
+from p2p.client.job_client import JobUnknown
 from p2p.client.shortfall import job_warnings, ring_warnings
 from p2p.client.traces import LogCursor, TraceClient
 from p2p.dashboard.observer import Observer, ObservingClient

@@ -17,7 +17,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.transport.key_source import KeySource
 from tools.benchmarks.arguments import positive, size
 from tools.benchmarks.checkouts import Checkout

@@ -34,7 +34,7 @@ from pathlib import Path
 
 from p2p.client import process_faults
 from p2p.client.connection import Client
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.errors import PeerError
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.transport.key_source import KeySource

@@ -47,7 +47,8 @@ from p2p.cli.jobs.launch_files import deliver_partial, write_files
 from p2p.cli.jobs.submit import follow_options, run_on_swarm, submit
 from p2p.cli.options import key_source
 from p2p.client.files import FileClient
-from p2p.client.jobs import JobClient, JobHandle
+from p2p.client.job_client import JobClient
+from p2p.client.jobs import JobHandle
 from p2p.client.launches.fetching import remove_saved
 from p2p.client.launches.matching import matches_of
 from p2p.client.launches.saver import Saver

@@ -10,7 +10,8 @@ from mapreduce.errors import UsageError
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.warning_lines import warn
 from membership.view import Status
-from p2p.client.jobs import ID_CHARS, JobClient, JobUnknown, close_task_folder, is_id_prefix, matching_id
+from p2p.client.job_client import JobClient, JobUnknown, is_id_prefix, matching_id
+from p2p.client.jobs import ID_CHARS, close_task_folder
 from p2p.client.progress import is_launch
 from p2p.client.sending.launched import mark_of
 from p2p.errors import NoPeerReached

@@ -29,7 +29,7 @@ from mapreduce.reports.traces.trace import AttemptRecord, JobTrace, Leadership, 
 from mapreduce.system.peer_names import name_of, named
 from mapreduce.system.plain_text import counted, left_text, plain, seconds_text, size_text
 from p2p.client.host_names import hear_of_absent
-from p2p.client.jobs import JobUnknown
+from p2p.client.job_client import JobUnknown
 from p2p.client.shortfall import job_warnings, shortfall_fields
 from p2p.reasons import Condition
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 
 from mapreduce.errors import RingreduceError
 from mapreduce.plan import OWN_PEER_VARIABLE
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.client.sending.launched import mark_of
 from p2p.transport.key_source import KeySource
 

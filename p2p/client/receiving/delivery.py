@@ -33,7 +33,8 @@ from mapreduce.system.peer_names import named
 from mapreduce.system.sharing.lazy_share import check_action
 from mapreduce.system.warning_lines import CutListLine
 from p2p.client.connection import Moved
-from p2p.client.jobs import ID_CHARS, JobClient, JobEvent, JobHandle
+from p2p.client.job_client import JobClient
+from p2p.client.jobs import ID_CHARS, JobEvent, JobHandle
 from p2p.client.progress import running_progress
 from p2p.client.receiving.download import Download
 from p2p.client.receiving.follower import TROUBLES, Follower

@@ -20,7 +20,8 @@ from mapreduce.records.outputs.staging import PROBE, StagedPart, Staging, stage
 from mapreduce.records.outputs.styles import Style, style_of
 from mapreduce.system.warning_lines import outlets
 from mapreduce.system.work_directory import WorkDirectory
-from p2p.client.jobs import JobClient, JobHandle
+from p2p.client.job_client import JobClient
+from p2p.client.jobs import JobHandle
 from p2p.client.receiving.direct_outputs import staged_name, storage_of, write_result
 from p2p.client.receiving.ring_storage import RingStorage
 from p2p.client.results import SwarmResult

@@ -56,7 +56,8 @@ from p2p.messages.deliveries import Deliver, DeliveryIs
 if TYPE_CHECKING:
     from mapreduce.records.outputs.task_folders import TaskFolderOutput
     from mapreduce.records.outputs.url_tables import UrlTable
-    from p2p.client.jobs import JobClient, JobHandle
+    from p2p.client.job_client import JobClient
+    from p2p.client.jobs import JobHandle
     from p2p.client.receiving.uploaded_parts import UploadedParts
     from p2p.client.results import SwarmResult
     from p2p.messages.entries import Entry

@@ -47,7 +47,8 @@ from p2p.messages import jobs as q
 
 if TYPE_CHECKING:
     from mapreduce.records.outputs.replacing import WaitingRoom
-    from p2p.client.jobs import JobClient, JobHandle
+    from p2p.client.job_client import JobClient
+    from p2p.client.jobs import JobHandle
 
 __all__ = ["Download"]
 

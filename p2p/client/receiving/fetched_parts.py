@@ -30,7 +30,7 @@ from p2p.errors import NoPeerReached
 from p2p.messages import jobs as q
 
 if TYPE_CHECKING:
-    from p2p.client.jobs import JobClient
+    from p2p.client.job_client import JobClient
 
 __all__ = ["FetchedParts"]
 

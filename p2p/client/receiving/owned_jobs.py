@@ -18,7 +18,8 @@ from mapreduce.interfaces.sessions.job_ownership import (
 from mapreduce.plan import LAUNCH_VARIABLE
 from mapreduce.system.warning_lines import warn
 from p2p.client.connection import RETRY_S
-from p2p.client.jobs import ID_CHARS, JobClient, JobHandle, JobUnknown, close_task_folder
+from p2p.client.job_client import JobClient, JobUnknown
+from p2p.client.jobs import ID_CHARS, JobHandle, close_task_folder
 from p2p.errors import PeerError
 
 if TYPE_CHECKING:

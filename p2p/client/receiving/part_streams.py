@@ -40,7 +40,7 @@ from msgspec.structs import replace
 
 from mapreduce.system.whole_files import discard
 from p2p.client.contact import Addresses
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.client.results import ResultGone
 from p2p.messages import jobs as q
 

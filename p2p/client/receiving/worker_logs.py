@@ -15,7 +15,7 @@ from math import inf
 from mapreduce.system.excerpts import LEFT_OUT
 from mapreduce.system.warning_lines import warn
 from membership.view import Member
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.messages.jobs import AskLogs, LogEntry, LogsAre
 
 __all__ = ["WorkerLogs"]

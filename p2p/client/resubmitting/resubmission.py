@@ -14,7 +14,8 @@ from msgspec.structs import replace
 from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.errors import Cause, EnvironmentFailed, JobError, KeptLost
 from membership.view import Status
-from p2p.client.jobs import ID_CHARS, JobTimeout, JobUnknown
+from p2p.client.job_client import JobUnknown
+from p2p.client.jobs import ID_CHARS, JobTimeout
 from p2p.client.resubmitting.draft import Draft
 from p2p.client.resubmitting.remainder import has_independent_tasks
 from p2p.client.resubmitting.rules import GRACE_S, Loss, LossWatch, obstacle_of_ring

@@ -37,7 +37,7 @@ from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.reports.report.waits import Wait, wait_line
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.warning_lines import DelayLine
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.messages.jobs import Submitted
 from p2p.reasons import LOST
 

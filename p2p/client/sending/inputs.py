@@ -57,7 +57,7 @@ from p2p.bounds import MAX_NAME_CHARS
 from p2p.client.blobs.client import BlobClient
 from p2p.client.blobs.planning import Blob, plan_blobs
 from p2p.client.files import FileClient, FileUnknown
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.client.sending.in_place import naming_the_file
 from p2p.client.sending.progress_lines import ProgressLines
 from p2p.client.sending.upload import send_blobs

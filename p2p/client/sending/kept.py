@@ -61,7 +61,7 @@ from mapreduce.packing.specs.spec import MAX_TTL_S
 from membership.view import NodeId
 from p2p.answers.kept_index import INDEXES, Index, IndexName, StepStages, key_hashes
 from p2p.client.files import FileExists, FileLost, FileUnknown
-from p2p.client.jobs import JobUnknown
+from p2p.client.job_client import JobUnknown
 from p2p.client.sending.kept_client import KeptClient, KeptJobState
 from p2p.client.storing.many_files import remove_all
 from p2p.errors import NoPeerReached, PeerError

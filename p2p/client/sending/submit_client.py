@@ -46,7 +46,7 @@ from mapreduce.system.warning_lines import DelayLine
 from membership.features import upgrade_advice
 from membership.view import Member
 from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.client.releases import outwait_upgrade, require_this_release
 from p2p.client.sending.environments import PackagesNotThere
 from p2p.client.sending.unfit_peers import UnfitPeers

@@ -36,7 +36,7 @@ from p2p.errors import PeerError
 if TYPE_CHECKING:
     from p2p.client.blobs.planning import Blob
     from p2p.client.blobs.releasing import MappedInput
-    from p2p.client.jobs import JobClient
+    from p2p.client.job_client import JobClient
 
 __all__ = ["Upload", "send_blobs"]
 

@@ -9,7 +9,8 @@ import pytest
 from mapreduce.engines.protocol.record import born
 from membership.view import Member, NodeId
 from p2p.client.connection import Moved
-from p2p.client.jobs import MEMBERS_EVERY_S, JobHandle
+from p2p.client.job_client import MEMBERS_EVERY_S
+from p2p.client.jobs import JobHandle
 from p2p.errors import NoPeerReached
 from p2p.jobs.views import view_of
 from p2p.messages import jobs as q
@@ -34,6 +35,7 @@ class Clock:
 @pytest.fixture(autouse=True)
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     made = Clock()
+    monkeypatch.setattr("p2p.client.job_client.time", made)
     monkeypatch.setattr("p2p.client.jobs.time", made)
     return made
 

@@ -19,7 +19,7 @@ from membership.consensus.register import AcceptorId
 from membership.view import NodeId
 from p2p.client.connection import Moved
 from p2p.client.contact import Contact
-from p2p.client.jobs import JobUnknown
+from p2p.client.job_client import JobUnknown
 from p2p.client.results import FETCH_ROUNDS, ResultGone
 from p2p.client.sending.submit_client import SubmitClient
 from p2p.errors import NoPeerReached

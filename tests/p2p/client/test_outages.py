@@ -18,7 +18,8 @@ from mapreduce.system.work_directory import WorkDirectory
 from membership.view import Member, NodeId, Status
 from p2p.client import connection
 from p2p.client.contact import Addresses, Contact
-from p2p.client.jobs import JobClient, JobHandle, JobTimeout
+from p2p.client.job_client import JobClient
+from p2p.client.jobs import JobHandle, JobTimeout
 from p2p.client.receiving.delivery import run_to_end
 from p2p.client.swarm import Swarm
 from p2p.errors import NameNotResolved, NoPeerReached

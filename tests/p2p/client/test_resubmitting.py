@@ -14,7 +14,7 @@ from mapreduce.packing.specs.options import with_defaults
 from membership.features import said_of_us
 from membership.view import Status
 from p2p.client.contact import Contact
-from p2p.client.jobs import JobUnknown
+from p2p.client.job_client import JobUnknown
 from p2p.client.resubmitting.resubmission import Resubmission
 from p2p.client.resubmitting.rules import LossWatch, obstacle_of_job, obstacle_of_ring
 from p2p.messages.keys import ALONE_META

@@ -17,7 +17,8 @@ from mapreduce.errors import Cause, EnvironmentFailed
 from mapreduce.packing.specs.options import with_defaults
 from mapreduce.packing.specs.spec import JobSpec, KeptPart
 from p2p.client.contact import Contact
-from p2p.client.jobs import JobUnknown, _failure_of
+from p2p.client.job_client import JobUnknown
+from p2p.client.jobs import _failure_of
 from p2p.client.resubmitting.remainder import Arrived
 from p2p.client.resubmitting.resubmission import Resubmission
 from p2p.client.sending.submission import submit_job

@@ -17,7 +17,7 @@ from mapreduce import Job, task
 from mapreduce.examples.wordcount import job as wordcount
 from mapreduce.examples.wordcount import reducer
 from p2p import LocalSwarm
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.client.traces import TraceClient
 from p2p.messages.roles import Role
 

@@ -13,7 +13,7 @@ from contextlib import ExitStack, suppress
 
 from membership.swim.config import LAN
 from membership.view import Status
-from p2p.client.jobs import JobClient
+from p2p.client.job_client import JobClient
 from p2p.errors import PeerError
 from p2p.messages.jobs import Follow, JobIs
 from p2p.messages.questions import AskMembers, MembersAre

@@ -26,7 +26,7 @@ from mapreduce.errors import JobError
 from mapreduce.packing.user_code.code import Code
 from p2p.blocks import attempt_of
 from p2p.client.files import FileClient, FileExists, FileUnknown
-from p2p.client.jobs import JobUnknown
+from p2p.client.job_client import JobUnknown
 from p2p.client.swarm import Swarm
 from p2p.errors import PeerError
 from p2p.storage.segments import FILE_STAGE
