@@ -32,7 +32,7 @@ SET_LATER = {
     "p2p/core/context.py": [],
     "p2p/core/data_ports.py": [(CLOSED, UNREACHED, SLOW, LINK)],
     "p2p/core/registers.py": [(DISK_META,)],
-    "p2p/files/service.py": [(NAMES_META, FULL), (FAILING, FULL), (DRAINING,)],  # two of those three
+    "p2p/files/own_marks.py": [(NAMES_META, FULL), (FAILING, FULL), (DRAINING,)],  # two of those three
     "p2p/jobs/submitting/packages.py": [(LACKS_META,)],
     "p2p/jobs/recovery/pairs.py": [(GIVEN_UP_META,)],
     "p2p/peer/draining.py": [],

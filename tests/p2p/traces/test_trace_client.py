@@ -35,7 +35,7 @@ class TwoPeers(TraceClient):
         self.contact = Contact()
         self._copies = OrderedDict()
         self._due: list[tuple[float, Any]] = []
-        self.held: dict[str, list[int]] = {}  # of the peers that answer `AskHeld`
+        self.held: dict[str, list[int]] = {at: [] for at in self._peers}  # a missing peer is silent
 
     def find(self, prefix: str) -> str:
         return prefix
