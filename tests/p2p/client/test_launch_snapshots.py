@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, cast
 
 import pytest
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from mapreduce.errors import EnvironmentFailed
@@ -260,3 +261,9 @@ def test_a_life_gets_its_predecessors_last_save_despite_failures_and_superseded_
                     break
             assert lives[-1].texts() in allowed
             allowed = [lives[-1].texts()]
+
+
+def test_a_stored_snapshot_calls_its_bales_packs() -> None:
+    snapshot = LaunchSnapshot(files=(snapshots.Saved(path=b"a", kind="file", bale="ab"),))
+    stored = msgpack.decode(msgpack.encode(snapshot))
+    assert (stored["files"][0]["pack"], stored["packs"]) == ("ab", {})
