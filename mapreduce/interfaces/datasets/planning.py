@@ -9,25 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from importlib import import_module
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from mapreduce.interfaces.datasets.compiling.compiler import Compiler
 from mapreduce.interfaces.datasets.compiling.flows import Flow
 from mapreduce.interfaces.datasets.logical.nodes import Node
-from mapreduce.interfaces.datasets.rules import (
-    fused_functions,
-    fused_joins,
-    fused_reads,
-    join_partitions,
-    joined_pieces,
-    narrow_shuffles,
-    pair_sides,
-    shuffled_reads,
-    slot_rules,
-    small_sides,
-    unused_columns,
-    whole_parts,
-)
 from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.job import Job
 
@@ -41,42 +28,42 @@ class Rule(NamedTuple):
 
     Attributes:
         name: `explain` shows it, and `Session.rules_off` takes it.
+        function: It is found in `rules`, takes a job and its `Facts`, and returns a job.
         optimizes: It may change what the manual leaves open, so `session(optimize=False)` goes without it.
         follows_slots: It only chooses tasks. A job that fails for these runs again without it.
     """
 
     name: str
-    apply: Callable[[Job, Facts], Job]
+    function: str
     optimizes: bool = False
     follows_slots: bool = False
 
 
 class NodeRule(NamedTuple):
-    """A rewrite of the graph, before it is compiled. Its other attributes are those of a `Rule`.
+    """A rewrite of the graph, before it is compiled. Its attributes are those of a `Rule`.
 
-    Attributes:
-        apply: It takes all nodes, parents first, and the ends. It maps nodes to those that replace them.
+    Its function takes all nodes, parents first, the ends and the facts. It maps nodes to their replacements.
     """
 
     name: str
-    apply: Callable[[Sequence[Node], Sequence[Node], Facts], Mapping[Node, Node]]
+    function: str
     optimizes: bool = True
 
 
 RULES: tuple[NodeRule | Rule, ...] = (
-    NodeRule("narrow-shuffles", narrow_shuffles.apply),
-    Rule(small_sides.NAME, small_sides.apply, optimizes=True),
-    Rule("join-partitions", join_partitions.apply, optimizes=True),
-    Rule("unused-columns", unused_columns.apply, optimizes=True),
-    Rule("fused-joins", fused_joins.apply),
-    Rule("fused-reads", fused_reads.apply),
-    Rule("shuffled-reads", shuffled_reads.apply, optimizes=True),
-    Rule("pair-sides", pair_sides.apply, optimizes=True),
-    Rule("fused-functions", fused_functions.apply, optimizes=True),
-    Rule("whole-parts", whole_parts.apply, optimizes=True),
-    Rule("joined-pieces", joined_pieces.apply, optimizes=True),
-    Rule("key-ranges", slot_rules.key_ranges, follows_slots=True),
-    Rule("slices", slot_rules.slices, follows_slots=True),
+    NodeRule("narrow-shuffles", "narrow_shuffles.apply"),
+    Rule("small-sides", "small_sides.apply", optimizes=True),
+    Rule("join-partitions", "join_partitions.apply", optimizes=True),
+    Rule("unused-columns", "unused_columns.apply", optimizes=True),
+    Rule("fused-joins", "fused_joins.apply"),
+    Rule("fused-reads", "fused_reads.apply"),
+    Rule("shuffled-reads", "shuffled_reads.apply", optimizes=True),
+    Rule("pair-sides", "pair_sides.apply", optimizes=True),
+    Rule("fused-functions", "fused_functions.apply", optimizes=True),
+    Rule("whole-parts", "whole_parts.apply", optimizes=True),
+    Rule("joined-pieces", "joined_pieces.apply", optimizes=True),
+    Rule("key-ranges", "slot_rules.key_ranges", follows_slots=True),
+    Rule("slices", "slot_rules.slices", follows_slots=True),
 )
 
 
@@ -124,8 +111,8 @@ def plan(compiler: Compiler, ends: Sequence[Node], action: Action[T], facts: Fac
     for rule in RULES:
         if isinstance(rule, NodeRule) or not _is_on(rule, facts):
             continue
-        before, job = job, rule.apply(job, facts)
-        if job is not before and _outline(job) != _outline(before):
+        before, job = job, _function_of(rule)(job, facts)
+        if _outline(job, rule) != _outline(before, rule):
             applied.append(rule.name)
         if not rule.follows_slots:
             unsliced = job
@@ -140,7 +127,7 @@ def _apply_node_rules(compiler: Compiler, ends: Sequence[Node], facts: Facts) ->
     for rule in RULES:
         if isinstance(rule, Rule) or not _is_on(rule, facts):
             continue
-        if changed := rule.apply(compiler.nodes(ends), ends, facts):
+        if changed := _function_of(rule)(compiler.nodes(ends), ends, facts):
             compiler.substitute(changed)
             applied.append(rule.name)
     return applied
@@ -156,17 +143,13 @@ def _is_on(rule: NodeRule | Rule, facts: Facts) -> bool:
     return rule.name not in facts.session.rules_off
 
 
-def _outline(job: Job) -> list[object]:
-    """Return what rules change, apart from marks. Comparing whole steps would compare the user's objects."""
-    return [
-        (
-            name,
-            step.partitions,
-            step.pieces,
-            step.pieces_per_task,
-            step.slices,
-            step.then is None,
-            repr(step.operation),
-        )
-        for name, step in job.steps.items()
-    ]
+def _function_of(rule: NodeRule | Rule) -> Any:
+    module, name = rule.function.split(".")
+    return getattr(import_module(f"{__package__}.rules.{module}"), name)
+
+
+def _outline(job: Job, rule: Rule) -> list[object]:
+    """Return what differs once a rule has applied. Comparing whole steps would compare the user's objects."""
+    if rule.follows_slots:  # it also marks steps whose tasks stay
+        return [(name, step.pieces, step.slices) for name, step in job.steps.items()]
+    return [(name, id(step)) for name, step in job.steps.items()]

@@ -5,19 +5,23 @@ from __future__ import annotations
 import json
 import math
 import re
+import sys
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from operator import add, itemgetter
 from pathlib import Path
 from time import sleep
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import ringreduce as rr
 
 from mapreduce import plan
+from mapreduce.interfaces.datasets import planning
 from mapreduce.interfaces.datasets.planning import RULES
 from mapreduce.interfaces.datasets.running import groundwork
 
@@ -246,3 +250,13 @@ def test_a_join_reads_kept_pairs_itself_unless_a_function_could_make_them_few() 
 def test_optimize_takes_only_true_or_false() -> None:
     with pytest.raises(TypeError, match="expected True or False"):
         rr.session(optimize="no")
+
+
+@pytest.mark.usefixtures("inline")
+def test_a_new_rule_needs_one_line_and_is_named_whatever_it_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    def apply(job: rr.Job, _: object) -> rr.Job:
+        return replace(job, steps={name: replace(step, backups=False) for name, step in job.steps.items()})
+
+    monkeypatch.setitem(sys.modules, f"{planning.__package__}.rules.my_rule", SimpleNamespace(apply=apply))
+    monkeypatch.setattr(planning, "RULES", (planning.Rule("my-rule", "my_rule.apply"), *RULES))
+    assert "rules: my-rule" in rr.items([1]).map(str).explain()
