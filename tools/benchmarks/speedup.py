@@ -20,9 +20,10 @@ from mapreduce.system.machine import usable_cores
 from tools.benchmarks import plots
 from tools.benchmarks.arguments import positive, size
 from tools.benchmarks.checkouts import Checkout
-from tools.benchmarks.cost.data import fingerprint, make_inputs, make_twins
+from tools.benchmarks.cost.data import make_inputs, make_twins
 from tools.benchmarks.cost.quotas import why_no_quotas
 from tools.benchmarks.cost.runs import measure
+from tools.benchmarks.inputs import read_through
 from tools.benchmarks.rounds import in_turns
 from tools.chaos.injectors.hosts import why_not
 
@@ -96,10 +97,10 @@ def inputs_of(job: str, cache: Path, size_bytes: int) -> list[Path]:
 
 
 def _medians(job: str, inputs: Sequence[Path], given: argparse.Namespace) -> Figures:
-    fingerprint("sort", inputs)  # fills the page cache, which the first side would otherwise pay for
     answers: dict[Side, str] = {}
 
     def run(side: Side) -> dict[str, float]:
+        read_through(inputs)
         checks = side not in answers
         figures, answer = measure(
             job, side.kind, Checkout(), inputs, peers=side.machines, checks=checks, cores=given.cores

@@ -20,6 +20,7 @@ from tools.benchmarks import plots
 from tools.benchmarks.arguments import positive, size
 from tools.benchmarks.checkouts import Checkout
 from tools.benchmarks.environments import ENGINES, EngineMissing, interpreter_of
+from tools.benchmarks.inputs import read_through
 from tools.benchmarks.rounds import in_turns
 from tools.benchmarks.standard.data import INPUTS, make_inputs
 from tools.benchmarks.standard.results import FIGURES, Run, differences, load, medians, save, table
@@ -81,6 +82,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     def measure(job: str, side: Side) -> Run | None:
         if sum((run.job, run.side) == (job, side.name) for run in runs) >= options.rounds:
             return None
+        read_through(make_inputs(options.cache, [job], options.scale))
         try:
             run = side.measure(job)
         except SideFailed as error:

@@ -12,12 +12,13 @@ from ray.data.aggregate import Count, Mean, Sum
 from . import functions as user
 from .functions import Row, Rows
 
-JOIN_PARTITIONS = os.cpu_count()  # `join` has no default
+PARTITIONS = os.cpu_count() or 1  # `join` has no default, and the other shuffles' 200 are slow on few cores
 
 
 def start() -> Any:
     # Idle workers stay, as on the other sides: each new one would import Ray Data again.
     os.environ["RAY_kill_idle_workers_interval_ms"] = "0"  # noqa: SIM112 - Ray spells it so
+    ray.data.DataContext.get_current().default_hash_shuffle_parallelism = PARTITIONS
     # With this resource and the environment that `sides` gives it, Ray contacts no other host.
     return ray.init(address="local", resources={"TPU": 0}, include_dashboard=False, log_to_driver=False)
 
@@ -81,7 +82,7 @@ def logsum(data: str, out: str) -> None:
 
 def join(data: str, _out: str) -> Rows:
     visits = read(f"{data}/visits", user.visit).filter(user.is_recent)
-    joined = visits.join(read(f"{data}/rankings", user.ranking), "inner", JOIN_PARTITIONS, on=("url",))
+    joined = visits.join(read(f"{data}/rankings", user.ranking), "inner", PARTITIONS, on=("url",))
     sums = joined.groupby("client").aggregate(Sum("revenue"), Mean("rank"))
     return [tuple(row.values()) for row in sums.sort("sum(revenue)", descending=True).take(10)]
 
@@ -106,7 +107,7 @@ def pagerank_join(data: str, _out: str) -> Rows:
     links = links_of(data)
     ranks = links.map(lambda row: {"key": row["key"], "rank": 1.0})
     for _ in range(user.ROUNDS):
-        joined = links.join(ranks, "inner", JOIN_PARTITIONS, on=("key",))
+        joined = links.join(ranks, "inner", PARTITIONS, on=("key",))
         sent = joined.flat_map(lambda row: list(map(named, user.shares(row["values"], row["rank"]))))
         received = sent.groupby("key").sum("value")
         ranks = received.map(lambda row: {"key": row["key"], "rank": user.damped(row["sum(value)"])})
