@@ -55,9 +55,13 @@ class Narrowed:
     names: Names
 
     def __call__(self, row: Any) -> Any:
-        if type(row) not in (dict, CsvRow) or not all(map(row.keys().__contains__, self.names)):
+        exact = dict(row) if type(row) is CsvRow else row  # a CSV row forgives other spellings
+        if type(exact) is not dict:
             return row
-        return {name: row[name] for name in self.names}
+        try:
+            return {name: exact[name] for name in self.names}
+        except KeyError:
+            return row
 
     def of_table(self, given: Table) -> pa.Table:
         """The same for a table."""

@@ -265,6 +265,9 @@ bool check_iterator(PyObject *object);
 bool read_pair(PairReader *reader, PyObject **key, PyObject **value);
 PyObject *finish_reading(PairReader *reader);
 
+/* sizes.c: declines an item that is large, or that Python must weigh. */
+Outcome check_small(PyObject *item, PyObject *atoms);
+
 /* sorting.c: an image is bytes that compare as a plain key does. */
 Outcome put_image(Buffer *buffer, PyObject *key);
 Outcome sort_spans(const Span *images, size_t count, uint32_t *order);
@@ -327,7 +330,7 @@ static inline PyObject *finish_codes(PyObject *codes, size_t count, Outcome outc
 
 typedef PyObject *Function(PyObject *module, PyObject *args);
 Function core_unpack_marked;                                                   /* unpacking.c */
-Function core_join_columns;                                                    /* row_blocks.c */
+Function core_join_columns, core_next_rows;                                    /* row_blocks.c */
 Function core_csv_lines;                                                       /* cells.c */
 Function core_arrow_buffers, core_columns_of_rows, core_rows_of_columns;       /* converting.c */
 Function core_kept;                                                            /* pairs.c */

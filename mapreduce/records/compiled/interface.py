@@ -327,6 +327,15 @@ class Core(Protocol):
     def top_pair(self, pure: Pure, seen: set[str], key: tuple[Field, ...], field: Field, row: Any, /) -> Any:
         """As `aggregate_pair`, for `TopForm`. The pair holds the row itself, not a copy."""
 
+    def next_rows(
+        self, pairs: Iterator[Any], count: int, atoms: set[type], /
+    ) -> tuple[bytes, int, tuple[Any, ...]]:
+        """Encode the dicts of up to so many pairs (None, dict), as the items of a marked column.
+
+        Returns:
+            Their bytes and their number, and the next item if that is no such pair, or not small and plain.
+        """
+
     def join_columns(
         self, rows: memoryview, key: tuple[bytes, ...], side: int, /
     ) -> tuple[bytes, bytes, bytes] | None:

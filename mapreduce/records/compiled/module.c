@@ -84,6 +84,7 @@ static PyMethodDef functions[] = {
     FUNCTION(lines),
     FAST_FUNCTION(looked_up),
     FUNCTION(next_lines),
+    FUNCTION(next_rows),
     FUNCTION(pack_column),
     FUNCTION(parse_numbers),
     FUNCTION(partitions),

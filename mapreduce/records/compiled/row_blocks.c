@@ -1,12 +1,39 @@
-/* A stored block of dicts, turned into the block that a join shuffles, without making an object of each row.
+/* Blocks of dicts: encoded as a mapper gives them, and later turned into the blocks that a join shuffles.
  *
- * It takes a block only if all rows have the columns and the kinds of key of the first.  So Python, which notes both,
- * needs to see only that row. */
+ * The join makes no object of each row.  It takes a block only if all rows have the columns and the kinds of key of
+ * the first.  So Python, which notes both, needs to see only that row. */
 #include "unpacking.h"
 
 #define MAX_COLUMNS 64
 /* Larger rows are left to Python, which weighs them and holds fewer copies. */
 #define MAX_ROW_BYTES (16 << 10)
+
+/* -- storing ----------------------------------------------------------------------------------------- */
+
+static inline Outcome put_row(Buffer *buffer, PyObject *pair, PyObject *atoms) {
+    if (!is_pair(pair) || PyTuple_GET_ITEM(pair, 0) != Py_None || !PyDict_CheckExact(PyTuple_GET_ITEM(pair, 1)))
+        return DECLINED;
+    TRY(check_small(pair, atoms));
+    size_t before = buffer->size;
+    Outcome outcome = pack_marked(buffer, PyTuple_GET_ITEM(pair, 1));
+    if (outcome != DONE) buffer->size = before;
+    return outcome;
+}
+
+PyObject *core_next_rows(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *pairs, *atoms, *pair = NULL;
+    Py_ssize_t wanted, count = 0;
+    if (!PyArg_ParseTuple(args, "OnO!", &pairs, &wanted, &PySet_Type, &atoms) || !check_iterator(pairs)) return NULL;
+    Buffer buffer = {0};
+    for (; count < wanted && (pair = PyIter_Next(pairs)) != NULL && put_row(&buffer, pair, atoms) == DONE; count++)
+        Py_CLEAR(pair);
+    PyObject *rows = finish_buffer(&buffer, PyErr_Occurred() ? FAILED : DONE);
+    PyObject *result = rows == NULL ? NULL : Py_BuildValue(pair != NULL ? "Nn(O)" : "Nn()", rows, count, pair);
+    Py_XDECREF(pair);
+    return result;
+}
+
+/* -- joining ----------------------------------------------------------------------------------------- */
 
 /* The encoded names and cells of a dict. */
 typedef struct {

@@ -42,6 +42,12 @@ static Outcome add_weight(PyObject *value, PyObject *atoms, int depth, Py_ssize_
     return DONE;
 }
 
+Outcome check_small(PyObject *item, PyObject *atoms) {
+    Py_ssize_t total = 0;
+    TRY(add_weight(item, atoms, 0, &total));
+    return total < LARGE_BYTES ? DONE : DECLINED;
+}
+
 static __attribute__((noinline)) Py_ssize_t any_large_weight(PyObject *item, PyObject *atoms, PyObject *weigh) {
     Py_ssize_t total = 0;
     Outcome outcome = add_weight(item, atoms, 0, &total);

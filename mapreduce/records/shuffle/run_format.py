@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate, chain, islice, repeat
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, NoReturn
@@ -31,8 +31,10 @@ from xxhash import xxh3_128, xxh3_128_digest
 
 from mapreduce.context import task
 from mapreduce.errors import BadValue
+from mapreduce.records import compiled
 from mapreduce.records.shuffle.block_compression import BUNDLE_BYTES, BlockCompressor, Payload, unbundled
-from mapreduce.records.values.columns import TUPLES, is_constant, pack_column, unpack_column
+from mapreduce.records.values.columns import MARKED, TUPLES, is_constant, pack_column, unpack_column
+from mapreduce.records.values.keeping import ATOMS
 from mapreduce.records.values.memory_sizes import large_bytes, next_chunk
 
 if TYPE_CHECKING:
@@ -146,18 +148,44 @@ class RunWriter:
             self._write_block(_listed(keys[start:stop]), None, _listed(values[start:stop]))
             start = stop
 
-    def write_stream(self, pairs: Iterator[Pair]) -> None:
-        """Write pairs as they come."""
+    def write_stream(self, pairs: Iterator[Pair], begun: int = 0) -> None:
+        """Write pairs as they come, in chunks. So many pairs of the first chunk are written already."""
         rest = iter(pairs)
         were_small = self._are_small
         while True:
-            chunk = next_chunk(rest, FIRST_BLOCK_VALUES)
+            chunk = next_chunk(rest, FIRST_BLOCK_VALUES - begun)
+            begun = 0
             taken = list(chunk)
             if not taken:
                 return
             self._are_small = were_small or not chunk.large_bytes  # they need not be weighed again
             self.write_pairs(list(map(itemgetter(0), taken)), list(map(itemgetter(1), taken)))
             self._are_small = were_small
+
+    def write_mapped(self, pairs: Iterator[Pair], checked: Callable[[Iterator[Pair]], Iterator[Pair]]) -> int:
+        """Like `write_stream(checked(pairs))`, but leading small dicts are encoded instead of copied.
+
+        The blocks are the same, since their bytes decide the partitions of the next step.
+
+        Returns:
+            The number of pairs that `checked` has not seen.
+        """
+        written = 0
+        while compiled.core:
+            wanted = min(self._block_values, FIRST_BLOCK_VALUES - written % FIRST_BLOCK_VALUES)
+            items, count, declined = compiled.core.next_rows(pairs, wanted, ATOMS)
+            column = msgpack.Packer().pack_array_header(count) + items
+            if (
+                declined or not count or len(column) > 3 * BLOCK_BYTES
+            ):  # `_write_block` may halve such a block
+                pairs = chain(zip(repeat(None), unpack_column(MARKED, column)), declined, pairs)
+                break
+            key_form, keys = pack_column([None] * count)
+            self.write_payload(PLAIN_CODEC, payload_of(key_form, keys, b"", MARKED, column), count)
+            self._note_block(count, count, len(column) + (len(keys) if count > 1 else 0))
+            written += count
+        self.write_stream(checked(pairs), written % FIRST_BLOCK_VALUES)
+        return written
 
     def write_payload(self, codec: int, payload: bytes | memoryview, values: int) -> None:
         """Write one encoded block that holds so many values. It must not change afterwards."""
@@ -242,8 +270,12 @@ class RunWriter:
             raise BadValue(f"one value takes {size:,} bytes; more than {MAX_BLOCK_BYTES:,} cannot be sent")
         payload = payload_of(key_form, key_bytes, count_bytes, value_form, value_bytes)
         self.write_payload(PLAIN_CODEC, payload, len(values))
-        self.keys_written += len(keys)
-        wanted = len(values) * BLOCK_BYTES // max(1, divisible_bytes)
+        self._note_block(len(keys), len(values), divisible_bytes)
+
+    def _note_block(self, keys: int, values: int, divisible_bytes: int) -> None:
+        """Count a block's keys, and choose the length of the next one."""
+        self.keys_written += keys
+        wanted = values * BLOCK_BYTES // max(1, divisible_bytes)
         self._block_values = max(16, min(MAX_BLOCK_VALUES, wanted))
 
     def _write_halves(self, keys: list[Any], counts: list[int] | None, values: list[Any]) -> None:

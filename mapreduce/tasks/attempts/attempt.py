@@ -224,7 +224,9 @@ class Attempt(AttemptDivision):
 
             pairs = combined_states(pairs, self._job, self._setup, self._files)
         layout = self._line_layout("pairs")
-        if layout is None or not compiled.core:
+        if self._stores_rows:
+            self._write_part(pairs, out_path, are_checked=False)
+        elif layout is None or not compiled.core:
             self._write_part(chain.from_iterable(self._checked(pairs)), out_path)
         else:
             self._write_lines(self._mapped_lines(pairs, layout), out_path)

@@ -111,7 +111,7 @@ class AttemptOutput(AttemptInput):
             self._batch = mapping
             self._keys = keys
 
-    def _write_part(self, pairs: Iterator[Pair], out_path: str) -> None:
+    def _write_part(self, pairs: Iterator[Pair], out_path: str, *, are_checked: bool = True) -> None:
         """Write a part under its attempt's name; the engine's rename makes it visible."""
         if self._step.only_measures:
             self._measure(pairs)
@@ -127,8 +127,23 @@ class AttemptOutput(AttemptInput):
         with self._part_file(out_path, may_share=may_share) as file:
             if self._step.then is not None and isinstance(self._order, ReduceOrder):
                 self._write_followed(pairs, self._step.then, file)
+            elif not are_checked:
+                self._write_unchecked(pairs, file)
             else:
                 self._write(pairs, file)
+
+    @property
+    def _stores_rows(self) -> bool:
+        """Whether a dataset's mapper gives rows for a later step, which `_write_unchecked` can take."""
+        step = self._step
+        is_plain_run = self._setup.out_format is None and not (self._pieces or step.only_measures)
+        return is_plain_run and getattr(step.mapper, "gives", "") == "rows"
+
+    def _write_unchecked(self, pairs: Iterator[Pair], file: BinaryIO) -> None:
+        writer = RunWriter(file, self._label)
+        uncounted = writer.write_mapped(pairs, lambda rest: chain.from_iterable(self._checked(rest)))
+        self._done.records_out += uncounted
+        self._finish_run(writer)
 
     def _line_layout(self, gives: str) -> LineLayout | None:
         if self._step.uses_tables or self._step.only_measures:

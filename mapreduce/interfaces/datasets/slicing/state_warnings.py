@@ -29,7 +29,7 @@ from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.slicing.cutting import undeclared_stateful_call
 from mapreduce.interfaces.datasets.verb_functions import key_as_partition
 from mapreduce.job import Step
-from mapreduce.packing.specs.step_inputs import OwnInputs
+from mapreduce.packing.specs.step_inputs import OwnInputs, own_inputs
 from mapreduce.packing.user_code.state.row_state import may_change_state
 from mapreduce.system.warning_lines import warn
 
@@ -56,28 +56,36 @@ def with_state_warnings(
         is_divisible: The session declares that no function needs earlier rows.
     """
     marked = dict(steps)
-    of_parts: dict[str, str] = {}  # the remedy for a function that reads a step
-    for name, step in steps.items():
-        own = step.inputs if isinstance(step.inputs, OwnInputs) else None
-        if name in earlier:
-            remedies = list(map(_remedy, earlier[name])) or [_OF_OTHER_ROWS]
-        else:
-            remedies = [_remedy(own)] if own else [of_parts[before] for before in step.after]
-        remedy = next((one for one in (_OF_OTHER_ROWS, _OF_FILES) if one in remedies), "")
-        if name in earlier or step.map_only:
-            of_parts[name] = remedy
-        elif step.partitioner is key_as_partition:
-            of_parts[name] = ""
-        else:
-            of_parts[name] = _OF_OTHER_ROWS
-        if is_divisible and step.divisible is not False:
+    for name, remedy in _remedies(steps, earlier).items():
+        step = steps[name]
+        is_declared = is_divisible and step.divisible is not False
+        if not remedy or is_declared:
             continue
-        if remedy and (call := undeclared_stateful_call(step, may_change_state)):
+        if call := undeclared_stateful_call(step, may_change_state):
             warning = _warning(call, remedy)
             marked[name] = replace(step, mapper=_marked(step.mapper, call, warning))
-            if own and own.follows_earlier_job:  # its first task is not the action's first
+            if own_inputs(step).follows_earlier_job:  # its first task is not the action's first
                 warn(warning)
     return marked
+
+
+def _remedies(steps: Mapping[str, Step], earlier: Mapping[str, Sequence[OwnInputs]]) -> dict[str, str]:
+    """Return for each step how the user can choose its tasks; "" if they have."""
+    remedies = {}
+    behind: dict[str, str] = {}  # the same for a step that reads this one
+    for name, step in steps.items():
+        if name in earlier:
+            of_inputs = list(map(_remedy, earlier[name])) or [_OF_OTHER_ROWS]
+        elif isinstance(step.inputs, OwnInputs):
+            of_inputs = [_remedy(step.inputs)]
+        else:
+            of_inputs = [behind[before] for before in step.after]
+        remedies[name] = next((one for one in (_OF_OTHER_ROWS, _OF_FILES) if one in of_inputs), "")
+        if name in earlier or step.map_only:
+            behind[name] = remedies[name]
+        else:
+            behind[name] = "" if step.partitioner is key_as_partition else _OF_OTHER_ROWS
+    return remedies
 
 
 def _remedy(own: OwnInputs) -> str:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from datetime import date
 from decimal import Decimal
+from io import BytesIO
 from random import Random
 from typing import Any
 
@@ -11,8 +13,10 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.records import compiled
+from mapreduce.records.shuffle import run_format
 from mapreduce.records.shuffle.groups import Groups
 from mapreduce.records.values.columns import pack_column, pack_marked
+from mapreduce.records.values.keeping import kept_pairs
 from mapreduce.steps.operations import Aggregate
 from mapreduce.steps.plain_summaries import AggregateForm
 from mapreduce.tasks.attempts import row_attempt
@@ -43,6 +47,32 @@ def test_states_that_the_table_has_added_combine_to_the_same_state(seed: int) ->
     assert sum(map(len, columns)) < len(pairs)
     for key, values in zip(found, columns, strict=True):
         assert repr(form.combiner(key, values)) == repr(form.combiner(key, expected[repr(key)]))
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_rows_that_are_encoded_as_they_come_give_the_blocks_of_their_copies(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(run_format, "FIRST_BLOCK_VALUES", 50)
+    monkeypatch.setattr(run_format, "BLOCK_BYTES", [300, 900, 1 << 20][seed % 3])
+
+    def pairs() -> Iterator[Any]:
+        dice = Random(seed)
+        row: dict[Any, Any] = {}
+        odd = [(None, 1), ("key", {}), (None, {"v": "x" * 2000}), (None, {"v": 2**70}), (None, {"v": {1}})]
+        for _ in range(dice.choice([0, 1, 51, 100, 333, 333])):
+            row["v"] = dice.choice([1.5, "é" * dice.randrange(40), "\ud800", (1, [date.min]), Decimal("1.0")])
+            yield dice.choice(odd) if dice.random() < 0.005 else (None, row)
+
+    def checked(rest: Iterator[Any]) -> Iterator[Any]:
+        return iter(kept_pairs(rest))
+
+    files = BytesIO(), BytesIO()
+    quick, plain = (run_format.RunWriter(file, "part") for file in files)
+    quick.write_mapped(pairs(), checked)
+    plain.write_stream(checked(pairs()))
+    assert (quick.finish(), quick.keys_written) == (plain.finish(), plain.keys_written)
+    assert files[0].getvalue() == files[1].getvalue()
 
 
 def join_columns(data: bytes) -> Any:
