@@ -12,7 +12,7 @@ import operator
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -34,6 +34,10 @@ def is_large(seed: int) -> bool:
     return seed % 2 == 1
 
 
+def _renamed(row: dict[str, Any]) -> dict[str, Any]:
+    return {"k": row["k"], "id2": row["id"], "s2": row["s"], "x2": row["x"]}
+
+
 class Program(Chain):
     """If it `picks` rows by the order of a shuffle, plain Python only knows which answers are possible."""
 
@@ -52,9 +56,9 @@ class Program(Chain):
 
     def _program(self) -> Both:
         shapes = {self._tables: 6, self._lookup: 4, self._loop: 3, self._paths: 2}
-        shapes |= {self._reordered: 1, self._growing: 1, self._compressed: 1}
+        shapes |= {self._reordered: 1, self._by_names: 4, self._growing: 1, self._compressed: 1}
         if self._is_large:  # some rules apply only then
-            shapes |= {self._tables: 4, self._lookup: 12, self._paths: 6}
+            shapes |= {self._tables: 4, self._lookup: 7, self._tiny_side: 5, self._paths: 6}
         (shape,) = self._random.choices(list(shapes), list(shapes.values()))
         both, verbs = shape()
         for verb in verbs + [self._verb] * (self._random.random() < 0.1):
@@ -77,13 +81,39 @@ class Program(Chain):
         verbs = self._random.sample(verbs, self._random.choice([0, 0, 1]))
         return joined, verbs + [self._summary] * (self._random.random() < 0.75)
 
-    def _full_table(self, count: int) -> Both:
+    def _tiny_side(self) -> tuple[Both, list[Verb]]:
+        left, right = self._full_table(30, ["jsonl"]), self._full_table(5, ["jsonl", "items"])
+        if self._random.random() < 0.7:  # no names clash
+            right = self._map(right, _renamed, "dicts", is_typed=True)
+        how = self._random.choice(["inner", "inner", "left", "anti", "right"])
+        if how == "right" or self._random.random() < 0.2:
+            left, right = right, left
+        self._note(how)
+        return self._joined(left, right, how, {}), [self._summary]
+
+    def _by_names(self) -> tuple[Both, list[Verb]]:
+        """A shuffle whose columns the planner can follow."""
+        both = self._full_table(14)
+        verb = self._random.choice(["sort", "sort", "distinct", "distinct", "two joins"])
+        self._note(verb)
+        if verb == "sort":
+            rows = sorted(both.rows, key=operator.itemgetter("s"))
+            both = replace(both, dataset=both.dataset.sort("s"), rows=rows)
+        elif verb == "distinct":
+            rows = list({row["k"]: row for row in reversed(both.rows)}.values())
+            both = replace(both, dataset=both.dataset.distinct("k"), rows=rows, is_ordered=False)
+        else:
+            for how in ("left", self._random.choice(["inner", "outer"])):
+                both = self._joined(both, self._full_table(3), how, {})
+        return both, [self._random.choice([self._select, self._summary])]
+
+    def _full_table(self, count: int, readers: Sequence[str] = ("jsonl", "jsonl", "csv", "parquet")) -> Both:
         random = self._random
         rows: list[Any] = [{"id": 0, "k": 1, "s": "a", "x": 1}]
         for at in range(1, count):
             key, text = random.choice([None, *range(7)]), random.choice(["a", "b,c", "é" * 12])
             rows.append({"id": at, "k": key, "s": text, "x": random.choice([None, 1, 5, -2])})
-        reader = self._plan.choice(["jsonl", "jsonl", "csv", "parquet"])
+        reader = self._plan.choice(readers)
         self._note(f"{reader} {rows}")
         both = Both(self._stored(rows, reader), rows, "dicts", is_typed=True)
         return self._changed(both) if random.random() < 0.5 else both
@@ -108,7 +138,8 @@ class Program(Chain):
 
     def _loop(self) -> tuple[Both, list[Verb]]:
         rounds = self._random.choice([1, 1, 1, 2])
-        return self._source("pairs"), [self._sum, *[self._join_pairs, self._sum] * rounds]
+        first = self._random.choice([self._sum, self._kept])
+        return self._source("pairs"), [first, *[self._join_pairs, self._sum] * rounds]
 
     def _paths(self) -> tuple[Both, list[Verb]]:
         """Lines with their paths, before a map with options."""
@@ -197,6 +228,13 @@ class Program(Chain):
         results: Any = {"id": "count", "x": (function.__name__, column)}
         dataset = both.dataset.aggregate(results, by=by, partitions=self._partitions())
         return Both(dataset, rows, "dicts", False, both.is_typed)
+
+    def _kept(self, both: Both) -> Both:
+        both = self._ordered(replace(both, is_ordered=False))
+        kept = both.dataset.keep()
+        if self._plan.random() < 0.5:
+            kept.counters()
+        return replace(both, dataset=kept)
 
     def _sum(self, both: Both) -> Both:
         both = self._map(both, lambda pair: (len(repr(pair[0])) % 3, pair[1]), "pairs")

@@ -5,7 +5,8 @@
 
 A program of `rule_programs` runs with all rules, without each one that has applied, and without all that
 optimize. Each run must give the rows of plain Python. The runs must also agree in order and columns, unless
-the inputs count as large. Even then they must pick the same rows, as a `top` does among ties.
+the inputs count as large and other optimizing rules have applied. Even then they must pick the same rows, as
+a `top` does among ties.
 
 `--released` names a Python that has ringreduce 0.10.0. Its answer must be exactly that of `optimize=False`.
 A long run also fails if a rule has hardly ever applied.
@@ -19,7 +20,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -29,6 +30,7 @@ from unittest import mock
 import ringreduce as rr
 
 from mapreduce.interfaces.datasets.planning import RULES, Plan, plan
+from mapreduce.interfaces.datasets.rules import small_sides
 from mapreduce.interfaces.datasets.running import groundwork
 from tools.checks.datasets import rule_programs
 from tools.checks.datasets.chains import ENGINES
@@ -53,6 +55,9 @@ def _run(session: rr.Session, seed: int, without: frozenset[str]) -> tuple[Progr
     with ExitStack() as stack:
         stack.enter_context(mock.patch.object(session, "rules_off", without))
         stack.enter_context(mock.patch.object(groundwork, "plan", noted))
+        stack.enter_context(mock.patch.object(small_sides, "MIN_RATIO", 3))
+        if is_large(seed):
+            stack.enter_context(mock.patch("mapreduce.plan.BYTES_PER_JOINED_PIECE", 16))
         if session.options.get("inline"):  # plan as for a ring
             stack.enter_context(mock.patch.object(session, "slots_for_slices", return_value=PEERS))
             stack.enter_context(mock.patch.object(session.engine, "peers_for_ranges", return_value=PEERS))
@@ -70,13 +75,14 @@ def check(session: rr.Session, seed: int, released: Callable[[int], str] | None 
     if all(rules & OPTIMIZING for _, rules in runs.values()):
         runs["optimize=False"] = _run(session, seed, OPTIMIZING)
     has_free_order = is_large(seed) and not program.picks
-    answers = {
-        name: run.answer for name, (run, rules) in runs.items() if not (has_free_order and rules & OPTIMIZING)
-    }
+    alike: dict[frozenset[str], dict[str, str]] = defaultdict(dict)
+    for name, (run, rules) in runs.items():
+        alike[OPTIMIZING & rules if has_free_order else frozenset()][name] = run.answer
     if released:
-        answers["released"] = released(seed)
-    lines = [*program.steps, *(f"{name}: {answer}" for name, answer in answers.items())]
-    assert len(set(answers.values())) == 1, "\n  ".join(lines)
+        alike[frozenset()]["released"] = released(seed)
+    for answers in alike.values():
+        lines = [*program.steps, *(f"{name}: {answer}" for name, answer in answers.items())]
+        assert len(set(answers.values())) == 1, "\n  ".join(lines)
     return applied
 
 
