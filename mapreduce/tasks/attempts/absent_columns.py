@@ -3,8 +3,6 @@
 One map task cannot tell: the column may be in another task's files. So it fills the column with nulls, and
 sends every partition a *note*, which is a table without rows whose column names hold the news. A reduce task
 fails if all map tasks have noted the same column.
-
-Shell: adds to a map task's output.
 """
 
 from __future__ import annotations
