@@ -55,7 +55,7 @@ class SummaryAttempt(PlainAttempt):
     def _reads_columns(self) -> bool:
         """Whether a dataset's aggregate gets the stored columns of a join or a summary, with no function."""
         mapper: Any = self._planned_step.mapper
-        is_direct = getattr(mapper, "only_gives", "") == "as is" and mapper.reads == "NAMED"
+        is_direct = bool(getattr(mapper, "only_gives", "")) and mapper.reads == "NAMED"
         return is_direct and isinstance(self._form, AggregateForm) and self._slice is None
 
     def _part_batches(self, split: Split) -> Iterator[Batch]:
