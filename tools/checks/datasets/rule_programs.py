@@ -58,7 +58,7 @@ class Program(Chain):
         shapes = {self._tables: 6, self._lookup: 4, self._loop: 3, self._paths: 2}
         shapes |= {self._reordered: 1, self._by_names: 4, self._growing: 1, self._compressed: 1}
         if self._is_large:  # some rules apply only then
-            shapes |= {self._tables: 4, self._lookup: 7, self._tiny_side: 5, self._paths: 6}
+            shapes |= {self._tables: 3, self._tied: 4, self._lookup: 7, self._tiny_side: 5, self._paths: 6}
         (shape,) = self._random.choices(list(shapes), list(shapes.values()))
         both, verbs = shape()
         for verb in verbs + [self._verb] * (self._random.random() < 0.1):
@@ -90,6 +90,13 @@ class Program(Chain):
             left, right = right, left
         self._note(how)
         return self._joined(left, right, how, {}), [self._summary]
+
+    def _tied(self) -> tuple[Both, list[Verb]]:
+        """A join whose partitions would change, if rows were not picked behind it."""
+        self.picks = True
+        left, right = self._full_table(20, ["jsonl"]), self._full_table(12, ["jsonl"])
+        verbs: list[Verb] = [self._select, self._changed, self._summary]
+        return self._joined(left, right, "left", {}), self._random.sample(verbs, self._random.randint(0, 1))
 
     def _by_names(self) -> tuple[Both, list[Verb]]:
         """A shuffle whose columns the planner can follow."""
@@ -249,13 +256,13 @@ class Program(Chain):
         return "jsonl" if self._writes else self._random.choice(["collect", super()._action_name()])
 
     def _action(self, both: Both) -> tuple[Any, Any]:
-        self.picks = not both.is_ordered and self._random.random() < 0.3
+        self.picks = not both.is_ordered and (self.picks or self._random.random() < 0.2)
         if not self.picks:
             return super()._action(both)
         verb = self._random.choice(["take", "limit", "distinct", *["top"] * 4 * (both.kind == "dicts")])
         self._note(f"unordered {verb}")
         if verb == "top":
-            column = self._random.choice(["id", "x"])
+            column = self._random.choice(["id", "x", "x"])
             if all(row.get(column) is None for row in both.rows):
                 both = self._with_columns(both)
             picked = both.dataset.top(2, column).collect()
