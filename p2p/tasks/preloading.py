@@ -73,6 +73,8 @@ _WITH_ANY_JOB = (
     "mapreduce.tasks.noticing.observer",
     "mapreduce.tasks.noticing.started_programs",
     "mapreduce.tasks.noticing.worker_scope",
+    *("mapreduce.tasks.ranges.safe_libraries", "mapreduce.tasks.ranges.state"),
+    "mapreduce.tasks.division.purity",
     *("binascii", "base64", "mapreduce.records.inputs.positions", "mapreduce.records.inputs.partial_files"),
     *("mapreduce.records.outputs.cells", "zstandard", "zstandard.backend_c"),
 )
