@@ -33,7 +33,7 @@ from mapreduce.records.values.columns import pack_column, unpack_column
 from mapreduce.records.values.keeping import ATOMS, kept_lists
 from mapreduce.records.values.keys import in_key_order
 from mapreduce.records.values.memory_sizes import large_bytes, next_chunk
-from tools.checks.core import blocks, groups, named_rows, sorts, stages, strings, summaries
+from tools.checks.core import blocks, groups, named_rows, row_blocks, sorts, stages, strings, summaries
 from tools.checks.core.data import Data
 
 Check = Callable[[list[Any]], Any]
@@ -190,6 +190,8 @@ CHECKS: tuple[Check, ...] = (
     reading,
     *named_rows.CHECKS,
     summaries.summarising,
+    summaries.totalling,
+    row_blocks.storing,
 )
 
 
@@ -221,7 +223,7 @@ def _direct_calls(pairs: list[Any]) -> list[Callable[[], Any]]:
     text = repr(keys).replace(",", "\n").encode()
 
     def table() -> Any:
-        made = core.Table(len(pairs) % 2)
+        made = core.Table(len(pairs) % 2 == 1)
         made.add_pairs(iter([("a", 0.5), (b"a", (text, 300)), (b"b", ())] * 2), ATOMS, slice)
         made.add_pairs(iter(pairs), ATOMS, slice)
         for counts in (None, keys, [1] * len(keys)):
@@ -264,6 +266,7 @@ def check_memory(seed: int) -> None:
         calls = strings.direct_calls(Random(seed)) + groups.direct_calls(Random(seed))
         calls += blocks.direct_calls(Random(seed))
         calls += named_rows.direct_calls(Data(Random(seed)).pairs())
+        calls += row_blocks.direct_calls(Data(Random(seed)).pairs())
         calls += summaries.direct_calls(Data(Random(seed)).pairs())
         for call in _direct_calls(Data(Random(seed)).pairs()) + calls:
             call()

@@ -12,9 +12,10 @@ from typing import Any
 
 from mapreduce.errors import JobError
 from mapreduce.records import compiled
-from mapreduce.records.values.keeping import keep
+from mapreduce.records.shuffle.groups import Groups
+from mapreduce.records.values.keeping import ATOMS, keep
 from mapreduce.steps.operations import FUNCTIONS, Aggregate, Top
-from mapreduce.steps.plain_summaries import summary_form
+from mapreduce.steps.plain_summaries import AggregateForm, summary_form
 
 MAX_ROWS = 40
 _EDGES: list[list[Any]] = [
@@ -103,6 +104,21 @@ def summarising(pairs: list[Any]) -> Any:
     return found
 
 
+def _states(rng: Random) -> list[Any]:
+    """Return the pairs of a count and a sum."""
+    terms = [None, *hard_floats(rng), *rng.choice([[], *_EDGES[:3]])]
+    keys = rng.choice((3, 70))
+    return [((rng.randrange(keys),), (1, rng.choice(terms))) for _ in range(200)]
+
+
+def totalling(pairs: list[Any]) -> Any:
+    """Combine states that the table may have added as they came. The pairs only seed them."""
+    form = AggregateForm(Aggregate(key=("k",), results=(("n", "count", None), ("r", "sum", "v"))), 1, False)
+    groups = Groups(adds=form.codes)
+    groups.add_pairs(iter(_states(Random(ascii(pairs[:3])))))
+    return form.combined(zip(*groups.take(), strict=True))
+
+
 def direct_calls(pairs: list[Any]) -> list[Callable[[], Any]]:
     """Return calls of the core alone, also with states that no task makes."""
     core: Any = compiled.core
@@ -128,7 +144,15 @@ def direct_calls(pairs: list[Any]) -> list[Callable[[], Any]]:
         ),
         *(partial(core.top_group, id, 3, "v", False, names) for names in (None, ("v", "k"))),
     ]
+    states = _states(rng) + [((0,), (1, cell)) for cell in cells] + pairs
+
+    def totals() -> Any:
+        table = core.Table(b"cs")
+        table.add_pairs(iter(states), ATOMS, slice)
+        return table.counts(), table.take()
+
     return [
+        totals,
         *(partial(shortcut, row) for shortcut in of_rows for row in [*rows[:5], *pairs[:1]]),
         *(partial(shortcut, group) for shortcut in of_groups for group in [*groups, *pairs[:1]]),
     ]
