@@ -49,6 +49,22 @@ def test_a_stored_chain_keeps_the_fields_that_equality_ignores() -> None:
     assert (chain.joins_files, chain.stages[0].expected_columns) == (True, ("a", "day"))
 
 
+def test_stored_steps_keep_what_the_planner_has_noted_and_equality_ignores() -> None:
+    join = opened((STORED / "0.11.0/jobs/planned.pickle").read_bytes()).steps["join"]
+    (stage,) = join.then.mapper.stages
+    assert (join.operation.used, stage.only_reads, stage.call.divisible) == (("a",), ("a",), True)
+    step = opened((STORED / "0.11.0/jobs/divisible.pickle").read_bytes()).steps["only"]
+    assert (step.divisible, step.is_sliceable) == (True, True)
+    assert (step.whole_maps, step.whole_reduces) == ("why", "not")
+
+
+def test_a_stored_small_table_still_joins() -> None:
+    step = opened((STORED / "0.11.0/jobs/small.pickle").read_bytes()).steps["only"]
+    join = step.mapper.stages[-1].call.function
+    assert list(join([{"a": 1, "b": 2}, {"a": 3, "b": 4}])) == [{"a": 1, "b": 2, "c": "x"}]
+    assert step.pieces_per_task == 4
+
+
 def test_there_are_jobs_of_an_earlier_release() -> None:
     assert {path.stem for path in PICKLES} == set(JOBS)
 

@@ -2,24 +2,51 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
+from mapreduce.plan import Split
+from mapreduce.tasks.division.tape_files import TapeReader
+from mapreduce.tasks.division.tape_values import opened
 from membership.features import RELEASE
 from p2p.cli import cli
 from p2p.client.shares import disks as mounts
-from tools.release.compat import sample_trash
+from p2p.files.name_files import NameFiles
+from p2p.storage.segments import read_header
+from p2p.storage.store import Store
+from tools.release.compat import (
+    sample_access,
+    sample_divided,
+    sample_outputs,
+    sample_slow_rows,
+    sample_suspects,
+    sample_trash,
+)
 from tools.release.compat.opening import environment, missing, unpack
 from tools.release.compat.releases import SAMPLES, numbers_of, recorded
-from tools.release.compat.sample_formats import absent_formats, keeps_holes
+from tools.release.compat.sample_formats import (
+    TAPE_STAGE,
+    absent_formats,
+    absent_formats_of_0_11,
+    keeps_holes,
+)
 
 ROOT = Path(__file__).parents[3]
 RELEASES = recorded()
 OLDEST_AND_NEWEST = RELEASES[0], RELEASES[-1]
 WITH_DISKS = [path for path in RELEASES if numbers_of(path.name) >= (0, 8)]
+SINCE_0_11 = [path for path in RELEASES if numbers_of(path.name) >= (0, 11)]
+
+
+@pytest.fixture(params=SINCE_0_11, ids=lambda path: path.name)
+def data(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    """The unpacked samples of 0.11.0 or a later release."""
+    unpack(request.param, tmp_path)
+    return tmp_path
 
 
 def test_the_gate_opens_samples_of_the_first_release_and_of_this_one() -> None:
@@ -37,6 +64,53 @@ def test_no_earlier_format_passes_for_one_of_0_10(tmp_path: Path) -> None:
     every_format = absent_formats(tmp_path)
     unpack(SAMPLES / "0.9.0", tmp_path)
     assert absent_formats(tmp_path) == every_format != []
+
+
+def test_later_samples_have_each_format_of_0_11(data: Path) -> None:
+    assert absent_formats_of_0_11(data) == []
+
+
+def test_no_earlier_format_passes_for_one_of_0_11(tmp_path: Path) -> None:
+    every_format = absent_formats_of_0_11(tmp_path)
+    unpack(SAMPLES / "0.10.0", tmp_path)
+    assert absent_formats_of_0_11(tmp_path) == every_format != []
+
+
+def test_stored_tapes_hold_the_result_or_the_input_of_each_row(
+    data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, "sample_slow_rows", sample_slow_rows)
+    noted = json.loads((data / "samples.json").read_text())["divided"]
+    results = {}
+    waiting = {}
+    for path in (data / sample_divided.FOLDER).glob(f"*/segments/{noted['job']}/*.seg"):
+        with path.open("rb") as file:
+            header = read_header(file)
+        if header.stage == TAPE_STAGE:
+            tape = TapeReader(Split(str(path), "", header.bytes_before, header.bytes_before + header.size))
+            results.update(opened(pair) for _, pair in tape.entries())
+            waiting |= {number: opened(row) for number, _, _, row in tape.rows(0, sample_divided.ROWS)}
+    assert results.keys() >= set(noted["taped"])
+    assert results == {row: sample_slow_rows.Square(row * row, is_recorded=True) for row in results}
+    assert waiting == {row: str(row) for row in waiting}
+    assert sorted(results | waiting) == list(range(sample_divided.ROWS))
+
+
+def test_interrupted_outputs_are_completed_and_tables_keep_their_types(data: Path) -> None:
+    pytest.importorskip("pyarrow")
+    assert sample_outputs.missing(data) == []
+
+
+def test_what_a_release_has_set_aside_stays_suspect(data: Path) -> None:
+    peer = data / sample_suspects.FOLDER / "peer-0"
+    store = Store(str(peer / "segments"))
+    names = NameFiles(str(peer / "names"))
+    assert (len(store.segments()), len(store.suspects)) == (0, 1)
+    assert (list(names.load()), len(names.suspects)) == ([], 1)
+
+
+def test_a_stored_token_and_routes_read_as_they_were_written(data: Path) -> None:
+    assert sample_access.missing(data) == []
 
 
 @pytest.mark.parametrize(

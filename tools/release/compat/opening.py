@@ -102,6 +102,8 @@ def missing(directory: Path, new: str = "") -> list[str]:
                 from tools.release.compat import sample_folders
 
                 found += sample_folders.missing(noted["folders"], started[0].address, keys)
+            if "divided" in noted:
+                found += _missing_since_0_11(swarm, noted, directory)
             if new:
                 _store_more(swarm, noted, directory, new)
     if "sort" in noted:
@@ -109,6 +111,16 @@ def missing(directory: Path, new: str = "") -> list[str]:
 
         found += sample_sort.missing(directory, noted["sort"])
     return found
+
+
+def _missing_since_0_11(swarm: Any, noted: dict[str, Any], directory: Path) -> list[str]:
+    from tools.release.compat import sample_divided, sample_outputs, sample_suspects
+
+    return [
+        *sample_outputs.missing_on_ring(swarm),
+        *sample_suspects.missing(directory),
+        *sample_divided.missing(directory, noted["divided"]),
+    ]
 
 
 def _missing_of_datasets(directory: Path, noted: dict[str, Any], address: str) -> list[str]:

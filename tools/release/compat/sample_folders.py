@@ -8,6 +8,8 @@ from __future__ import annotations
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -31,16 +33,21 @@ def store(swarm: Any, source: Path) -> dict[str, dict[str, str]]:
     with lasting_session(swarm):  # the parts stay, so linked blocks share their files
         rows.write("ring:linked")
         rows.write_csv("ring:days", partition_by="day")
-    results = {}
+    results: dict[str, dict[str, str]] = {}
     for name, write in ("csv", rows.write_csv), ("parquet", rows.write_parquet):
-        with session(on="local", workers=1, on_message=lambda _: None):
-            write(source / name, partition_by="day")
-        known = {row.job for row in swarm.jobs()}
-        with lasting_session(swarm):
-            write(source / f"fetched-{name}", partition_by="day")
-        (job,) = {row.job for row in swarm.jobs()} - known
-        results[job] = _files_in(source / name)
+        results |= finished(swarm, source / name, partial(write, partition_by="day"))
     return results
+
+
+def finished(swarm: Any, output: Path, write: Callable[[Path], object]) -> dict[str, dict[str, str]]:
+    """Write folders without a ring and on it; return the files, by the job whose result stays there."""
+    with session(on="local", workers=1, on_message=lambda _: None):
+        write(output)
+    known = {row.job for row in swarm.jobs()}
+    with lasting_session(swarm):
+        write(output.with_name(f"fetched-{output.name}"))
+    (job,) = {row.job for row in swarm.jobs()} - known
+    return {job: _files_in(output)}
 
 
 def missing(results: dict[str, dict[str, str]], address: str, keys: Path) -> list[str]:

@@ -1,4 +1,4 @@
-"""Looks for the formats of release 0.10.0 in unpacked samples, before any peer has started on them.
+"""Looks for the formats of 0.10.0 and later in unpacked samples, before any peer has started on them.
 
 Peers choose most of these formats by a threshold. If one changes, a recording could succeed without them.
 """
@@ -15,17 +15,20 @@ from p2p.storage.freed_runs import with_holes_found
 from p2p.storage.segments import Header, read_header
 
 HOLE_BLOCK_BYTES = 4_096
+GUARD = "packed-files"
+TAPE_STAGE = 1_024  # of a job's first stage
 
 
 def absent_formats(data: Path) -> list[str]:
-    """Return the formats of which there is no sample."""
+    """Return the formats of 0.10.0 of which there is no sample."""
     headers = list(_headers(data))
     runs = [run for header in headers for run in header.entries if run.partition in header.covers.partitions]
     votes = [path.read_bytes().partition(b"\n")[2] for path in data.rglob("acceptor/*.vote")]
+    paged = [vote for vote in votes if decode_paged_vote(vote) and GUARD.encode() not in vote]
     blocks = data.rglob("segments/*.linked/*.block")
     is_present = {
         # A vote gets pages only if its record has them.
-        "a vote and a record with pages": any(map(decode_paged_vote, votes)) and any(data.rglob("*.pages")),
+        "a vote and a record with pages": bool(paged) and any(data.rglob("*.pages")),
         "a pack": any(header.job.endswith("9ac4edf11e0000") for header in headers),
         "a group of names": any(data.rglob("names/group-*.name")),
         "a roster": any(Roster(str(names)).peers for names in data.glob("*/names")),
@@ -35,6 +38,28 @@ def absent_formats(data: Path) -> list[str]:
         "a linked block": any(path.is_symlink() and path.stat().st_nlink > 1 for path in blocks),
         "a result in folders": any(b"+in-folders" in path.read_bytes() for path in data.rglob("*.seg")),
         "an output in folders": any(b"day=1/" in path.read_bytes() for path in data.rglob("*.name")),
+    }
+    return [name for name in is_present if not is_present[name]]
+
+
+def absent_formats_of_0_11(data: Path) -> list[str]:
+    """Return the formats of 0.11.0 of which there is no sample."""
+
+    def holds(pattern: str, mark: bytes = b"") -> bool:
+        return any(mark in path.read_bytes() for path in data.rglob(pattern))
+
+    is_present = {
+        "a tape": any(header.stage == TAPE_STAGE for header in _headers(data)),
+        "the guard of packed files": holds(f"acceptor/{GUARD}.pages"),
+        "a suspect segment": holds("segments/*/*.suspect"),
+        "a suspect name": holds("names/*.suspect"),
+        "the witnesses of a suspect name": holds("names/witnesses", b"\n"),
+        "a result that replaces folders": holds("*.seg", b"+in-folders+replacing"),
+        "a table on the ring": holds("*.name", b"table+in-folders"),
+        "a stamp in a ring's table": holds("*.name", b"/_temporary."),
+        "a run of a local table": holds(".*.folders.ringreduce-*/run"),
+        "a run of a table at a URL": holds("_temporary.7ab1e000/*", b"reads_table"),
+        "a part with its folder's type": holds("part-*.by-str.parquet"),
     }
     return [name for name in is_present if not is_present[name]]
 

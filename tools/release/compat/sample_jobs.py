@@ -121,6 +121,35 @@ if LEVEL >= 29:  # since 0.10.0
     )
     JOBS["folders"] = Job(steps={"only": Step(mapper=Chain(_STAGES, joins_files=True))})
 
+if LEVEL >= 30:  # since 0.11.0
+    from mapreduce.interfaces.datasets.columns.of_parquet import LayoutReader
+    from mapreduce.interfaces.datasets.named_columns import Narrowed
+    from mapreduce.interfaces.datasets.small_tables import small_table
+    from mapreduce.steps.operations import Join
+
+    _TYPED = (
+        Stage(Call("map_tables", Untyped(("a",), for_parquet=True))),
+        Stage(Call("map", FolderOfRow(("day", "hour"), as_pair=True, types=(str, None)))),
+    )
+    _BEHIND = Chain((Stage(Call("map", dict, divisible=True), only_reads=("a",)),), follows_reducer=True)
+    assert isinstance(_JOIN.operation, Join)
+    _PLANNED = {
+        "join": replace(_JOIN, operation=replace(_JOIN.operation, used=("a",)), then=Step(mapper=_BEHIND)),
+        "sum": Step(mapper=Chain(gives="as is", reads_states=True), after=("join",)),
+    }
+    _DIVISIBLE = Step(mapper=len, divisible=True, is_sliceable=True, whole_maps="why", whole_reduces="not")
+    _SMALL = small_table(replace(_JOIN.operation, used=("b", "c")), [{"a": 1, "c": "x"}])
+    assert _SMALL is not None
+    _LOOKUP = (
+        Stage(Call("map", Narrowed(("a", "b")))),
+        Stage(Call("fold", _SMALL)),
+    )
+    JOBS["small"] = Job(steps={"only": Step(mapper=Chain(_LOOKUP, gives="states"), pieces_per_task=4)})
+    JOBS["typed"] = Job(steps={"only": Step(mapper=Chain(_TYPED))})
+    JOBS["layouts"] = Job(len, reader=LayoutReader(known_types=b"schema"))
+    JOBS["planned"] = Job(steps=_PLANNED)
+    JOBS["divisible"] = Job(steps={"only": _DIVISIBLE})
+
 
 def write(directory: Path) -> None:
     """Write a pickle for each job."""

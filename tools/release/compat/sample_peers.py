@@ -15,6 +15,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -35,6 +36,7 @@ LEVEL_OF_0_5 = 24
 LEVEL_OF_0_8 = 27
 LEVEL_OF_0_9 = 28
 LEVEL_OF_0_10 = 29
+LEVEL_OF_0_11 = 30
 DONE_BEFORE = 4
 STAGES_OF_FUSED_JOIN = 2
 DAYS_S = 24 * 3600.0
@@ -60,6 +62,7 @@ def write(target: Path) -> None:
         load = import_module("mapreduce.loading.finding").load  # a name that earlier releases know
         job, code, _ = load(str(Path(__file__).with_name("sample_words.py")), {})
         with LocalSwarm(peers=3, slots=1, data=data) as swarm:
+            shutil.copytree(swarm.keys_directory, data / "keys")
             swarm.put(source / "words", "words")
             swarm.put(source / REMOVED, REMOVED)
             swarm.rm(REMOVED)
@@ -72,22 +75,7 @@ def write(target: Path) -> None:
             finished.wait(LIMIT_S)
             has_datasets = hasattr(swarm, "run_job")
             more = sample_datasets.store(swarm, source, data) if has_datasets else {}
-            if LEVEL >= LEVEL_OF_0_5:
-                more["launch"] = _cancelled_launch(swarm)
-            if LEVEL >= LEVEL_OF_0_8:
-                more["parts"] = sample_ranges.store(swarm, source)
-                more["detached"] = _ended_script(swarm, data)
-            if LEVEL >= LEVEL_OF_0_9:
-                from tools.release.compat import sample_hints
-
-                more["parts"] |= sample_urls.store(swarm, source, data)
-                more["hints"] = "hints"
-                sample_hints.store(data / more["hints"])
-            if LEVEL >= LEVEL_OF_0_10:
-                from tools.release.compat import sample_folders, sample_sort
-
-                more["folders"] = sample_folders.store(swarm, source)
-                more["sort"] = sample_sort.store(source, data, _until)
+            more |= _store_later_formats(LEVEL, swarm, source, data)
             files = {name: (swarm.get(name) or b"").decode() for name in names_of_users(swarm)}
             half = submit("words/*.txt")
             _until(lambda: _done(half) >= DONE_BEFORE and len(list(data.glob("*/*/forgotten"))) == 3)
@@ -105,7 +93,6 @@ def write(target: Path) -> None:
                 jobs[of_blobs.id] = words_of(*FILES.values())
             if LEVEL >= LEVEL_OF_0_8:
                 more["join"] = _waiting_join(swarm, source)
-            shutil.copytree(swarm.keys_directory, data / "keys")
             nodes = [peer.id for peer in swarm.local.peers]
             for node in nodes:
                 swarm.kill(node)
@@ -119,8 +106,40 @@ def write(target: Path) -> None:
         samples = Path(directory, "samples")
         _pack(data, noted, samples)
         if LEVEL >= LEVEL_OF_0_10:
-            _require_formats(samples, Path(directory, "unpacked"))
+            _require_formats(LEVEL, samples, Path(directory, "unpacked"))
         shutil.copytree(samples, target, dirs_exist_ok=True)
+
+
+def _store_later_formats(level: int, swarm: Any, source: Path, data: Path) -> dict[str, Any]:
+    """Store what a release adds without keeping a slot of the three peers; return what must be found."""
+    more: dict[str, Any] = {}
+    if level >= LEVEL_OF_0_5:
+        more["launch"] = _cancelled_launch(swarm)
+    if level >= LEVEL_OF_0_8:
+        more["parts"] = sample_ranges.store(swarm, source)
+        more["detached"] = _ended_script(swarm, data)
+    if level >= LEVEL_OF_0_9:
+        from tools.release.compat import sample_hints
+
+        more["parts"] |= sample_urls.store(swarm, source, data)
+        more["hints"] = "hints"
+        sample_hints.store(data / more["hints"])
+    if level >= LEVEL_OF_0_10:
+        from tools.release.compat import sample_folders, sample_sort
+
+        more["folders"] = sample_folders.store(swarm, source)
+        more["sort"] = sample_sort.store(source, data, _until)
+    if level >= LEVEL_OF_0_11:
+        from tools.release.compat import sample_access, sample_divided, sample_outputs, sample_suspects
+
+        sample_access.store(data)
+        sample_suspects.store(source, data)
+        sample_outputs.store(source, data)
+        sample_outputs.store_on_ring(swarm)
+        typed = partial(sample_outputs.first_day(source).write_parquet, **sample_outputs.BY_DAY)
+        more["folders"] |= sample_folders.finished(swarm, source / "typed", typed)
+        more["divided"] = sample_divided.store(source, data, _until)
+    return more
 
 
 def _pack(data: Path, noted: dict[str, Any], samples: Path) -> None:
@@ -133,11 +152,14 @@ def _pack(data: Path, noted: dict[str, Any], samples: Path) -> None:
     subprocess.run(command, cwd=data, check=True)
 
 
-def _require_formats(samples: Path, scratch: Path) -> None:
-    from tools.release.compat.sample_formats import absent_formats
+def _require_formats(level: int, samples: Path, scratch: Path) -> None:
+    from tools.release.compat.sample_formats import absent_formats, absent_formats_of_0_11
 
     unpack(samples, scratch)
-    if absent := absent_formats(scratch):
+    absent = absent_formats(scratch)
+    if level >= LEVEL_OF_0_11:
+        absent += absent_formats_of_0_11(scratch)
+    if absent:
         raise RuntimeError(f"the samples lack {'; '.join(absent)}")
 
 
