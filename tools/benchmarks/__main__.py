@@ -44,12 +44,12 @@ PAGE_TABLES = {
     "machines": 1,
     "standard-others": 1,
     "join-bytes": 1,
-    "duckdb": 1,
     "columns": 1,
-    "spark": 1,
-    "small-work": 3,
-    "pools": 3,
+    "pools": 1,
+    "duckdb": 1,
     "ray-tasks": 1,
+    "small-work": 3,
+    "spark": 1,
     "losses": 1,
 }
 # The commands of each table, as they follow `python -m`.
@@ -67,7 +67,7 @@ TABLES: Mapping[str, Sequence[str]] = {
         f"{_STANDARD} --rounds {{rounds}} --sides script dask --limit 30",
         f"{_STANDARD} --rounds {{rounds}} --sides ray --limit 20 --plot docs/images/standard.svg",
     ],
-    "join-bytes": [f"{_LINKS} --jobs join-sum join-sum-lines --sources ring --peers 4 --size 96MB"],
+    "join-bytes": [f"{_LINKS} --jobs join-sum join-sum-lines --sources ring --peers 4 --slots 1 --size 96MB"],
     "duckdb": [
         f"tools.benchmarks.cost --jobs convert group join --sides rival ring --size {_SQL_SIZE} "
         "--rounds {rounds} --cache {cache}"
@@ -87,7 +87,7 @@ TABLES: Mapping[str, Sequence[str]] = {
     ],
     "ray-tasks": [
         "tools.benchmarks.bench compare --sides embedded --swarm none --apart 2x2 --with ray "
-        "--rows sort,similarity --rounds {rounds} --cache {cache} --markdown"
+        "--rows similarity --rounds {rounds} --cache {cache} --markdown"
     ],
     "losses": ["tools.chaos churn --runs {rounds} --ways killed,silent --tasks 480"],
     "large-sort": ["tools.benchmarks.large_sort --sizes 12GB --cache {cache}"],

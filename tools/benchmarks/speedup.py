@@ -30,9 +30,9 @@ from tools.chaos.injectors.hosts import why_not
 MIN_CORES = 0.05  # Linux takes no quota below a millisecond
 # Each job's title, and its input's bytes. On one machine, they take about equally long.
 JOBS = {
-    "parse": ("slow parse", size("24MB")),
-    "large-join": ("join", size("300MB")),
-    "sort": ("sort", size("500MB")),
+    "parse": ("slow parse", size("16MB")),
+    "large-join": ("join", size("200MB")),
+    "sort": ("sort", size("300MB")),
 }
 HEAD = (
     "| job | side | machines | time s | times embedded | CPU s | sent, times the input "
@@ -68,7 +68,7 @@ def parse(arguments: Sequence[str] | None, host_cores: int) -> argparse.Namespac
         "--from-laptop", nargs="*", type=positive, default=[4], help="rings that sort the laptop's files  [4]"
     )
     add("--cores", type=float, default=0.28, help="each machine's share of a core  [0.28]")
-    add("--size", type=size, help="of every input  [24MB, 300MB and 500MB]")
+    add("--size", type=size, help="of every input  [16MB, 200MB and 300MB]")
     add("--rounds", type=positive, default=3, help="figures are medians of so many  [3]")
     add("--plot", type=Path, metavar="FILE.svg", help="draw time against machines")
     add("--cache", type=Path, default=Path(tempfile.gettempdir(), "ringreduce-cost"))
