@@ -6,15 +6,18 @@ They are on a ring of their own, whose second peer has the sound copies.
 from __future__ import annotations
 
 import shutil
+import time
 from pathlib import Path
 
 from p2p import LocalSwarm, Swarm
 from p2p.client.local_peers import LocalPeers
+from p2p.errors import NoPeerReached
 from p2p.storage.store import Store
 
 FOLDER = "suspects"
 NAME = "damaged.txt"
 CONTENT = b"one copy of this is damaged\n"
+LIMIT_S = 60.0
 
 
 def store(source: Path, data: Path) -> None:
@@ -43,8 +46,20 @@ def missing(data: Path) -> list[str]:
     with _peers(directory) as peers:
         damaged, _ = peers.start(2)
         with Swarm([damaged.address], keys=directory / "keys") as swarm:
-            files = {row.name: swarm.get(row.name) for row in swarm.ls()}
+            files = {name: swarm.get(name) for name in _restored_names(swarm)}
     return [] if files == {NAME: CONTENT} else ["a file that one peer has set aside"]
+
+
+def _restored_names(swarm: Swarm) -> list[str]:
+    """If the sound peer was slow to start, listings are refused until the damaged one has noticed it."""
+    deadline = time.monotonic() + LIMIT_S
+    while True:
+        try:
+            return [row.name for row in swarm.ls()]
+        except NoPeerReached:
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(0.2)
 
 
 def _peers(directory: Path) -> LocalPeers:
