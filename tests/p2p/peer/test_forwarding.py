@@ -11,6 +11,7 @@ import msgpack
 import pytest
 
 from p2p.core.service import Say
+from p2p.messages.pages import PagedFrame
 from p2p.messages.questions import Refused
 from p2p.messages.roles import Role
 from p2p.messages.wire import MAX_CONTROL_BYTES, Envelope
@@ -83,16 +84,21 @@ def test_a_healed_link_is_used_again_and_nothing_is_passed_on_any_more(swarm: Me
     assert counted(swarm.nodes["c"], "frames_forwarded") == before
 
 
-def test_a_frame_that_would_not_fit_into_another_goes_the_direct_way(
+def test_a_frame_that_would_not_fit_into_another_is_relayed_in_pages(
     swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a, b, c = swarm.start("a", "b", "c")
     bridge(swarm, "a", "b")
-    sent: list[str] = []
-    monkeypatch.setattr(a.end, "send", lambda address, _frame: sent.append(address))
-    for size, is_wrapped in ((MAX_CONTROL_BYTES - 2 * FORWARD_ROOM, True), (MAX_CONTROL_BYTES - 300, False)):
+    sent: list[tuple[str, bytes]] = []
+    monkeypatch.setattr(a.end, "send", lambda address, frame: sent.append((address, frame)))
+    for size, kind in (
+        (MAX_CONTROL_BYTES - 2 * FORWARD_ROOM, Forward),
+        (MAX_CONTROL_BYTES - 300, PagedFrame),
+    ):
         a.peer._say(Say(b.id, b.end.address, Forward(to=c.id, frame=bytes(size))), 0.0)
-        assert sent.pop() == (c if is_wrapped else b).end.address
+        address, wrapped = sent.pop()
+        assert address == c.end.address
+        assert type(WIRE.decode(WIRE.decode(wrapped).message.frame).message) is kind
 
 
 def test_a_relay_passes_on_over_its_own_links_alone(
