@@ -9,6 +9,7 @@ from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
+from mapreduce.engines.ring.replicas.spent_runs import spent_partitions
 from membership.features import FREEING_LEVEL, said_of_us
 from membership.view import Status
 from tests.mapreduce.fake_swarm import FakeSwarm, changed, node, output_of, plan
@@ -62,6 +63,14 @@ def spent_beat(swarm: FakeSwarm) -> m.Beat:
     return m.Beat(
         job=JOB, ballot=offer.ballot, spec_digest="ab", stage=1, version=offer.version, spent=b"\x01"
     )
+
+
+def test_beats_name_only_the_partition_whose_part_is_stored() -> None:
+    swarm = with_first_part(reducing())
+    swarm.run_for(2.0)
+    sent = [effect.message for _, effect in swarm.effects if isinstance(effect, e.Send)]
+    beats = [one for one in sent if isinstance(one, m.Beat)]
+    assert spent_partitions(beats[-1].spent) == {0}
 
 
 def test_runs_go_as_soon_as_their_part_is_committed_and_the_others_stay() -> None:
