@@ -96,7 +96,7 @@ def inputs_of(job: str, cache: Path, size_bytes: int) -> list[Path]:
     return make_twins(cache, size_bytes) if job == "large-join" else make_inputs(cache, size_bytes, None)
 
 
-def _medians(job: str, inputs: Sequence[Path], given: argparse.Namespace) -> Figures:
+def _medians(job: str, inputs: list[Path], given: argparse.Namespace) -> Figures:
     answers: dict[Side, str] = {}
 
     def run(side: Side) -> dict[str, float]:
