@@ -72,9 +72,8 @@ class SummaryForm(PlainForm[T]):
 
     def reduced(self, groups: Iterator[Group]) -> Iterator[Pair]:
         """Like `reducer`, but faster for values that come as a list."""
-        return chain.from_iterable(
-            map(self._reduced_groups, [groups])
-        )  # nothing is read before the first row
+        # Nothing is read before the first row.
+        return chain.from_iterable(map(self._reduced_groups, [groups]))
 
     def _reduced_groups(self, groups: Iterator[Group]) -> Iterator[Pair]:
         def pure(group: Group) -> Iterable[Pair]:

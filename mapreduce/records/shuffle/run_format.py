@@ -175,9 +175,8 @@ class RunWriter:
             wanted = min(self._block_values, FIRST_BLOCK_VALUES - written % FIRST_BLOCK_VALUES)
             items, count, declined = compiled.core.next_rows(pairs, wanted, ATOMS)
             column = msgpack.Packer().pack_array_header(count) + items
-            if (
-                declined or not count or len(column) > 3 * BLOCK_BYTES
-            ):  # `_write_block` may halve such a block
+            # `_write_block` may halve such a block.
+            if declined or not count or len(column) > 3 * BLOCK_BYTES:
                 pairs = chain(zip(repeat(None), unpack_column(MARKED, column)), declined, pairs)
                 break
             key_form, keys = pack_column([None] * count)

@@ -149,9 +149,8 @@ class Attempt(AttemptDivision):
         if self._records_followed is not None:
             self._done.records_out = self._records_followed
         self._done.counters = checked_counters(context.counters)
-        if (
-            isinstance(self._order, MapOrder) and self._done.tape is None
-        ):  # samples and tapes have only some rows
+        # Samples and tapes have only some rows.
+        if isinstance(self._order, MapOrder) and self._done.tape is None:
             self._done.notices = missing_column_notices()
         self._done.left_out = self._bad.lines
         self._done.cpu_s += time.process_time() - self._cpu_before_s

@@ -87,9 +87,8 @@ class JoinAttempt(PlainAttempt):
         if columns is None:
             return None
         keys, values, first_row = columns
-        self._pairs(
-            name, None, unpack_column(MARKED, first_row)
-        )  # notes the columns and the types of the key
+        # This notes the columns and the types of the key.
+        self._pairs(name, None, unpack_column(MARKED, first_row))
         return EncodedPairs(unpack_column(MARKED, keys), payload_of(MARKED, keys, b"", MARKED, values))
 
     def _file_pairs(self, file: Split) -> Iterator[Pair]:

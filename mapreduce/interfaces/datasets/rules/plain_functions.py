@@ -7,7 +7,7 @@ they use nothing but their arguments, small constants, and the parts of Python t
 Division waits for a first call, and leaves combiners alone. Where that could matter, a function must also be
 *short*: it has no loop. Nor have the user's functions that it calls, and those call no further ones.
 
-A wrong verdict costs time, but changes no row.
+A wrong verdict changes no row. It costs time, or lets `small_sides` repeat a call that has a side effect.
 
 Shell: looks at the user's functions.
 """

@@ -134,9 +134,8 @@ def _input_bytes(side: Step, facts: Facts) -> int | None:
     own = own_inputs(side)
     if own.items is not None:
         size_bytes = ITEM_BYTES * len(own.items.values)
-        return (
-            size_bytes if default_partitions(size_bytes) == 1 else None
-        )  # only files can be the large table
+        # Only files can be the large table.
+        return size_bytes if default_partitions(size_bytes) == 1 else None
     files = facts.files(own)
     return sum(file.size_bytes for file in files) if files else None
 
