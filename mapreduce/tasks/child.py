@@ -240,6 +240,7 @@ class _Child:
     def _loaded(self) -> Job | JobError:
         """Return the job of the latest code, or why it cannot be loaded."""
         if self._job is None:
+            self._last_loaded = None  # so that it can be freed first
             self._job = self._last_loaded = self._state.load()
         return self._job
 

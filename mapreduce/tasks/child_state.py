@@ -5,15 +5,18 @@ Shell: loads user code, and opens files.
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
+from mapreduce.context import TaskContext, task
 from mapreduce.errors import JobError
+from mapreduce.instances import leave_step
 from mapreduce.job import Job
-from mapreduce.packing.user_code.code import Code
+from mapreduce.packing.user_code.code import Code, replace_job
 from mapreduce.packing.user_code.revised.revisions import Revision
 from mapreduce.tasks.descendants import Descendants
 from mapreduce.tasks.job_loading import load, load_as_the_script
@@ -27,6 +30,9 @@ if TYPE_CHECKING:
     from mapreduce.tasks.attempts.order_running import Recording
 
 __all__ = ["ChildState"]
+
+# Earlier jobs are freed once their pickles total this much. A loop of small jobs seldom pays for that search.
+MAX_STALE_BYTES = 256 << 10
 
 
 class _NoRecord:
@@ -61,6 +67,7 @@ class ChildState:
         self._crash = crash
         self._listening = listening
         self._count = 0
+        self._stale_bytes = 0
         self._listener: Recorder | None = None
         self.recorder: Recording | None = None
         self.has_exit_work = False
@@ -85,7 +92,25 @@ class ChildState:
         assert self.code is not None, "the parent sends it first"
         if self.imports is None:
             return load(self.code)
+        if self.revision is None:  # a pool's revisions share their values
+            if self._stale_bytes > MAX_STALE_BYTES:
+                self._free_earlier_jobs()
+            self._stale_bytes += len(self.code.job)
         return load_as_the_script(self.code, self.revision)
+
+    def _free_earlier_jobs(self) -> None:
+        """Make room for the next job.
+
+        A function and its globals form a cycle. The collector counts containers, not bytes, so by itself it
+        would leave a large table behind for each round of a loop.
+        """
+        leave_step()
+        vars(task).update(vars(TaskContext()))  # its callbacks refer to the last attempt
+        self._descendants.forget()
+        self._made_for = None
+        replace_job()
+        gc.collect()
+        self._stale_bytes = 0
 
     def prepare(self) -> None:
         """Make the process ready for the step, unless it is."""

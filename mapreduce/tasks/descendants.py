@@ -49,7 +49,7 @@ class Descendants:
         Args:
             work_dir: The modules are written below this directory of the step that begins.
         """
-        self._forget()
+        self.forget()
         carried = carried_module()
         job_module = job_module_name()
         names = {carried.__name__, MAIN_MODULE} if carried is not None else {job_module, JOB_MODULE}
@@ -69,7 +69,8 @@ class Descendants:
                 write_bytes(os.path.join(self._directory, f"{name}.py"), source.encode())
         sys.path.insert(0, self._directory)
 
-    def _forget(self) -> None:
+    def forget(self) -> None:
+        """Undo `provide`."""
         if self._directory in sys.path:
             sys.path.remove(self._directory)
         self._directory = ""

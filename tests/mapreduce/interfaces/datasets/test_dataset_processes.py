@@ -92,6 +92,29 @@ def test_workers_follow_the_environment_and_survive_a_failed_job(monkeypatch: py
         assert colour.collect() == ["red"]
 
 
+@pytest.mark.gate
+def test_a_warm_worker_frees_the_large_values_of_a_round_before_it_loads_the_next() -> None:
+    program = """
+import gc, os
+import ringreduce as rr
+
+def tables_alive(_):
+    return sum(type(one) is list and len(one) == 54_321 for one in gc.get_objects())
+
+class Witness:
+    def __reduce__(self):
+        return tables_alive, (None,)
+
+with rr.session(workers=1):
+    seen = []
+    for number in range(3):
+        state = Witness(), [n / 7 + number for n in range(54_321)]
+        seen += rr.items([0]).map(lambda _: (state[0], tables_alive(_), os.getpid())).collect()
+print(len({pid for *_, pid in seen}), [counts for *counts, _ in seen])
+"""
+    assert python("-c", program) == ["1 [[0, 1], [0, 1], [0, 1]]"]
+
+
 def test_a_reloaded_module_is_not_stale_in_warm_workers() -> None:
     Path("lib").mkdir()
     program = """
