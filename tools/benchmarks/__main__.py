@@ -65,7 +65,7 @@ TABLES: Mapping[str, Sequence[str]] = {
     # Dask and Ray use CPU time even while idle, so neither runs beside another engine.
     "standard-others": [
         f"{_STANDARD} --rounds {{rounds}} --sides script dask --limit 25",
-        f"{_STANDARD} --rounds {{rounds}} --sides ray --limit 25 --plot docs/images/standard.svg",
+        f"{_STANDARD} --rounds {{rounds}} --sides ray --limit 60 --plot docs/images/standard.svg",
     ],
     "join-bytes": [f"{_LINKS} --jobs join-sum join-sum-lines --sources ring --peers 4 --slots 1 --size 96MB"],
     "duckdb": [

@@ -143,15 +143,16 @@ def draw_standard(cells: Mapping[tuple[str, str], Cell], file: Path) -> None:
             colour = STANDARD_SIDES[side][1]
             bar = axes.barh(sides.index(side), cell.cpu_s, color=colour, hatch=hatch, edgecolor="white")
             axes.bar_label(bar, [cell.shown(cell.cpu_s)], padding=2, fontsize=9)
+        for place, side in enumerate(sides):
+            if side not in own:
+                axes.text(0, place, " not measured", va="center", fontsize=9, color="#777777")
         axes.set(title=job, xticks=[], xlim=(0, 1.45 * max(cell.cpu_s for cell in own.values())))
         axes.spines[["top", "right", "bottom"]].set_visible(False)
         axes.tick_params(left=False)
     grid[0, 0].set_yticks(range(len(sides)), [STANDARD_SIDES[side][0] for side in sides])
     grid[0, 0].invert_yaxis()
-    figure.supxlabel(
-        "CPU seconds of all processes (lower is better). Hatched: stopped at the time limit.",
-        fontsize="medium",
-    )
+    note = "" if all(cell.is_finished for cell in cells.values()) else " Hatched: stopped at the time limit."
+    figure.supxlabel(f"CPU seconds of all processes (lower is better).{note}", fontsize="medium")
     _save_for_page(pyplot, figure, file)
 
 
