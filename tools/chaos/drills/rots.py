@@ -28,9 +28,9 @@ from p2p.client.scrub import scrub_all
 from p2p.errors import PeerError
 from p2p.transport.key_source import KeySource
 from tools.chaos.chaos_peer import ChaosPeer, PeerWouldNotStart
-from tools.chaos.cluster import NO_FILE, mark_of
+from tools.chaos.cluster import mark_of
 from tools.chaos.drills.naps import TASKS, NapSwarm
-from tools.chaos.injectors.disk import damage, segments_of
+from tools.chaos.injectors.disk import damage, is_unnoticed, segments_of
 
 __all__ = ["MAP_OUTPUTS", "PARTS", "WAYS", "Decay", "Rots"]
 
@@ -152,7 +152,7 @@ class Rots(NapSwarm):
         if parts:
             self._scrub(peer)
         decay.found = self._found_by(peer) - known
-        decay.lying = sum(mark != NO_FILE and mark_of(path) == mark for path, mark in hurt.items())
+        decay.lying = sum(is_unnoticed(path, mark) for path, mark in hurt.items())
         if client.returncode:
             decay.wrong.append(f"attach ended with code {client.returncode}: {told.decode()[-300:]}")
             return

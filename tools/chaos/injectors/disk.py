@@ -24,11 +24,12 @@ import time
 from pathlib import Path
 from typing import Final
 
+from p2p.storage.suspects import MARK
 from tools.chaos.chaos_peer import ChaosPeer
 from tools.chaos.cluster import NO_FILE, Cluster, Mark, mark_of
 from tools.chaos.injectors.faults import FaultKind, register
 
-__all__ = ["Full", "Rot", "damage", "segments_of"]
+__all__ = ["Full", "Rot", "damage", "is_unnoticed", "segments_of"]
 
 HURT_MOST: Final = 8  # segments at a time
 HEALS_IN_S: Final = 4.0
@@ -42,6 +43,11 @@ _TEXTS: Final = {
     "swap": "a peer's segments lie in each other's place",
     "delete": "some of a peer's segments are gone",
 }
+
+
+def is_unnoticed(path: Path, mark: Mark) -> bool:
+    """Whether a damaged segment is still in use. A peer keeps the file of one that it has set aside (G21)."""
+    return mark != NO_FILE and mark_of(path) == mark and not Path(f"{path}{MARK}").exists()
 
 
 def segments_of(peer: ChaosPeer) -> list[Path]:
@@ -127,7 +133,7 @@ class Rot:
         """Look whether what was hurt still lies there."""
         if self._peer is None or self._cluster is None:
             return False
-        lies = any(mark != NO_FILE and mark_of(path) == mark for path, mark in self._hurt)
+        lies = any(is_unnoticed(path, mark) for path, mark in self._hurt)
         # One that was deleted is missed only when it is needed.
         is_deleted = self.name == "delete" and not self._is_over
         if (lies or is_deleted) and time.monotonic() < self._until:
