@@ -36,7 +36,15 @@ from typing import IO, Any
 
 from p2p.hosts.authorized_keys import loose_paths, set_ports
 from p2p.hosts.booting import never_start_at_boot, start_at_boot, starts_at_boot
-from p2p.hosts.found_rings import COPY_FILE, directories, directory_here, link, text_of, unlink
+from p2p.hosts.found_rings import (
+    COPY_FILE,
+    directories,
+    directory_here,
+    link,
+    pid_by_command,
+    text_of,
+    unlink,
+)
 from p2p.hosts.programs import TIMED_OUT, Failure, last_line, peer_variables, run
 
 MARK = "ringreduce-agent:"
@@ -318,19 +326,23 @@ class Agent:
 
     def stop(self) -> bool:
         """Have the peer leave, and kill it if it does not. Returns whether it was running."""
-        was_running = bool(self._pid())
+        was_running = bool(self._pid_to_stop())
         with contextlib.suppress(OSError):
             self._log_bytes = (self._directory / "peer.log").stat().st_size
         for number in (signal.SIGTERM, signal.SIGKILL):
-            if pid := self._pid():
+            if pid := self._pid_to_stop():
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, number)
             deadline = time.monotonic() + STOP_LIMIT_S
-            while self._pid() and time.monotonic() < deadline:
+            while self._pid_to_stop() and time.monotonic() < deadline:
                 time.sleep(0.05)
-        if pid := self._pid():
+        if pid := self._pid_to_stop():
             raise Failure(f"the peer (process {pid}) does not end")
         return was_running
+
+    def _pid_to_stop(self) -> int:
+        """A peer outlives the loss of its disk, and with it of its lock file."""
+        return self._pid() if (self._directory / "data/lock").exists() else pid_by_command(self._directory)
 
     def free_bytes(self) -> int:
         """Return the free space of the disk that holds the peer's data."""

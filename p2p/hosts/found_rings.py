@@ -58,6 +58,18 @@ def unlink(directory: Path) -> None:
         one.unlink()
 
 
+def pid_by_command(directory: Path) -> int:
+    """Return the id of this user's process that was started as a directory's peer; 0 if Linux lists none."""
+    data = os.fsencode(f"--data={directory / 'data'}")
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # it has just ended
+            if process.stat().st_uid == os.getuid():
+                command = (process / "cmdline").read_bytes()
+                if b"\0p2p.cli\0peer\0" in command and data in command.split(b"\0"):
+                    return int(process.name)
+    return 0
+
+
 def text_of(path: Path) -> str:
     """Return a file's content; "" if it cannot be read."""
     with contextlib.suppress(OSError, UnicodeError):

@@ -6,6 +6,8 @@ import fcntl
 import io
 import json
 import os
+import signal
+import subprocess
 import sys
 import tarfile
 from contextlib import closing, nullcontext
@@ -18,7 +20,7 @@ from mapreduce.packing.user_code.versions import PYTHON
 from p2p.cli import cli
 from p2p.errors import NoPeerReached
 from p2p.hosts import login as login_module
-from p2p.hosts.agent import this_platform
+from p2p.hosts.agent import Agent, this_platform
 from p2p.hosts.login import HostFailed, Login, NoPython, send_python
 from p2p.transport import tunnel
 from p2p.transport.saved_ring import SavedHost
@@ -208,3 +210,18 @@ def test_the_proof_makes_a_call_in_a_worker(home: Path, do_workers_die: bool) ->
         with pytest.raises(HostFailed, match="a call does not run") if do_workers_die else nullcontext():
             assert login.call("prove", digest="d")
     assert [path.name for path in (home / "peer").iterdir()] == ["env-d"]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_a_peer_is_stopped_although_its_disk_is_gone_and_no_other_process_is(tmp_path: Path) -> None:
+    def started(command: str, folder: str) -> subprocess.Popen[bytes]:
+        words = ["p2p.cli", command, f"--data={tmp_path / folder}/data"]
+        process = subprocess.Popen(
+            ["sh", "-c", "echo; read line", *words], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        )
+        assert process.stdout.readline()
+        return process
+
+    with started("peer", "gone") as ours, started("peer", "other") as other, started("du", "gone") as tool:
+        assert Agent(io.BytesIO(), tmp_path / "gone").stop()
+        assert (ours.wait(), other.poll(), tool.poll()) == (-signal.SIGTERM, None, None)
