@@ -37,12 +37,13 @@ from p2p.client.connection import Client
 from p2p.client.job_client import JobClient
 from p2p.errors import PeerError
 from p2p.messages.questions import AskMembers, MembersAre
+from p2p.storage import suspects
 from p2p.transport.key_source import KeySource
 from tools.chaos.chaos_peer import ChaosPeer, PeerState, PeerWouldNotStart
 from tools.chaos.injectors.faults import Place, Surroundings
 from tools.chaos.report.journal import Journal
 
-__all__ = ["NO_FILE", "Cluster", "Mark", "mark_of"]
+__all__ = ["NO_FILE", "Cluster", "Mark", "is_set_aside", "mark_of"]
 
 START_LIMIT_S = 30.0
 STOP_LIMIT_S = 10.0
@@ -321,7 +322,7 @@ class Cluster:
         return {
             path: peer
             for path, mark in self.hurt_segments.items()
-            if path.parent.name == job and mark_of(path) == mark
+            if path.parent.name == job and mark_of(path) == mark and not is_set_aside(path)
             for peer in serving
             if path.is_relative_to(peer.segments)
         }
@@ -464,6 +465,11 @@ class Cluster:
 
     def _why(self, peer: ChaosPeer, what: str) -> str:
         return f"peer {peer.number} {what}; the end of its log:\n{self.log_tail(peer)}"
+
+
+def is_set_aside(path: Path) -> bool:
+    """Whether a file is a suspect segment or its mark. A peer keeps both until the data is repaired (G21)."""
+    return path.suffix == suspects.MARK or Path(f"{path}{suspects.MARK}").exists()
 
 
 def mark_of(path: Path) -> Mark:

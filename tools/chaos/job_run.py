@@ -35,7 +35,7 @@ from typing import Any
 
 from p2p.storage.segments import SPEC_STAGE, DamagedSegment, read_header
 from tools.chaos.chaos_peer import ChaosPeer, listing
-from tools.chaos.cluster import Cluster
+from tools.chaos.cluster import Cluster, is_set_aside
 from tools.chaos.invariants import Invariants, difference
 from tools.chaos.workloads import Expected, Workload, parts_of
 
@@ -313,14 +313,14 @@ def copies_of(job: str, cluster: Cluster) -> tuple[dict[int, dict[int, set[int]]
 
     Returns:
         {part: {number of the peer: attempts}} of its last stage, and a line for everything else that is
-        there but its spec, and what a fault has damaged unseen.
+        there but its spec, and what a fault has damaged.
     """
     held: list[tuple[ChaosPeer, int, Mapping[int, int]]] = []
     others: list[str] = []
     unseen = cluster.unseen_damage(job)
     for peer in cluster.serving():
         for path in listing(peer.segments / job):
-            if path in unseen:
+            if path in unseen or is_set_aside(path):
                 continue
             if path.suffix != ".seg":
                 others.append(f"peer {peer.number} has {path.name}")

@@ -14,6 +14,7 @@ from typing import Any, cast
 import pytest
 
 from p2p.storage.store import Store
+from p2p.storage.suspects import leave_mark
 from tools.chaos.chaos_peer import ChaosPeer
 from tools.chaos.cluster import Cluster
 from tools.chaos.drills.cli import DRILLS, run_drill
@@ -26,6 +27,7 @@ from tools.chaos.injectors.hook import FAILPOINTS
 from tools.chaos.injectors.links import Links
 from tools.chaos.injectors.network import Shape, Swizzle, links_of, pairs_of
 from tools.chaos.injectors.proxies import Proxies, why_not
+from tools.chaos.job_run import copies_of
 from tools.chaos.jobs import hostile
 from tools.chaos.report.journal import Journal
 
@@ -345,6 +347,17 @@ def test_damage_is_unseen_until_the_store_looks(cluster: Cluster, store: Store, 
         path.unlink(missing_ok=True)
         path.write_bytes(b"made again")
     assert cluster.unseen_damage(JOB) == {}
+
+
+@pytest.mark.slow
+def test_a_segment_that_is_set_aside_is_neither_unseen_nor_a_copy_nor_a_leftover(
+    cluster: Cluster, store: Store
+) -> None:
+    assert Rot("flip").start(cluster, random.Random(1))
+    sound = copies_of(JOB, cluster)
+    for path in cluster.unseen_damage(JOB):
+        leave_mark(str(path))
+    assert (cluster.unseen_damage(JOB), copies_of(JOB, cluster)) == ({}, sound)
 
 
 @pytest.mark.slow

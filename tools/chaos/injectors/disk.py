@@ -24,9 +24,8 @@ import time
 from pathlib import Path
 from typing import Final
 
-from p2p.storage.suspects import MARK
 from tools.chaos.chaos_peer import ChaosPeer
-from tools.chaos.cluster import NO_FILE, Cluster, Mark, mark_of
+from tools.chaos.cluster import NO_FILE, Cluster, Mark, is_set_aside, mark_of
 from tools.chaos.injectors.faults import FaultKind, register
 
 __all__ = ["Full", "Rot", "damage", "is_unnoticed", "segments_of"]
@@ -46,8 +45,8 @@ _TEXTS: Final = {
 
 
 def is_unnoticed(path: Path, mark: Mark) -> bool:
-    """Whether a damaged segment is still in use. A peer keeps the file of one that it has set aside (G21)."""
-    return mark != NO_FILE and mark_of(path) == mark and not Path(f"{path}{MARK}").exists()
+    """Whether a damaged segment is still in use."""
+    return mark != NO_FILE and mark_of(path) == mark and not is_set_aside(path)
 
 
 def segments_of(peer: ChaosPeer) -> list[Path]:
