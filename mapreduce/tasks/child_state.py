@@ -18,6 +18,8 @@ from mapreduce.instances import leave_step
 from mapreduce.job import Job
 from mapreduce.packing.user_code.code import Code, replace_job
 from mapreduce.packing.user_code.revised.revisions import Revision
+from mapreduce.records.values.kinds import forget_kinds
+from mapreduce.tasks.copied_classes import CopiedClasses
 from mapreduce.tasks.descendants import Descendants
 from mapreduce.tasks.job_loading import load, load_as_the_script
 from mapreduce.tasks.noticing import surroundings
@@ -62,6 +64,7 @@ class ChildState:
         self.code: Code | None = None
         self.revision: Revision | None = None
         self._descendants = Descendants()
+        self._classes = CopiedClasses()
         self._made_for: StepSetup | None = None
         self._shared: SharedRuns | None = None
         self._crash = crash
@@ -92,11 +95,15 @@ class ChildState:
         assert self.code is not None, "the parent sends it first"
         if self.imports is None:
             return load(self.code)
-        if self.revision is None:  # a pool's revisions share their values
-            if self._stale_bytes > MAX_STALE_BYTES:
-                self._free_earlier_jobs()
-            self._stale_bytes += len(self.code.job)
-        return load_as_the_script(self.code, self.revision)
+        if self.revision is not None:  # a pool's revisions share their values
+            return load_as_the_script(self.code, self.revision)
+        self._classes.reset()
+        if self._stale_bytes > MAX_STALE_BYTES:
+            self._free_earlier_jobs()
+        self._stale_bytes += len(self.code.job)
+        job = load_as_the_script(self.code, None)
+        self._classes.note()
+        return job
 
     def _free_earlier_jobs(self) -> None:
         """Make room for the next job.
@@ -109,6 +116,7 @@ class ChildState:
         self._descendants.forget()
         self._made_for = None
         replace_job()
+        forget_kinds()
         gc.collect()
         self._stale_bytes = 0
 

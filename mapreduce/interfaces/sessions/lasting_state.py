@@ -54,6 +54,8 @@ def leaves_state(capture: Capture) -> bool:
     found = capture.found
     if capture.seeds and any(_is_kept(module) and seed_at_import(module) for module in found.modules):
         return True  # only a new import restores that module's seed
+    if any("__del__" in vars(kind) for kind in found.classes):
+        return True  # freeing a copy could remove a file that the script's own object still needs
     waiting = [*found.functions, *found.library_functions]
     seen = set(waiting)
     while waiting:
@@ -97,7 +99,8 @@ def _is_lasting(function: FunctionType, how: str, path: Path) -> bool:
     namespace = _imported_by(function) | resolved_globals(function)
     if path[0] not in namespace:  # a local variable
         return False
-    if how == FILLS and not names_setter and _is_stateless(*held_at(path, namespace)[1:]):
+    may_write = names_setter or "out" in uses_of(function.__code__).texts  # as in `np.add(a, b, out=c)`
+    if how == FILLS and not may_write and _is_stateless(*held_at(path, namespace)[1:]):
         return False
     holder, _, _ = held_at((*path, ""), namespace)
     return _is_kept(_home_of(function)) or _is_kept(holder)

@@ -33,6 +33,7 @@ __all__ = [
     "Kind",
     "OtherRow",
     "built",
+    "forget_kinds",
     "is_standard_time",
     "kind_of",
     "microseconds_of",
@@ -111,6 +112,12 @@ def kind_of(value_type: type) -> Kind:
         if found.is_atom:
             ATOMS.add(value_type)
     return found
+
+
+def forget_kinds() -> None:
+    """Let go of the classes that `kind_of` has met."""
+    _kinds.clear()
+    _without_kind.clear()
 
 
 def _classified(value_type: type) -> Kind:

@@ -115,6 +115,78 @@ print(len({pid for *_, pid in seen}), [counts for *counts, _ in seen])
     assert python("-c", program) == ["1 [[0, 1], [0, 1], [0, 1]]"]
 
 
+@pytest.mark.gate
+def test_a_warm_worker_frees_a_shuffled_class_of_an_earlier_round() -> None:
+    program = """
+import gc
+import ringreduce as rr
+
+def tables_alive(_):
+    return sum(type(one) is list and len(one) == 54_321 for one in gc.get_objects())
+
+def one_round(table):
+    class Point:
+        def weight(self):
+            return table[0]
+
+    points = rr.items([0]).map(lambda key: (key, Point())).reduce_by_key(lambda one, _: one)
+    return points.map(tables_alive).collect()
+
+with rr.session(workers=1):
+    first, _, last = [one_round([n / 7 for n in range(54_321)]) for _ in range(3)]
+print(last <= first)
+"""
+    assert python("-c", program) == ["True"]
+
+
+@pytest.mark.gate
+def test_what_a_task_adds_to_a_class_of_the_script_is_gone_in_the_next_job() -> None:
+    program = """
+import enum, os
+import ringreduce as rr
+
+class Named: pass
+class OfItem: pass
+class Colour(enum.Enum):
+    RED = 1
+
+def remembered(kind):
+    if not hasattr(kind, "memo"):
+        kind.memo = number
+    return kind.memo
+
+def memos(item):
+    return os.getpid(), [remembered(kind) for kind in (Named, Colour, type(item))]
+
+with rr.session(workers=1):
+    seen = []
+    for number in range(3):
+        seen += rr.items([OfItem()]).map(memos).collect()
+print(len(dict(seen)), [numbers for _, numbers in seen])
+"""
+    assert python("-c", program) == ["1 [[0, 0, 0], [1, 1, 1], [2, 2, 2]]"]
+
+
+@pytest.mark.gate
+def test_a_worker_does_not_finalise_its_copy_of_an_object_that_the_script_still_uses() -> None:
+    Path("scratch").touch()
+    program = """
+import os
+import ringreduce as rr
+
+class Scratch:
+    path = os.path.abspath("scratch")
+
+    def __del__(self, remove=os.remove):
+        remove(self.path)
+
+scratch, table = Scratch(), [n / 7 for n in range(54_321)]
+with rr.session(workers=1):
+    print([rr.items([1]).map(lambda n: table[n] and os.path.exists(scratch.path)).collect() for _ in "abc"])
+"""
+    assert python("-c", program) == ["[[True], [True], [True]]"]
+
+
 def test_a_reloaded_module_is_not_stale_in_warm_workers() -> None:
     Path("lib").mkdir()
     program = """

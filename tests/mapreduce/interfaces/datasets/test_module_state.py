@@ -209,6 +209,7 @@ def test_functions_of_arithmetic_that_are_named_like_methods_of_containers_leave
     names = {"np": pytest.importorskip("numpy"), "operator": operator}
     assert not leaves([eval("lambda n: (operator.add(n, 1), np.append([n], 1), np.add(n, 1))", names)])
     assert leaves([eval("lambda n: np.sctypeDict.update(n)", names)])
+    assert leaves([eval("lambda n: np.add(n, 1, out=library.array)", names)])
 
 
 def test_such_a_function_of_any_other_library_may_leave_state(module: Any) -> None:
