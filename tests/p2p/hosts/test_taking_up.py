@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import io
 from pathlib import Path
 
 import pytest
 from click.testing import Result
 
 from p2p.hosts import found_rings, ssh_access
+from p2p.hosts.agent import Agent
 from p2p.transport import keys, saved_ring
 from tests.p2p.hosts.world import World
+from tools.release.compat import sample_singles
+from tools.release.compat.releases import recorded
 
 FIRST, SECOND = Path("ringreduce/default"), Path("second")
 
@@ -227,3 +231,23 @@ def test_a_list_that_an_earlier_release_has_written_keeps_its_hosts_and_packages
     saved_ring.store(ring, FIRST)
     assert (world.run("up").exit_code, world.steps, names_in(FIRST)) == (0, [], ["m1", "m2"])
     assert saved_ring.load(FIRST).packages == ["numpy"]
+
+
+@pytest.mark.parametrize("has_list", [True, False])
+@pytest.mark.parametrize(
+    "release",
+    [one for one in recorded() if (one / sample_singles.ARCHIVE).exists()],
+    ids=lambda one: one.name,
+)
+def test_a_ring_is_taken_up_from_the_files_that_a_release_has_left_on_a_host(
+    world: World, release: Path, has_list: bool, tmp_path: Path
+) -> None:
+    sample_singles.unpack(release, tmp_path)
+    if not has_list:
+        (tmp_path / "host/hosts.json").unlink()
+    world.stored["m1"] = Agent(io.BytesIO(), tmp_path / "host").describe_ring()
+    held = keys.from_text(world.stored["m1"]["keys"])
+    on_second(world, "up", "--take-up", "m1")
+    (host,) = saved_ring.load(SECOND).hosts
+    assert (host.port, host.options, host.nice) == (sample_singles.PORT, {"--slots": "3"}, 5)
+    assert keys.load(SECOND) == held

@@ -9,19 +9,25 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from mapreduce.engines.kept import uses
+from mapreduce.interfaces.each_and_launch.partial_output import is_partial_output
 from mapreduce.plan import Split
 from mapreduce.tasks.division.tape_files import TapeReader
 from mapreduce.tasks.division.tape_values import opened
 from membership.features import RELEASE
 from p2p.cli import cli
+from p2p.client.launches.elsewhere import other_changes
 from p2p.client.shares import disks as mounts
 from p2p.files.name_files import NameFiles
+from p2p.messages.leader_worker import PAGED_FORMAT, unpack_record
+from p2p.messages.stored import format_of
 from p2p.storage.segments import read_header
 from p2p.storage.store import Store
 from tools.release.compat import (
     sample_access,
     sample_divided,
     sample_outputs,
+    sample_singles,
     sample_slow_rows,
     sample_suspects,
     sample_trash,
@@ -46,6 +52,13 @@ SINCE_0_11 = [path for path in RELEASES if numbers_of(path.name) >= (0, 11)]
 def data(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """The unpacked samples of 0.11.0 or a later release."""
     unpack(request.param, tmp_path)
+    return tmp_path
+
+
+@pytest.fixture(params=SINCE_0_11, ids=lambda path: path.name)
+def singles(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    """The unpacked samples that no ring has written."""
+    sample_singles.unpack(request.param, tmp_path)
     return tmp_path
 
 
@@ -107,6 +120,21 @@ def test_what_a_release_has_set_aside_stays_suspect(data: Path) -> None:
     names = NameFiles(str(peer / "names"))
     assert (len(store.segments()), len(store.suspects)) == (0, 1)
     assert (list(names.load()), len(names.suspects)) == ([], 1)
+
+
+def test_a_stored_record_has_its_pages_of_tapes_and_what_another_peer_has_used(singles: Path) -> None:
+    stored = (singles / "record").read_bytes()
+    (stage,) = unpack_record(stored).stages
+    assert (format_of(stored), stage.tapes) == (PAGED_FORMAT, sample_singles.TAPES)
+    (use,) = [use for _, packed in stage.uses.lists for use in uses.unpack_uses(packed)]
+    assert (use.kind, use.name) == (uses.ON_PEER, sample_singles.OTHER_PEER)
+    assert uses.unpack_uses(uses.uses_on_peer(use)) == [sample_singles.USE_ON_OTHER_PEER]
+
+
+def test_files_that_a_release_has_fetched_are_recognised_and_list_changes_as_today(singles: Path) -> None:
+    assert is_partial_output(str(singles / "fetched"), sample_singles.JOB)
+    lines = (singles / "fetched/_CHANGES").read_text().splitlines()
+    assert list(map(json.loads, lines)) == other_changes(sample_singles.CHANGES)
 
 
 def test_a_stored_token_and_routes_read_as_they_were_written(data: Path) -> None:

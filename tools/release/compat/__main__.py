@@ -66,6 +66,8 @@ def record(release: str, python: str | None) -> bool:
     targets = {"sample_jobs.py": target / "jobs", "sample_peers.py": target}
     if numbers_of(release) >= (0, 7):
         targets["sample_trash.py"] = target
+    if numbers_of(release) >= (0, 11):
+        targets["sample_singles.py"] = target
     for script, folder in targets.items():
         subprocess.run([python, str(HERE / script), str(folder)], env=variables, check=True)
     print(f"stored in {target}")
