@@ -19,7 +19,7 @@ from p2p.storage.file_ranges import FileRange
 from p2p.storage.io_threads import Step
 from p2p.storage.packed_blocks import find_output
 from p2p.storage.store import Store
-from p2p.transfers.packing import pack
+from p2p.transfers.chunk_codec import compress
 from p2p.transport.interface import Connection
 
 __all__ = ["PartReads"]
@@ -86,9 +86,9 @@ def _chunk(
     )
     if data is None:
         return chunk(data=b"", is_here=False), failed
-    packed = pack(data) if read.may_pack else b""
+    compressed = compress(data) if read.may_compress else b""
     others = tuple(one or b"" for one in more)
-    return chunk(data=b"" if packed else data, packed=packed, more=others), failed
+    return chunk(data=b"" if compressed else data, compressed=compressed, more=others), failed
 
 
 def _bytes(wanted: FileRange, failed: list[str]) -> bytes | None:

@@ -154,8 +154,8 @@ class FileReader(FileLookups):
         for everybody in (False, True):
             for address in self._silent_last(self._holders(file, 0, everybody=everybody)):
                 self._learn(address)
-                may_pack = self._pace(address, is_inward=True).is_slow
-                question = replace(read, most_bytes=size_bytes, may_pack=may_pack)
+                may_compress = self._pace(address, is_inward=True).is_slow
+                question = replace(read, most_bytes=size_bytes, may_compress=may_compress)
                 chunk = self._ask_one(address, question, PartChunk)
                 if chunk is not None and chunk.is_here:
                     return bytes_of(chunk)[:size_bytes]

@@ -23,20 +23,20 @@ from mapreduce.system.machine import reuse_large_buffers
 from mapreduce.system.warning_lines import warn
 from p2p.client.connection import RENEW_S, SILENCE_S, Client
 from p2p.messages import jobs as q
+from p2p.transfers.chunk_codec import decompress
 from p2p.transfers.pace import Flight, Pace
-from p2p.transfers.packing import unpack
 
 __all__ = ["PacedClient", "bytes_of"]
 
 MAX_UPLOAD_SETBACKS = 20
-PACKING_TO_UNPACKING = 2  # the ratio of zstd's times
+COMPRESSING_TO_DECOMPRESSING = 2  # the ratio of zstd's times
 # A submission is repeated every second, so over a network only a spec this small travels in it.
 REPEATED_SPEC_BYTES = 16 << 10
 
 
 def bytes_of(chunk: q.PartChunk) -> bytes:
     """Return a chunk's plain bytes; b"" if it is malformed."""
-    return unpack(chunk.packed, q.CHUNK_BYTES) if chunk.packed else chunk.data
+    return decompress(chunk.compressed, q.CHUNK_BYTES) if chunk.compressed else chunk.data
 
 
 @dataclass(slots=True)
@@ -107,9 +107,9 @@ class PacedClient(Client):
                     data = arrived[message.number] = bytes_of(message)
                     if not message.is_here or len(data) != flight.plain_bytes:
                         return False  # nothing more would come of what is lacking
-                    if message.packed:
-                        packing_s = PACKING_TO_UNPACKING * (time.monotonic() - heard_at)
-                        pace.shrank(len(data), len(message.packed), packing_s)
+                    if message.compressed:
+                        compressing_s = COMPRESSING_TO_DECOMPRESSING * (time.monotonic() - heard_at)
+                        pace.shrank(len(data), len(message.compressed), compressing_s)
                 for number in list(takewhile(arrived.__contains__, waiting)):
                     del waiting[number]
                     write(arrived.pop(number))
@@ -130,7 +130,7 @@ class PacedClient(Client):
         row = unasked.rows[0]
         size = min(q.CHUNK_BYTES, pace.chunk_bytes)
         read = q.ReadPart(number=0, job=job, stage=row.stage, attempt=row.attempt, offset=unasked.offset)
-        question = self._numbered(replace(read, most_bytes=size, may_pack=pace.is_slow))
+        question = self._numbered(replace(read, most_bytes=size, may_compress=pace.is_slow))
         size = min(size, row.size_bytes - unasked.offset)
         waiting[question.number] = pace.sent(size, size, time.monotonic())
         self._send(address, question)
@@ -160,9 +160,9 @@ class PacedClient(Client):
                 if answer.received <= offset:  # the peer does not have it
                     earlier = b""
             else:
-                packed = pace.packed(data)
-                upload = replace(upload, data=b"" if packed else data, packed=packed)
-                flight = pace.sent(len(packed or data), len(data), time.monotonic())
+                compressed = pace.compressed(data)
+                upload = replace(upload, data=b"" if compressed else data, compressed=compressed)
+                flight = pace.sent(len(compressed or data), len(data), time.monotonic())
                 try:
                     answer = self.ask(upload, q.Uploaded, more_s=pace.grace_s)
                 finally:

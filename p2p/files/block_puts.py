@@ -55,7 +55,7 @@ from p2p.storage.linked_blocks import Linking
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import COPY_BYTES, FILE_STAGE, DamagedSegment, Header, parse_header
 from p2p.storage.store import Store, StoreFull
-from p2p.transfers.packing import plain_size, unpack
+from p2p.transfers.chunk_codec import decompress, plain_size
 from p2p.transport.interface import Connection
 
 if TYPE_CHECKING:
@@ -154,7 +154,7 @@ class BlockPuts:
         client = upload.client
         try:
             if put.offset == incoming.received:
-                size = plain_size(put.packed, CHUNK_BYTES) if put.packed else len(put.data)
+                size = plain_size(put.compressed, CHUNK_BYTES) if put.compressed else len(put.data)
                 incoming.write_beside(partial(_data_of, put), size)
                 upload.has_moved |= bool(size)
             received = incoming.received
@@ -207,7 +207,7 @@ class BlockPuts:
 
     def _begin_storing(self, upload: _Upload, put: f.PutBlock, header: Header) -> None:
         """Link a block, or else open its segment. A link needs no room."""
-        comes_alone = not put.data and not put.packed
+        comes_alone = not put.data and not put.compressed
         if comes_alone and put.origin is not None:
             upload.incoming = link_to_part(self._store, header, put.origin)
         if upload.incoming is None:
@@ -339,7 +339,7 @@ class BlockPuts:
             return
         connection, number = client
         answer = f.BlockPut(
-            number=number, upload=name, received=received, unpacks=True, sent_at_s=now, **more
+            number=number, upload=name, received=received, decompresses=True, sent_at_s=now, **more
         )
         self._context.answer(connection, answer)
 
@@ -398,9 +398,9 @@ def _abort(upload: _Upload) -> None:
 
 def _data_of(put: f.PutBlock) -> bytes:
     """Return a chunk's plain bytes; raises `DamagedSegment`."""
-    if not put.packed:
+    if not put.compressed:
         return put.data
-    data = unpack(put.packed, CHUNK_BYTES)
+    data = decompress(put.compressed, CHUNK_BYTES)
     if not data:
         raise DamagedSegment("a compressed chunk is malformed or too large")
     return data

@@ -185,8 +185,7 @@ class BlockReplicator:
         self._holders_changed(self.holdings.set(sender, rows, is_all=message.is_all))
         for file, bits in rows:
             self.copies.on_holds(sender, file, bits, now)
-        if message.room_bytes is not None:
-            self.room_bytes[sender] = message.room_bytes
+        self.room_bytes[sender] = message.room_bytes
         if message.is_all and not _is_full_frame(message.rows):
             self._confirm(sender, now)
         elif message.is_all:  # more frames may follow, and then a digest

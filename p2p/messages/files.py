@@ -240,8 +240,8 @@ class BlockOrigin(Struct, frozen=True, kw_only=True, array_like=True):
 class PutBlock(Struct, frozen=True, kw_only=True, array_like=True):
     """Bytes of a block's segment, from `offset` of its body on; its header comes with the first of them.
 
-    `copies` is how many are to be made of it, and `blocks` how many the file has. `packed` holds the bytes
-    compressed, instead of `data`. `is_far`: the client is on another machine. `origin` may come with a
+    `copies` is how many are to be made of it, and `blocks` how many the file has. `compressed` may hold the
+    bytes instead of `data`. `is_far`: the client is on another machine. `origin` may come with a
     header that comes alone (`p2p.files.part_blocks`).
     """
 
@@ -252,7 +252,7 @@ class PutBlock(Struct, frozen=True, kw_only=True, array_like=True):
     data: Chunk
     blocks: BlockCount
     copies: Replicas
-    packed: Chunk = b""
+    compressed: Chunk = b""
     is_far: bool = False
     origin: BlockOrigin | None = None
 
@@ -260,8 +260,8 @@ class PutBlock(Struct, frozen=True, kw_only=True, array_like=True):
 class BlockPut(Struct, frozen=True, kw_only=True, array_like=True):
     """Acknowledges the bytes received. `copies` is the number of copies once complete, otherwise 0.
 
-    `reason` is "" or why the block is not taken; `code` says the same. `unpacks`: this peer reads
-    `PutBlock.packed`. `sent_at_s` is by the peer's clock (`p2p.transfers.pace`).
+    `reason` is "" or why the block is not taken; `code` says the same. `decompresses`: this peer reads
+    `PutBlock.compressed`. `sent_at_s` is by the peer's clock (`p2p.transfers.pace`).
     """
 
     number: UInt
@@ -270,7 +270,7 @@ class BlockPut(Struct, frozen=True, kw_only=True, array_like=True):
     copies: UInt = 0
     reason: LongText = ""
     code: FileReason = FileReason.NONE
-    unpacks: bool = False
+    decompresses: bool = False
     sent_at_s: Finite | None = None
 
 
@@ -551,7 +551,7 @@ class CheckNames(Struct, frozen=True, kw_only=True, array_like=True):
     """Do you have a later entry than `row`, or other entries below `prefix`? None asks nothing.
 
     `above` has our entries for the directories that contain the name or prefix; they may be outputs.
-    If there are `rows`, only later entries than these matter. Release 0.9 answers for the whole prefix.
+    If there are `rows`, only later entries than these matter.
     """
 
     number: UInt
@@ -681,13 +681,13 @@ class HoldsBlocks(Struct, frozen=True, kw_only=True, array_like=True):
     """The sender's blocks of these files. With `is_all`, it has no blocks of other files.
 
     Attributes:
-        room_bytes: Repairs may add this much to the sender's store. It is None if the sender runs 0.8.0.
-        session: It identifies the sender's process. It is 0 if the sender runs release 0.8.0.
+        room_bytes: Repairs may add this much to the sender's store.
+        session: It identifies the sender's process.
     """
 
     rows: Annotated[tuple[HeldFile, ...], Meta(max_length=FILES_AT_A_TIME)]
     is_all: bool
-    room_bytes: UInt | None = None
+    room_bytes: UInt = 0
     session: UInt = 0
 
 
@@ -695,7 +695,7 @@ class CompareBlocks(Struct, frozen=True, kw_only=True, array_like=True):
     """A digest of all the sender's blocks.
 
     Attributes:
-        room_bytes: See `HoldsBlocks`.
+        room_bytes: As in `HoldsBlocks`; None with `ends_waits`.
         ends_waits: An operator has declared the absent peers lost.
     """
 

@@ -234,7 +234,7 @@ class PartRow(Struct, frozen=True, kw_only=True, array_like=True):
 class Upload(Struct, frozen=True, kw_only=True, array_like=True):
     """Bytes of something large, from `offset` on; `size_bytes` of it are to come in all.
 
-    Instead of `data`, `packed` may hold the bytes compressed, or `same_as` name them in an earlier upload:
+    Instead of `data`, `compressed` may hold the bytes, or `same_as` name them in an earlier upload:
     (name, offset, length).
     """
 
@@ -243,17 +243,17 @@ class Upload(Struct, frozen=True, kw_only=True, array_like=True):
     offset: UInt
     size_bytes: UInt
     data: Chunk
-    packed: Chunk = b""
+    compressed: Chunk = b""
     same_as: tuple[Hex, UInt, UInt] | None = None
 
 
 class Uploaded(Struct, frozen=True, kw_only=True, array_like=True):
-    """Acknowledges the bytes received; the next chunk starts there. `unpacks`: it may be compressed."""
+    """Acknowledges the bytes received; the next chunk starts there. `decompresses`: it may be compressed."""
 
     number: UInt
     upload: Hex
     received: UInt
-    unpacks: bool = False
+    decompresses: bool = False
 
 
 class Submit(Struct, frozen=True, kw_only=True, array_like=True):
@@ -364,7 +364,7 @@ class PartsAre(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class ReadPart(Struct, frozen=True, kw_only=True, array_like=True):
-    """Ask a holder for bytes of a part: `most_bytes` of them, compressed if `may_pack`.
+    """Ask a holder for bytes of a part: `most_bytes` of them, compressed if `may_compress`.
 
     `more` are the attempts of further small parts, to be sent whole.
     With `is_doubted`, the client has got wrong bytes of this part, and the holder is to verify its copy.
@@ -376,13 +376,13 @@ class ReadPart(Struct, frozen=True, kw_only=True, array_like=True):
     attempt: UInt
     offset: UInt
     most_bytes: UInt = CHUNK_BYTES
-    may_pack: bool = False
+    may_compress: bool = False
     more: Annotated[tuple[UInt, ...], Meta(max_length=SMALL_PARTS_AT_A_TIME)] = ()
     is_doubted: bool = False
 
 
 class PartChunk(Struct, frozen=True, kw_only=True, array_like=True):
-    """Some bytes of a part, in `data` or else `packed`. `is_here` is False if the peer does not hold it.
+    """Some bytes of a part, in `data` or else `compressed`. `is_here` is False if the peer does not hold it.
 
     `more` answers `ReadPart.more`, with b"" for a part that is not here.
     """
@@ -391,7 +391,7 @@ class PartChunk(Struct, frozen=True, kw_only=True, array_like=True):
     offset: UInt
     data: Chunk
     is_here: bool = True
-    packed: Chunk = b""
+    compressed: Chunk = b""
     more: Many[Chunk] = ()
     sent_at_s: Finite | None = None  # by the peer's clock; see `p2p.transfers.pace`
     is_link_idle: bool = False  # see `p2p.transport.idle_links`

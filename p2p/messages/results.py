@@ -62,7 +62,7 @@ class ResultCopiesAre(Struct, frozen=True, kw_only=True, array_like=True):
     """The sender holds the whole outputs of these attempts, and this final record with its spec (0: none).
 
     Attributes:
-        room_bytes: Repairs may add this much to the sender's store. It is None if the sender runs 0.8.0.
+        room_bytes: Repairs may add this much to the sender's store.
         is_leaving: The sender is leaving the ring, which gossip may not have spread yet.
     """
 
@@ -70,7 +70,7 @@ class ResultCopiesAre(Struct, frozen=True, kw_only=True, array_like=True):
     job: JobId
     attempts: Annotated[tuple[UInt, ...], Meta(max_length=MAX_STEPS * MAX_TASKS)]  # any step may be kept
     record: Annotated[int, Meta(ge=-1)] = 0
-    room_bytes: UInt | None = None
+    room_bytes: UInt = 0
     is_leaving: bool = False
 
 

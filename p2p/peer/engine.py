@@ -213,7 +213,7 @@ class PeerEngine:
                     parts.faults.question_failed(error, message, origin.connection)
         elif kind in RingFiles.handles:
             if kind is PutBlock and message.is_far:
-                parts.bulk.traffic.add(len(message.packed or message.data), now)
+                parts.bulk.traffic.add(len(message.compressed or message.data), now)
             parts.ring_files.receive(message, origin, now)
         elif kind in TraceReplicator.handles:
             parts.traces.receive(message, origin, now)

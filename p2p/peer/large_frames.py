@@ -27,8 +27,8 @@ import xxhash
 from mapreduce.engines.ring.replicas.closed_ports import is_left_out, is_slow
 from membership.view import Member
 from p2p.messages.wire import MAX_CONTROL_BYTES
+from p2p.transfers.chunk_codec import compress, decompress
 from p2p.transfers.pace import SLOWEST_BYTES_PER_S
-from p2p.transfers.packing import pack, unpack
 from p2p.transport.addresses import bulk_address, host_of
 from p2p.transport.interface import Arrival, BulkArrival, Transport
 
@@ -37,7 +37,7 @@ __all__ = ["LargeFrames", "frame_in"]
 LARGE_BYTES: Final = 64 << 10
 LARGE_IF_SLOW_BYTES: Final = 8 << 10
 PLAIN = b"frame"
-PACKED = b"packed frame"
+COMPRESSED = b"packed frame"
 
 
 class LargeFrames:
@@ -61,17 +61,19 @@ class LargeFrames:
         key = to.id, to.session, xxhash.xxh3_64_intdigest(frame)
         if key in self._on_its_way:
             return True
-        packed = pack(frame)
-        is_sent = self._transport.send_bulk(address, (PACKED, packed) if packed else (PLAIN, frame))
+        compressed = compress(frame)
+        is_sent = self._transport.send_bulk(
+            address, (COMPRESSED, compressed) if compressed else (PLAIN, frame)
+        )
         if is_sent and is_slow_link:
-            self._on_its_way[key] = now + len(packed or frame) / SLOWEST_BYTES_PER_S
+            self._on_its_way[key] = now + len(compressed or frame) / SLOWEST_BYTES_PER_S
         return is_sent or is_slow_link
 
 
 def frame_in(arrival: BulkArrival) -> Arrival | None:
     """Return the control frame that a bulk message holds, if any. A malformed one is empty."""
-    if len(arrival.parts) != 2 or arrival.parts[0] not in (PLAIN, PACKED):
+    if len(arrival.parts) != 2 or arrival.parts[0] not in (PLAIN, COMPRESSED):
         return None
     mark, data = arrival.parts
-    frame = unpack(data, MAX_CONTROL_BYTES) if mark == PACKED else bytes(data)
+    frame = decompress(data, MAX_CONTROL_BYTES) if mark == COMPRESSED else bytes(data)
     return Arrival(frame, arrival.role, None, arrival.remote)

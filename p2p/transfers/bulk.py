@@ -38,7 +38,7 @@ progress for `GIVE_UP_AFTER_S`, not counting the wait for its turn on a link tha
 caller. A late chunk of a finished transfer is answered with `Stored` again.
 
 *A cancelled transfer* ends with an empty chunk whose head has a seventh item, true. The receiver then removes
-its partial file. If that notice is lost, or the receiver is of release 0.8, a timeout does so.
+its partial file. If that notice is lost, a timeout does so.
 
 *Memory is bounded.*  The sender reads a chunk when it may send it. What is being read or on its way is at
 most `WINDOW_BYTES` for one peer, and `ALL_WINDOWS_BYTES` for all together.
@@ -507,8 +507,8 @@ class Bulk:
             return False
         pace.shares_link = len(self._lanes) > 1
         size = transfer.next_bytes(min(CHUNK_BYTES, pace.chunk_bytes))
-        may_pack = not transfer.is_compressed and pace.tries_packing(size)
-        read = partial(transfer.body.read, transfer.read, size, may_pack=may_pack)
+        may_compress = not transfer.is_compressed and pace.tries_compressing(size)
+        read = partial(transfer.body.read, transfer.read, size, may_compress=may_compress)
         lane.unsent.append(_Unsent(transfer, size, self.store.threads.run(read, size)))
         lane.unsent_bytes += size
         self._out_bytes += size
@@ -535,7 +535,7 @@ class Bulk:
         unsent = lane.unsent[0]
         transfer, size = unsent.transfer, unsent.plain_bytes
         try:
-            data, packing_s = unsent.step.result()
+            data, compressing_s = unsent.step.result()
         except (OSError, MemoryError) as error:
             self._find_damage(transfer, f"it cannot be read here: {error}")
             return True
@@ -549,8 +549,8 @@ class Bulk:
         lane.unsent.popleft()
         lane.unsent_bytes -= size
         self._out_bytes -= size
-        if packing_s is not None:
-            lane.pace.tried_packing(size, len(data), packing_s)
+        if compressing_s is not None:
+            lane.pace.tried_compressing(size, len(data), compressing_s)
         if not transfer.flights:
             transfer.heard_at = now  # no answer was due before
         if transfer.is_offered:

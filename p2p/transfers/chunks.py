@@ -14,7 +14,7 @@ from itertools import accumulate
 from typing import NamedTuple
 
 from p2p.storage.file_ranges import FileRange, read_ranges
-from p2p.transfers.packing import pack
+from p2p.transfers.chunk_codec import compress
 
 __all__ = ["Body", "Chunk"]
 
@@ -23,7 +23,7 @@ class Chunk(NamedTuple):
     """The bytes to send, and how long the codec took; None if it was not tried."""
 
     data: bytes
-    packing_s: float | None = None
+    compressing_s: float | None = None
 
 
 class Body:
@@ -34,17 +34,17 @@ class Body:
         self._clock = clock
         self._ends = list(accumulate(one.length for one in ranges))
 
-    def read(self, offset: int, size_bytes: int, *, may_pack: bool) -> Chunk:
+    def read(self, offset: int, size_bytes: int, *, may_compress: bool) -> Chunk:
         """Return a chunk, which is shorter than `size_bytes` only if it is compressed.
 
         Raises:
             OSError: a file cannot be read, or is shorter than it was.
         """
         data = b"".join(read_ranges(self._between(offset, offset + size_bytes), size_bytes))
-        if not may_pack:
+        if not may_compress:
             return Chunk(data)
         began_at = self._clock()
-        return Chunk(pack(data) or data, self._clock() - began_at)
+        return Chunk(compress(data) or data, self._clock() - began_at)
 
     def _between(self, start: int, end: int) -> Iterator[FileRange]:
         while start < end:

@@ -82,7 +82,7 @@ class Compression:
 
     def __init__(self, by_all: Delivered) -> None:
         self._plain_bytes = self._wire_bytes = 0
-        self._packed_share = 1.0  # of the last compressed chunk
+        self._compressed_share = 1.0  # of the last compressed chunk
         self._codec_bytes = self._codec_s = 0.0  # of recent chunks
         self._all = by_all
         self._break_even_bytes_per_s: float = CODEC_BYTES_PER_S
@@ -109,14 +109,14 @@ class Compression:
         """Note whether the link had nothing to carry although chunks were in flight."""
         self._idle_looks.append(is_idle)
 
-    def shrank(self, plain_bytes: int, packed_bytes: int, took_s: float) -> None:
+    def shrank(self, plain_bytes: int, compressed_bytes: int, took_s: float) -> None:
         """Note what compression has made of a chunk, and the sender's time for it; 0 if unknown."""
-        self._packed_share = packed_bytes / plain_bytes
+        self._compressed_share = compressed_bytes / plain_bytes
         if plain_bytes < LEAST_TIMED_BYTES:
             return
         self._codec_bytes = 0.8 * self._codec_bytes + plain_bytes
         self._codec_s = 0.8 * self._codec_s + (took_s or plain_bytes / ASSUMED_CODEC_BYTES_PER_S)
-        saved_bytes = max(1 - self._packed_share, LEAST_SAVING) * self._codec_bytes
+        saved_bytes = max(1 - self._compressed_share, LEAST_SAVING) * self._codec_bytes
         speed = saved_bytes / (BOTH_ENDS * self._codec_s)
         self._break_even_bytes_per_s = min(max(speed, LEAST_BREAK_EVEN_BYTES_PER_S), CODEC_BYTES_PER_S)
 
@@ -130,7 +130,7 @@ class Compression:
         """Count an acknowledged chunk, and begin or end a trial."""
         carried_bytes = wire_bytes
         if not mark.is_raw and wire_bytes == plain_bytes:  # a fetch is counted before the peer compresses it
-            carried_bytes = round(plain_bytes * self._packed_share)
+            carried_bytes = round(plain_bytes * self._compressed_share)
         self._plain_bytes += plain_bytes
         self._wire_bytes += carried_bytes
         self._all.wire_bytes += carried_bytes

@@ -55,7 +55,7 @@ from p2p.storage.segments import (
     parse_header,
 )
 from p2p.storage.store import Store, StoreFull, is_lack_of_room
-from p2p.transfers.packing import plain_size, unpack
+from p2p.transfers.chunk_codec import decompress, plain_size
 from p2p.transfers.short_circuit import parse_ranges
 from p2p.transport.interface import MAX_BULK_BYTES
 
@@ -177,7 +177,7 @@ class Inbound:
         self.count(NodeId(sender), len(data), now)
         plain: _Plain = lambda: data, len(data)
         if more[:1] == [True]:  # the chunk is compressed
-            plain = partial(unpack, data, MAX_BULK_BYTES), plain_size(data, MAX_BULK_BYTES)
+            plain = partial(decompress, data, MAX_BULK_BYTES), plain_size(data, MAX_BULK_BYTES)
             if not plain[1]:
                 return []
         key = (NodeId(sender), session, number)

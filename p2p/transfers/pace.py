@@ -38,8 +38,8 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
+from p2p.transfers.chunk_codec import compress
 from p2p.transfers.compression import BURST_BYTES, Compression, Delivered, Mark
-from p2p.transfers.packing import pack
 
 __all__ = ["FIRST_WINDOW_BYTES", "WINDOW_BYTES", "Flight", "Pace"]
 
@@ -146,17 +146,17 @@ class Pace:
         """Return for how long the window has been in use and its chunks have waited in a queue."""
         return max(0.0, self._queued_until - self._queued_since) if now - self._queued_until < GAP_S else 0.0
 
-    def packed(self, data: bytes) -> bytes:
+    def compressed(self, data: bytes) -> bytes:
         """Return a chunk compressed, or b"" if it is better sent as it is."""
-        if not self.tries_packing(len(data)):
+        if not self.tries_compressing(len(data)):
             return b""
         began_at = self._clock()
-        packed = pack(data)
-        self.tried_packing(len(data), len(packed or data), self._clock() - began_at)
-        return packed
+        compressed = compress(data)
+        self.tried_compressing(len(data), len(compressed or data), self._clock() - began_at)
+        return compressed
 
-    def tries_packing(self, plain_bytes: int) -> bool:
-        """Decide whether the next chunk goes to the codec. If so, `tried_packing` wants the outcome."""
+    def tries_compressing(self, plain_bytes: int) -> bool:
+        """Decide whether the next chunk goes to the codec. If so, `tried_compressing` wants the outcome."""
         if not self.is_slow or plain_bytes < LEAST_CHUNK_BYTES // 4:
             return False
         if self._skipped:
@@ -164,15 +164,15 @@ class Pace:
             return False
         return True
 
-    def tried_packing(self, plain_bytes: int, wire_bytes: int, took_s: float) -> None:
+    def tried_compressing(self, plain_bytes: int, wire_bytes: int, took_s: float) -> None:
         """Note what the codec has made of a chunk."""
         self._skipped = 0 if wire_bytes < plain_bytes else SKIPPED_CHUNKS
         self._compression_ratio = plain_bytes // wire_bytes
         self.shrank(plain_bytes, wire_bytes, took_s)
 
-    def shrank(self, plain_bytes: int, packed_bytes: int, took_s: float) -> None:
+    def shrank(self, plain_bytes: int, compressed_bytes: int, took_s: float) -> None:
         """See `Compression.shrank`."""
-        self._compression.shrank(plain_bytes, packed_bytes, took_s)
+        self._compression.shrank(plain_bytes, compressed_bytes, took_s)
 
     def sent(self, wire_bytes: int, plain_bytes: int, now: float) -> Flight:
         """Count a chunk as in flight, until it is given to `arrived` or `dropped`."""

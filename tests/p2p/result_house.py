@@ -39,6 +39,7 @@ def ended(status: JobStatus = JobStatus.COMMITTED) -> JobRecord:
     return replace(born(JOB, "ab", 0.0), status=status, stage=0, stages=(stage,), nodes=PEERS)
 
 
+ROOM_BYTES = 1 << 40
 NUMBER = ResultRecords.number_of(ended())
 
 
@@ -132,7 +133,7 @@ class House:
             ring=Ring(),
             peers=SimpleNamespace(awaited=frozenset(), present=frozenset()),
             inputs=SimpleNamespace(reused=frozenset(), is_reused=lambda _job: False),
-            own_room_bytes=lambda: None,
+            own_room_bytes=lambda: ROOM_BYTES,
         )
         self.replicator = ResultReplicator(
             context, table, registers, self.lifetimes, finals, self.blocks, holder
@@ -189,7 +190,11 @@ class House:
             assert said == []
             record = NUMBER if attempts or node in owners else 0
             said = self.hear(
-                ResultCopiesAre(number=self.look, job=JOB, attempts=attempts, record=record), node, now
+                ResultCopiesAre(
+                    number=self.look, job=JOB, attempts=attempts, record=record, room_bytes=ROOM_BYTES
+                ),
+                node,
+                now,
             )
         return said
 

@@ -271,7 +271,7 @@ class CopyOrder(Struct, frozen=True, kw_only=True, array_like=True):
     """Push these outputs to `to`, which shall hold them and does not.
 
     `partitions` of map outputs; empty: the whole output. `tasks` and `attempts` belong together.
-    With `is_withdrawn` the push may stop. That is sent once; a peer of 0.8.0 takes it for a repetition.
+    With `is_withdrawn` the push may stop. That is sent once.
     """
 
     job: JobId

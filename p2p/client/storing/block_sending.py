@@ -221,16 +221,22 @@ class BlockSender(Client):
 
     def _send_chunk(self, block: Block, data: bytes, empty: f.PutBlock) -> None:
         pace = self._pace(block.address)
-        packed = pace.packed(data)
+        compressed = pace.compressed(data)
         question = replace(empty, upload=block.upload, offset=block.sent, is_far=not pace.is_near)
         header = block.header if block.sent == 0 else b""
         question = self._numbered(
-            replace(question, blocks=block.blocks, header=header, data=b"" if packed else data, packed=packed)
+            replace(
+                question,
+                blocks=block.blocks,
+                header=header,
+                data=b"" if compressed else data,
+                compressed=compressed,
+            )
         )
         self._send(block.address, question)
         block.sent += len(data)
         block.nudged_at = time.monotonic()
-        flight = pace.sent(len(packed or data), len(data), block.nudged_at) if data else None
+        flight = pace.sent(len(compressed or data), len(data), block.nudged_at) if data else None
         block.flights.append((question.number, block.sent, flight))
 
     def _rewind(self, block: Block, offset: int) -> None:

@@ -71,7 +71,7 @@ def put_all(
         on_progress: It is told how many more bytes are safe.
         on_done: It is told the name of each file as soon as it is on the ring, from any thread.
         resumes: A file that exists with the same content counts as put, and is restored if it is lost.
-        packs: Small files share packs, if there are enough of them and all peers are upgraded.
+        packs: Small files share packs, if there are enough of them.
         options: See `FileClient.put`.
 
     Raises:

@@ -104,8 +104,7 @@ class ResultChecks:
         check.waiting.discard(sender)
         check.held[sender] = frozenset(reply.attempts)
         check.records[sender] = reply.record
-        if reply.room_bytes is not None:
-            check.room_bytes[sender] = reply.room_bytes
+        check.room_bytes[sender] = reply.room_bytes
         if reply.is_leaving:
             check.may_drop = False
         if not check.waiting:

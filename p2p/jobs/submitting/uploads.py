@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from p2p.messages import jobs as q
 from p2p.messages.specs import MAX_SPEC_BYTES, spec_digest
-from p2p.transfers.packing import unpack
+from p2p.transfers.chunk_codec import decompress
 
 __all__ = ["Uploads"]
 
@@ -50,11 +50,11 @@ class Uploads:
             if chunk.offset == len(upload.data) and fits:
                 upload.data += data
             received = len(upload.data)
-        return q.Uploaded(number=chunk.number, upload=chunk.upload, received=received, unpacks=True)
+        return q.Uploaded(number=chunk.number, upload=chunk.upload, received=received, decompresses=True)
 
     def _bytes_of(self, chunk: q.Upload) -> bytes:
         if chunk.same_as is None:
-            return unpack(chunk.packed, q.CHUNK_BYTES) if chunk.packed else chunk.data
+            return decompress(chunk.compressed, q.CHUNK_BYTES) if chunk.compressed else chunk.data
         name, offset, length = chunk.same_as
         if name not in self._uploads:
             return b""

@@ -29,7 +29,7 @@ class Copier(Holder):
         self.complete_at: dict[str, float] = {}
 
     def answer(self, message: Any) -> Any:
-        answer = super().answer(replace(message, data=b"", packed=b""))
+        answer = super().answer(replace(message, data=b"", compressed=b""))
         here = self.received.get(message.upload, 0)
         if message.offset == here:
             here = self.received[message.upload] = here + len(message.data)

@@ -20,8 +20,8 @@ from p2p.errors import NoPeerReached
 from p2p.jobs.submitting.uploads import Uploads
 from p2p.messages import files as f
 from p2p.messages import jobs as q
+from p2p.transfers.chunk_codec import compress, decompress
 from p2p.transfers.pace import Pace
-from p2p.transfers.packing import pack, unpack
 from p2p.transport.tunnel import route_of
 from tests.p2p.slow_link import MBIT, SlowLink
 
@@ -46,11 +46,13 @@ class Holder:
             return self.uploads.take(message, 0.0)
         if isinstance(message, q.ReadPart):
             data = TEXT[message.offset :][: message.most_bytes]
-            packed = pack(data) if message.may_pack else b""
-            return q.PartChunk(number=message.number, offset=0, data=b"" if packed else data, packed=packed)
+            compressed = compress(data) if message.may_compress else b""
+            return q.PartChunk(
+                number=message.number, offset=0, data=b"" if compressed else data, compressed=compressed
+            )
         here = self.blocks.get(message.upload, b"")
         if message.offset == len(here):
-            here += unpack(message.packed, q.CHUNK_BYTES) if message.packed else message.data
+            here += decompress(message.compressed, q.CHUNK_BYTES) if message.compressed else message.data
         self.blocks[message.upload] = here
         return f.BlockPut(
             number=message.number,

@@ -13,8 +13,8 @@ import zstandard
 from membership.view import NodeId
 from p2p.storage.store import Store
 from p2p.transfers.bulk import Bulk, BulkEvent, Sent
+from p2p.transfers.chunk_codec import compress, decompress
 from p2p.transfers.pace import WINDOW_BYTES, Pace
-from p2p.transfers.packing import pack, unpack
 from p2p.transfers.traffic import Traffic
 from p2p.transport.interface import MAX_BULK_BYTES
 from tests.p2p.slow_link import MBIT, SlowLink
@@ -112,11 +112,11 @@ def test_compression_stops_on_a_link_that_is_faster_than_the_codec(mbit: int, is
 
 def test_a_chunk_holds_more_plain_bytes_while_they_compress_but_never_more_than_the_window() -> None:
     pace = Pace(is_near=False, first_bytes=256 << 10)
-    pace.packed(NOISE[:20_000] + bytes(30_000))
+    pace.compressed(NOISE[:20_000] + bytes(30_000))
     assert pace.chunk_bytes == pace.window_bytes // 2
-    pace.packed(bytes(50_000))
+    pace.compressed(bytes(50_000))
     assert pace.chunk_bytes == pace.window_bytes
-    pace.packed(NOISE[:50_000])
+    pace.compressed(NOISE[:50_000])
     assert pace.chunk_bytes == pace.window_bytes // 4
 
 
@@ -201,10 +201,12 @@ def test_a_receiver_is_slow_only_if_it_moves_little_and_its_sender_could_move_mu
 
 
 def test_a_chunk_never_expands_beyond_its_limit(tmp_path: Path) -> None:
-    bomb = pack(bytes(MAX_BULK_BYTES + 1))
+    bomb = compress(bytes(MAX_BULK_BYTES + 1))
     unsized = zstandard.ZstdCompressor(write_content_size=False).compress(bytes(1000))
-    assert unpack(pack(bytes(1000)), 1000) == bytes(1000)
-    assert [unpack(bad, 1000) for bad in (bomb, unsized, b"", b"junk", pack(bytes(1000))[:-2])] == [b""] * 5
+    assert decompress(compress(bytes(1000)), 1000) == bytes(1000)
+    assert [decompress(bad, 1000) for bad in (bomb, unsized, b"", b"junk", compress(bytes(1000))[:-2])] == [
+        b""
+    ] * 5
     receiver = Bulk(me=B, session=1, store=Store(str(tmp_path)), send_chunk=lambda *_: True)
     parts = (msgpack.packb([A, 1, 1, 0, (), True]), b"", bomb)
     assert receiver.inbound.take([memoryview(part) for part in parts], 0.0) == []

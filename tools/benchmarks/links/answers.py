@@ -18,7 +18,7 @@ from pathlib import Path
 
 from xxhash import xxh3_64_intdigest, xxh3_128
 
-from p2p.transfers.packing import pack
+from p2p.transfers.chunk_codec import compress
 from tools.benchmarks.links.files import lines_of
 from tools.benchmarks.links.least import Volumes
 from tools.benchmarks.links.script import DAMPING, KEY_LENGTH, ROUNDS, scored
@@ -50,11 +50,13 @@ class _Solution:
 def expect(question: str, inputs: Sequence[Path]) -> Expected:
     """Answer a question of `SOLVERS`."""
     solution = SOLVERS[question](inputs)
-    input_bytes = _packed_bytes(_chunks_of_files(inputs))
+    input_bytes = _compressed_bytes(_chunks_of_files(inputs))
     volumes = Volumes(
         input_bytes=input_bytes,
-        output_bytes=_packed_bytes(_chunks(solution.lines)),
-        shuffle_bytes=input_bytes if solution.shuffles_input else _packed_bytes(_chunks(solution.postings)),
+        output_bytes=_compressed_bytes(_chunks(solution.lines)),
+        shuffle_bytes=input_bytes
+        if solution.shuffles_input
+        else _compressed_bytes(_chunks(solution.postings)),
         stored_bytes=input_bytes if solution.indegrees else 0,
         rounds=ROUNDS if solution.indegrees else 0,
         nodes_by_indegree=tuple(sorted(Counter(solution.indegrees).items())),
@@ -176,8 +178,8 @@ def _chunks_of_files(paths: Iterable[Path]) -> Iterator[bytes]:
                 yield chunk
 
 
-def _packed_bytes(chunks: Iterable[bytes]) -> int:
-    return sum(len(pack(chunk) or chunk) for chunk in chunks)
+def _compressed_bytes(chunks: Iterable[bytes]) -> int:
+    return sum(len(compress(chunk) or chunk) for chunk in chunks)
 
 
 def _digest_in_order(chunks: Iterable[bytes]) -> str:

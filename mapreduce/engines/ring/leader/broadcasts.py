@@ -59,7 +59,7 @@ class Broadcasts:
         )
 
     def can_read_spec(self, node: NodeId, view: View) -> bool:
-        """A beat or an offer makes a worker open the spec, and a peer of 0.5 crashes on a newer one."""
+        """A beat or an offer makes a worker open the spec, which it cannot if its release is older."""
         member = view.get(node)
         return member is None or level_of(member) >= self.plan.level
 

@@ -20,7 +20,7 @@ class CountingClient(BlobClient):
 
     def _send(self, address: str, message: Any) -> None:
         if isinstance(message, PutBlock):
-            self.sent_bytes += len(message.data or message.packed)
+            self.sent_bytes += len(message.data or message.compressed)
         super()._send(address, message)
 
 

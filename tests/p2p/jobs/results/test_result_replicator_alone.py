@@ -32,6 +32,7 @@ from tests.p2p.result_house import (
     NUMBER,
     OTHER,
     PEERS,
+    ROOM_BYTES,
     A,
     B,
     C,
@@ -246,7 +247,13 @@ def is_checked_when_the_ring_grows(house: House, peers: int, record: int = NUMBE
     house.tick(FIRST_CHECK_S + SETTLE_S)
     for node in PEERS[:peers]:
         attempts = (10, 11) if node in (A, B) else ()
-        house.hear(ResultCopiesAre(number=house.look, job=JOB, attempts=attempts, record=record), node, 2.0)
+        house.hear(
+            ResultCopiesAre(
+                number=house.look, job=JOB, attempts=attempts, record=record, room_bytes=ROOM_BYTES
+            ),
+            node,
+            2.0,
+        )
     assert house.replicator.next_deadline() == inf
     house.members[PEERS[peers]] = members[PEERS[peers]]
     house.change()
@@ -271,8 +278,16 @@ def test_a_peer_that_holds_a_part_gets_the_record_although_it_does_not_own_the_j
     house.replicator.job_is_over(JOB, 0.0)
     house.tick(FIRST_CHECK_S)
     for node, attempts in {A: (10,), B: (10, 11), C: ()}.items():
-        house.hear(ResultCopiesAre(number=house.look, job=JOB, attempts=attempts, record=NUMBER), node, 3.0)
-    said = house.hear(ResultCopiesAre(number=house.look, job=JOB, attempts=(11,), record=0), D, 3.0)
+        house.hear(
+            ResultCopiesAre(
+                number=house.look, job=JOB, attempts=attempts, record=NUMBER, room_bytes=ROOM_BYTES
+            ),
+            node,
+            3.0,
+        )
+    said = house.hear(
+        ResultCopiesAre(number=house.look, job=JOB, attempts=(11,), record=0, room_bytes=ROOM_BYTES), D, 3.0
+    )
     assert [(to, type(order)) for to, order in said] == [(D, KeepRecord)]
 
 
@@ -285,7 +300,7 @@ def test_who_goes_while_it_is_asked_is_not_waited_for() -> None:
     assert house.replicator.next_deadline() == 3.0 + SETTLE_S
     assert asked == []
     ((_, order),) = house.hear(
-        ResultCopiesAre(number=house.look, job=JOB, attempts=(), record=NUMBER), C, 3.1
+        ResultCopiesAre(number=house.look, job=JOB, attempts=(), record=NUMBER, room_bytes=ROOM_BYTES), C, 3.1
     )
     assert order.attempt == 11
 
@@ -302,7 +317,9 @@ def test_a_job_that_ended_without_a_result_needs_copies_of_its_record_only() -> 
     house.replicator.job_is_over(JOB, 0.0)
     house.tick(FIRST_CHECK_S)
     assert house.answer(dict.fromkeys((A, B, D, E), ()), 1.0) == []
-    ((to, order),) = house.hear(ResultCopiesAre(number=house.look, job=JOB, attempts=(), record=0), C, 1.0)
+    ((to, order),) = house.hear(
+        ResultCopiesAre(number=house.look, job=JOB, attempts=(), record=0, room_bytes=ROOM_BYTES), C, 1.0
+    )
     assert (to, order) == (
         C,
         KeepRecord(number=house.look, job=JOB, record=NUMBER, spec_digest="ab", source=A),
@@ -374,7 +391,11 @@ def test_the_members_of_a_group_act_one_after_another() -> None:
 def test_an_answer_to_an_earlier_check_does_not_count_as_a_copy() -> None:
     house = looking()
     house.answer({A: (10,), B: (10, 11), E: ()}, 3.0)
-    house.hear(ResultCopiesAre(number=house.look - 1, job=JOB, attempts=(11,), record=NUMBER), C, 3.0)
+    house.hear(
+        ResultCopiesAre(number=house.look - 1, job=JOB, attempts=(11,), record=NUMBER, room_bytes=ROOM_BYTES),
+        C,
+        3.0,
+    )
     ((_, order),) = house.answer({C: ()}, 3.1)
     assert order.attempt == 11
 

@@ -23,7 +23,7 @@ from p2p.messages.results import (
     TimeIsOver,
 )
 from p2p.transfers.bulk import SendFailed, Sent
-from tests.p2p.result_house import END_S, JOB, NUMBER, PEERS, A, B, C, D, E, House, looking
+from tests.p2p.result_house import END_S, JOB, NUMBER, PEERS, ROOM_BYTES, A, B, C, D, E, House, looking
 
 # -- being asked ----------------------------------------------------------------------------------------
 
@@ -33,7 +33,7 @@ ASKED = AskResultCopies(number=9, job=JOB, stage=0, left_s=50.0, record=NUMBER)
 def test_who_is_asked_says_which_whole_parts_lie_here_and_keeps_them() -> None:
     house = House(B)
     assert house.hear(ASKED, C, 1.0) == [
-        (C, ResultCopiesAre(number=9, job=JOB, attempts=(10, 11), record=NUMBER))
+        (C, ResultCopiesAre(number=9, job=JOB, attempts=(10, 11), record=NUMBER, room_bytes=ROOM_BYTES))
     ]
     assert house.kept == [(JOB, 51.0)]
     house.gone.add(JOB)

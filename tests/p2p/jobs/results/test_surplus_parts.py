@@ -10,7 +10,7 @@ import pytest
 from p2p.files.absences import REPAIR_AFTER_META
 from p2p.messages.results import AskResultCopies, CheckResult, CopyPart, ResultCopiesAre
 from tests.p2p.jobs.results.test_result_replicator import PARTS, PLACES, Ended
-from tests.p2p.result_house import JOB, NUMBER, A, B, C, D, E, House, looking
+from tests.p2p.result_house import JOB, NUMBER, ROOM_BYTES, A, B, C, D, E, House, looking
 
 WAIT_S = 30
 
@@ -39,7 +39,14 @@ def test_a_surplus_part_stays_in_doubt(doubt: str) -> None:
     if doubt == "another peer counts on it":
         house.hear(AskResultCopies(number=9, job=JOB, stage=0, left_s=9.0), B, 3.0)
     is_leaving = doubt == "a holder leaves"
-    reply = ResultCopiesAre(number=house.look, job=JOB, attempts=(11,), record=NUMBER, is_leaving=is_leaving)
+    reply = ResultCopiesAre(
+        number=house.look,
+        job=JOB,
+        attempts=(11,),
+        record=NUMBER,
+        room_bytes=ROOM_BYTES,
+        is_leaving=is_leaving,
+    )
     house.hear(reply, D, 100.0 if doubt == "a pause" else 3.0)
     dropping.assert_not_called()
     assert house.replicator.next_deadline() < 200
