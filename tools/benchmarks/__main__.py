@@ -26,7 +26,7 @@ from mapreduce.system.machine import usable_cores
 from tools.benchmarks import speedup
 from tools.benchmarks.arguments import positive, size
 from tools.benchmarks.checkouts import Checkout
-from tools.benchmarks.cost.data import make_inputs
+from tools.benchmarks.cost.data import LARGE_JOIN, inputs_of, make_inputs
 from tools.benchmarks.environments import ENGINES, EngineMissing, interpreter_of
 from tools.benchmarks.public import __main__ as public
 from tools.benchmarks.sides import REPOSITORY
@@ -35,13 +35,14 @@ from tools.benchmarks.standard import data as standard
 _LINKS = "tools.benchmarks.links --rounds {rounds} --cache {cache}"
 _OVERLAP = f"{_LINKS} --sources laptop --rate 10 --jobs convert --peers 4 --upload-seconds 60"
 _STANDARD = "tools.benchmarks.standard --cache {cache} --json {cache}/standard-{commit}.jsonl"
-_JOIN_SCALE, _SQL_SIZE = 11, "100MB"
+_JOIN_SCALE, _SQL_SIZE, _GROWN_SIZE = 11, "100MB", "2GB"
 _COLUMN_QUESTIONS = ("q1-csv", "q3", "tpch-q3", "shuffled-join")
 # The tables of the page, with their rounds. All others have three.
 PAGE_TABLES = {
     "standard": 3,
     "large-join": 1,
     "machines": 1,
+    "join-growth": 1,
     "standard-others": 1,
     "join-bytes": 1,
     "columns": 1,
@@ -62,10 +63,14 @@ TABLES: Mapping[str, Sequence[str]] = {
     "machines": [
         "tools.benchmarks.speedup --rounds {rounds} --cache {cache} --plot docs/images/machines.svg"
     ],
-    # Dask and Ray use CPU time even while idle, so neither runs beside another engine.
+    "join-growth": [
+        f"tools.benchmarks.cost --jobs {LARGE_JOIN} --sides embedded ring --peers 4 --size {_GROWN_SIZE} "
+        "--rounds {rounds} --cache {cache}"
+    ],
+    # Ray uses CPU time even while idle, so it runs beside no other engine.
     "standard-others": [
-        f"{_STANDARD} --rounds {{rounds}} --sides script dask --limit 25",
-        f"{_STANDARD} --rounds {{rounds}} --sides ray --limit 60 --plot docs/images/standard.svg",
+        f"{_STANDARD} --rounds {{rounds}} --sides script dask --limit 45",
+        f"{_STANDARD} --rounds {{rounds}} --sides ray --limit 45 --plot docs/images/standard.svg",
     ],
     "join-bytes": [f"{_LINKS} --jobs join-sum join-sum-lines --sources ring --peers 4 --slots 1 --size 96MB"],
     "duckdb": [
@@ -87,7 +92,7 @@ TABLES: Mapping[str, Sequence[str]] = {
     ],
     "ray-tasks": [
         "tools.benchmarks.bench compare --sides embedded --swarm none --apart 2x2 --with ray "
-        "--rows similarity --rounds {rounds} --cache {cache} --markdown"
+        "--rows sort,similarity --rounds {rounds} --cache {cache} --markdown"
     ],
     "losses": ["tools.chaos churn --runs {rounds} --ways killed,silent --tasks 480"],
     "large-sort": ["tools.benchmarks.large_sort --sizes 12GB --cache {cache}"],
@@ -134,8 +139,9 @@ def _prepare(cache: Path, rows: int) -> None:
     standard.make_inputs(cache, standard.INPUTS, 1)
     standard.make_inputs(cache, ["join"], _JOIN_SCALE)
     for job, (_, size_bytes) in speedup.JOBS.items():
-        speedup.inputs_of(job, cache, size_bytes)
+        inputs_of(job, cache, size_bytes)
     make_inputs(cache, size(_SQL_SIZE), None)
+    inputs_of(LARGE_JOIN, cache, size(_GROWN_SIZE))
     for question in _COLUMN_QUESTIONS:
         public.inputs_of(question, rows, cache)
     try:

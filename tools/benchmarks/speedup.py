@@ -20,7 +20,7 @@ from mapreduce.system.machine import usable_cores
 from tools.benchmarks import plots
 from tools.benchmarks.arguments import positive, size
 from tools.benchmarks.checkouts import Checkout
-from tools.benchmarks.cost.data import make_inputs, make_twins
+from tools.benchmarks.cost.data import LARGE_JOIN, inputs_of
 from tools.benchmarks.cost.quotas import why_no_quotas
 from tools.benchmarks.cost.runs import measure
 from tools.benchmarks.inputs import read_through
@@ -31,7 +31,7 @@ MIN_CORES = 0.05  # Linux takes no quota below a millisecond
 # Each job's title, and its input's bytes. On one machine, they take about equally long.
 JOBS = {
     "parse": ("slow parse", size("16MB")),
-    "large-join": ("join", size("200MB")),
+    LARGE_JOIN: ("join", size("200MB")),
     "sort": ("sort", size("300MB")),
 }
 HEAD = (
@@ -89,11 +89,6 @@ def rows(title: str, input_bytes: int, figures: Figures) -> str:
         f"| {own['sent'] / input_bytes:.1f} | {own['disk'] / input_bytes:.1f} |"
         for side, own in figures.items()
     )
-
-
-def inputs_of(job: str, cache: Path, size_bytes: int) -> list[Path]:
-    """Return a job's two files, which are made unless the cache has them."""
-    return make_twins(cache, size_bytes) if job == "large-join" else make_inputs(cache, size_bytes, None)
 
 
 def _medians(job: str, inputs: list[Path], given: argparse.Namespace) -> Figures:

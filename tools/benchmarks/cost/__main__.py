@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tools.benchmarks.arguments import positive, size
 from tools.benchmarks.checkouts import Checkout, checkout_at
-from tools.benchmarks.cost.data import make_inputs
+from tools.benchmarks.cost.data import LARGE_JOIN, inputs_of
 from tools.benchmarks.cost.runs import SIDES, measure
 from tools.chaos.injectors.hosts import why_not
 
@@ -39,7 +39,7 @@ COLUMNS = {
 
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tools.benchmarks.cost", description=__doc__)
-    parser.add_argument("--jobs", nargs="+", choices=JOBS, default=JOBS)
+    parser.add_argument("--jobs", nargs="+", choices=(*JOBS, LARGE_JOIN), default=JOBS)
     parser.add_argument("--sides", nargs="+", choices=SIDES, default=SIDES)
     parser.add_argument("--size", type=size, default=10**9, help="of the input; default: 1 GB")
     parser.add_argument("--log", type=Path, help="draw the lines from this log; default: random lines")
@@ -47,7 +47,10 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--rounds", type=positive, default=3)
     parser.add_argument("--against", type=Path, help="also measure the checkout in this folder")
     parser.add_argument("--cache", type=Path, default=Path(tempfile.gettempdir(), "ringreduce-cost"))
-    return parser.parse_args()
+    given = parser.parse_args()
+    if LARGE_JOIN in given.jobs and (given.log or "rival" in given.sides):
+        parser.error(f"{LARGE_JOIN} takes no --log, and needs --sides without rival")
+    return given
 
 
 def _row(label: str, runs: Sequence[Mapping[str, float]]) -> str:
@@ -68,14 +71,14 @@ def main() -> None:
         sys.exit(reason)
     checkouts = [Checkout(), *([checkout_at(given.against)] if given.against else [])]
     names = {checkout: checkout.prepare()["label"] for checkout in checkouts}
-    inputs = make_inputs(given.cache, given.size, given.log)
+    inputs = {job: inputs_of(job, given.cache, given.size, given.log) for job in given.jobs}
     runs = defaultdict(list)
     answers: dict[str, str] = {}
     for number, job, side, checkout in product(range(given.rounds), given.jobs, given.sides, checkouts):
         if side == "rival" and checkout is not checkouts[0]:
             continue
         label = f"{job}, {side}" if side == "rival" else f"{job}, {side}, {names[checkout]}"
-        figures, answer = measure(job, side, checkout, inputs, peers=given.peers, checks=number == 0)
+        figures, answer = measure(job, side, checkout, inputs[job], peers=given.peers, checks=number == 0)
         if answer and answers.setdefault(job, answer) != answer:
             sys.exit(f"{label}: the answer differs from the first side's")
         runs[label].append(figures)

@@ -17,12 +17,18 @@ from pathlib import Path
 
 import xxhash
 
-__all__ = ["fingerprint", "input_fingerprint", "make_inputs", "make_twins"]
+__all__ = ["LARGE_JOIN", "fingerprint", "input_fingerprint", "inputs_of", "make_inputs", "make_twins"]
 
 LETTERS = string.ascii_letters + string.digits + "+/"
 BATCH_LINES = 10_000
 ID_BYTES = 10
 LINE_BYTES = 100
+LARGE_JOIN = "large-join"
+
+
+def inputs_of(job: str, cache: Path, size_bytes: int, log: Path | None = None) -> list[Path]:
+    """Return a job's two files, which are made unless the cache has them."""
+    return make_twins(cache, size_bytes) if job == LARGE_JOIN else make_inputs(cache, size_bytes, log)
 
 
 def make_inputs(cache: Path, size_bytes: int, log: Path | None) -> list[Path]:

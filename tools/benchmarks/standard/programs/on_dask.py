@@ -1,20 +1,23 @@
-"""The jobs as Dask's bags, on a local cluster with a process for each core.
+"""The jobs as Dask's bags, with their default scheduler and a running process for each core.
 
-Sums use `foldby`, which needs no shuffle. Bags cannot sort, so that job uses a dataframe.
+A local cluster of `distributed` costs more on most of these jobs. Sums use `foldby`, which needs no shuffle.
+Bags cannot sort, so that job uses a dataframe.
 """
 
 # ruff: noqa: B023 - each round of PageRank has ended before its ranks are replaced
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Iterator
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import contextmanager
 from functools import partial
+from multiprocessing import get_context
 from operator import add, itemgetter
 from typing import Any
 
 import dask.bag
-from distributed import Client
 
 from . import functions as user
 from .functions import Rows
@@ -22,14 +25,15 @@ from .functions import Rows
 key_of = itemgetter(0)
 
 
-def start() -> Any:
-    return Client(
-        threads_per_worker=1,
-        host="127.0.0.1",
-        dashboard_address=None,
-        scheduler_kwargs={"dashboard": False, "dashboard_address": "127.0.0.1:0"},
-        silence_logs=logging.ERROR,
-    )
+@contextmanager
+def start() -> Iterator[None]:
+    os.environ["PYTHONHASHSEED"] = "1"  # the workers must agree on each key's partition
+    # By default each `compute` starts a pool, and one worker gets the first six tasks.
+    with (
+        ProcessPoolExecutor(mp_context=get_context("spawn")) as pool,
+        dask.config.set(pool=pool, scheduler="processes", chunksize=1),
+    ):
+        yield
 
 
 def read(path: str) -> Any:
