@@ -21,7 +21,7 @@ from random import Random
 from p2p.errors import AddressInUse, OversizedFrame
 from p2p.messages.roles import Role
 from p2p.messages.wire import MAX_CONTROL_BYTES
-from p2p.peer.large_frames import PACKED, PLAIN
+from p2p.peer.large_frames import COMPRESSED, PLAIN
 from p2p.transport.addresses import HostPort
 from p2p.transport.interface import (
     IN_USE_S,
@@ -319,7 +319,7 @@ class End:
             if end.is_open:
                 end.accept_bulk(arrival, link, self)
 
-        is_control = len(parts) == 2 and parts[0] in (PLAIN, PACKED)
+        is_control = len(parts) == 2 and parts[0] in (PLAIN, COMPRESSED)
         scale = self._network.bandwidth.scale if is_control else 1
         self._network.carry(self, to.rpartition(":")[0], link, ceil(sum(map(len, parts)) / scale), arrive)
         return True
