@@ -132,6 +132,19 @@ def test_a_plan_is_fetched_from_who_leads_and_who_keeps_the_job_and_again_if_tha
     assert only(e.FetchPlan, hand.tick(9.0)) == []
 
 
+@pytest.mark.parametrize("is_beat", [True, False])
+def test_a_leader_with_another_spec_of_the_same_id_gets_no_task_of_the_old_plan(is_beat: bool) -> None:
+    hand = Hand()
+    hand.grant(10)
+    other = "6" * 64
+    offer = replace(hand.offer, ballot=5, spec_digest=other)
+    beat = m.Beat(job=JOB, ballot=5, spec_digest=other, stage=0, version=1)
+    effects = hand.hear(beat if is_beat else offer, SUCCESSOR)
+    assert [one.attempt for one in only(e.CancelTask, effects)] == [10]
+    assert [one.spec_digest for one in only(e.FetchPlan, effects)] == [other]
+    assert only(m.Claim, effects + hand.hear(offer, SUCCESSOR)) == []
+
+
 # -- attempts -------------------------------------------------------------------------------------------
 
 
