@@ -58,7 +58,6 @@ NOTICED_BY = {
     "old-votes-count": 35,
     "ids-begin-alike": 1,
     "minority-takes-ids": 7,
-    "losing-plan-runs": 4,
     "results-replaced-silently": 3,
     "holders-stay": 0,
     "dead-holders-evicted": 0,
@@ -72,7 +71,7 @@ NOTICED_BY = {
     "actions-repeated": 1,
     "running-jobs-not-joined": 28,
     "scripts-take-slots": 6,
-    "copies-wait-for-news": 11,
+    "copies-wait-for-news": 16,
     "reboots-repaired": 4,
     "outputs-not-awaited": 6,
     "surplus-stays": 9,
@@ -96,7 +95,7 @@ FOUND_BUGS = (
     {(STORM, seed) for seed in STORMS}
     | {("output-kept", 19)}  # the only keeper of a running job leaves, and its successor lacks the spec
     | {("directory", 100_240), ("directory", 100_640)}  # the repeated put meets a claim, or loses its own
-    | {("standstill", 15)}  # a holder is lost before the commit, and nothing happens afterwards
+    | {("standstill", 16)}  # a holder is lost before the commit, and nothing happens afterwards
     | {("month", 26), ("month", 32)}  # a late reply moves parts; a repeated order stores one twice
     | {("month", 2051)}  # after a power cut, an ended job passes for one that reads its input
     | {("month", 5216)}  # a peer is briefly absent after another's repair has sent it a part

@@ -26,7 +26,8 @@ def standstill(ring: Ring, users: Users) -> None:
     ring.found(random.choice((3, 4)))
     for number in range(FILES):
         users.finish(users.put(f"input/{number}", must=True))
-    gate = _Gate()
+    # The repair of an earlier output would make the leader look at a later one too.
+    gate = _Gate(passes=random.choice((0, 0, 2)))
     TASKS.on_map = gate.enter
     has_shuffle = random.random() < 0.5
     job = users.submit("input/", split_bytes=LINE_BYTES, reduces=has_shuffle)
@@ -42,7 +43,7 @@ def standstill(ring: Ring, users: Users) -> None:
 class _Gate:
     """Lets `passes` more calls of the mapper go on, and holds the others."""
 
-    passes: float = 2
+    passes: float
 
     def enter(self, _line: str) -> None:
         while self.passes < 1:
