@@ -97,7 +97,7 @@ class ChildState:
             return load(self.code)
         if self.revision is not None:  # a pool's revisions share their values
             return load_as_the_script(self.code, self.revision)
-        self._classes.reset()
+        self._classes.forget_changed()
         if self._stale_bytes > MAX_STALE_BYTES:
             self._free_earlier_jobs()
         self._stale_bytes += len(self.code.job)

@@ -1,10 +1,12 @@
 """Keeps what a job's tasks add to the script's classes from the next job of a warm worker (G12).
 
 Those classes travel by value. If cloudpickle has met one before, it reuses that class and assigns the pickled
-attributes, so an attribute that a task has added would stay. New classes for each job would avoid that too,
-but caches by type would then hold every earlier class, with the globals of its methods.
+attributes, so an attribute that a task has added would stay. Then the next job gets new classes. Deleting the
+attribute would break a library that prepares each class once.
 
-Shell: changes classes, and cloudpickle's tables.
+Unchanged classes are reused, since caches by type may hold every earlier one, with its methods' globals.
+
+Shell: changes cloudpickle's tables.
 """
 
 from __future__ import annotations
@@ -13,41 +15,40 @@ import sys
 from collections.abc import MutableMapping
 from typing import Any
 
+from mapreduce.records.values.kinds import forget_kinds
+from mapreduce.system.annotations import LAZY_ATTRIBUTES
+
 __all__ = ["CopiedClasses"]
+
+_ADDED_BY_PYTHON = frozenset({"__annotations__", "__slotnames__", *LAZY_ATTRIBUTES})
 
 
 class CopiedClasses:
     """The names that each class had when the latest job was loaded."""
 
     def __init__(self) -> None:
-        self._names: dict[str, set[str]] = {}
+        self._names: dict[str, frozenset[str]] = {}
 
     def note(self) -> None:
         """A job has been loaded."""
-        self._names = {class_id: set(vars(kind)) for class_id, kind in _classes()}
+        self._names = {class_id: _ADDED_BY_PYTHON.union(vars(kind)) for class_id, kind in _classes().items()}
 
-    def reset(self) -> None:
-        """Delete the added attributes, or else have the next pickle make the class anew."""
-        for class_id, kind in _classes():
-            names = self._names.get(class_id)  # None if the class has come with rows
-            if names is None or not _restrict(kind, names):
-                del _tracked("ID")[class_id]
-                _tracked("CLASS").pop(kind, None)
-
-
-def _restrict(kind: type, names: set[str]) -> bool:
-    """Delete a class's other attributes; return whether it has allowed that."""
-    try:
-        for name in vars(kind).keys() - names:
-            delattr(kind, name)
-    except Exception:  # a metaclass may raise anything
-        return False
-    return True
+    def forget_changed(self) -> None:
+        """Have the next pickle make those classes anew that tasks may have extended."""
+        classes = _classes()
+        noted = classes.keys() & self._names.keys()  # the others have come with rows
+        is_any_extended = any(vars(classes[class_id]).keys() - self._names[class_id] for class_id in noted)
+        reused = set() if is_any_extended else noted  # any of them may inherit from the extended one
+        for class_id in classes.keys() - reused:
+            del _tracked("ID")[class_id]
+            _tracked("CLASS").pop(classes[class_id], None)
+        if len(reused) < len(classes):
+            forget_kinds()
 
 
-def _classes() -> list[tuple[str, type]]:
+def _classes() -> dict[str, type]:
     """Leave out each `TypeVar`, which cloudpickle tracks too."""
-    return [(class_id, kind) for class_id, kind in _tracked("ID").items() if isinstance(kind, type)]
+    return {class_id: kind for class_id, kind in _tracked("ID").items() if isinstance(kind, type)}
 
 
 def _tracked(by: str) -> MutableMapping[Any, Any]:

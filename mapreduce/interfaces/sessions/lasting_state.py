@@ -54,7 +54,7 @@ def leaves_state(capture: Capture) -> bool:
     found = capture.found
     if capture.seeds and any(_is_kept(module) and seed_at_import(module) for module in found.modules):
         return True  # only a new import restores that module's seed
-    if any("__del__" in vars(kind) for kind in found.classes):
+    if any(map(_has_finaliser, (*found.classes, *found.copied_types))):
         return True  # freeing a copy could remove a file that the script's own object still needs
     waiting = [*found.functions, *found.library_functions]
     seen = set(waiting)
@@ -69,6 +69,10 @@ def leaves_state(capture: Capture) -> bool:
         seen |= new
         waiting += new
     return False
+
+
+def _has_finaliser(kind: type) -> bool:
+    return isinstance(getattr_static(kind, "__del__", None), FunctionType)
 
 
 def _changes_kept_module(function: FunctionType, *, is_reseeded: bool) -> bool:

@@ -105,6 +105,7 @@ class Reach:
         functions, classes, modules: They hold only the user's own. Modules are listed by name.
         subclasses: It lists the subclasses of `classes`, oldest first, if the code asks for any with
             `__subclasses__`.
+        copied_types: These are the types of the objects that travel by value.
         library_functions: The walk has stopped at these installed functions.
         libraries: It names the installed or missing modules of all that the walk has met.
         places: It maps the globals of imported modules that the code names to their values in this process.
@@ -120,6 +121,7 @@ class Reach:
         self.functions: dict[FunctionType, None] = {}
         self.classes: list[type] = []
         self.subclasses: list[type] = []
+        self.copied_types: list[type] = []
         self.modules: dict[str, None] = {}
         self.library_functions: list[FunctionType] = []
         self.libraries: set[str] = set()
@@ -202,6 +204,8 @@ class Walk:
                     self.doubt(f"it cannot be examined ({type(error).__name__}: {error})")
             self._follow_passed_modules()
             self._follow_subclasses()
+        kinds = list(map(type, self._seen[False].values()))  # by id, since a metaclass may refuse a hash
+        self.found.copied_types = list(dict(zip(map(id, kinds), kinds, strict=True)).values())
         return self.found
 
     def module_objects(self) -> Iterable[object]:

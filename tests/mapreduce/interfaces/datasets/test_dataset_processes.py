@@ -168,6 +168,25 @@ print(len(dict(seen)), [numbers for _, numbers in seen])
 
 
 @pytest.mark.gate
+def test_a_library_that_prepares_each_class_once_finds_it_prepared_in_every_job() -> None:
+    Path("site-packages").mkdir()
+    Path("site-packages/once.py").write_text(
+        "import functools\n@functools.cache\ndef prepared(kind):\n    kind.size = 1\n    return kind"
+    )
+    program = """
+import sys
+sys.path.append("site-packages")
+import once, ringreduce as rr
+
+class Point: pass
+
+with rr.session(workers=1):
+    print([rr.items([0]).map(lambda _: once.prepared(Point).size).collect() for _ in "ab"])
+"""
+    assert python("-c", program) == ["[[1], [1]]"]
+
+
+@pytest.mark.gate
 def test_a_worker_does_not_finalise_its_copy_of_an_object_that_the_script_still_uses() -> None:
     Path("scratch").touch()
     program = """

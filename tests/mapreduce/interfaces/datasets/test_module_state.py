@@ -212,6 +212,14 @@ def test_functions_of_arithmetic_that_are_named_like_methods_of_containers_leave
     assert leaves([eval("lambda n: np.add(n, 1, out=library.array)", names)])
 
 
+def test_a_copied_object_with_a_librarys_finaliser_ends_the_workers_but_its_class_does_not(
+    module: Any,
+) -> None:
+    library = module("class Base:\n    def __del__(self): pass\nclass Scratch(Base): pass", "site-packages")
+    assert leaves([eval("lambda n: held", {"held": [library.Scratch()]})])
+    assert not leaves([eval("lambda n: Scratch()", {"Scratch": library.Scratch})])
+
+
 def test_such_a_function_of_any_other_library_may_leave_state(module: Any) -> None:
     library = module("add = set().add", "site-packages")
     assert leaves([eval("lambda n: library.add(n)", {"library": library})])
