@@ -1,7 +1,7 @@
 """Puts into a dataset's steps what the user has said about dividing their tasks.
 
-`divisible=` belongs to a function, and changes neither steps nor splits. So adding it changes no part of an
-output, and kept tasks are still reused.
+`divisible=` belongs to a function, and changes neither steps nor splits. So kept tasks are still reused
+when it is added. Behind a shuffle it can turn a rule off (`rules.plain_functions`).
 
 Shell: looks at the user's functions.
 """

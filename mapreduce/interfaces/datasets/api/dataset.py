@@ -249,7 +249,7 @@ class Dataset(ActionMethods[T_co]):
             sort_values: True sorts each key's values, and a function gives the sort key of each value. By
                 default, values arrive in the order of the input.
             partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
-                MiB of input.
+                MiB of input, up to 256.
         """
         node = node_building.grouped(self._node, reducer, combiner, sort_values, partitions)
         return self._of(shuffled(node, self._node, "group"))
@@ -271,7 +271,7 @@ class Dataset(ActionMethods[T_co]):
         Args:
             key: Give a function of the row, a column name, or a list of names, which makes the key a tuple.
             partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
-                MiB of input.
+                MiB of input, up to 256.
         """
         check_count("group_by: partitions", partitions)
         node = shuffled(verbs.grouped_by(self._node, key, partitions), self._node, "group_by")
@@ -289,7 +289,7 @@ class Dataset(ActionMethods[T_co]):
             f: `f(a, b)` combines two values. It must be associative, because tasks combine their own values
                 first. It need not be commutative, because the values keep their order.
             partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
-                MiB of input.
+                MiB of input, up to 256.
         """
         check_count("reduce_by_key: partitions", partitions)
         return self._of(
@@ -313,7 +313,7 @@ class Dataset(ActionMethods[T_co]):
                 groups, so `f` must tell them apart itself.
             by: Rows are grouped by this column, or list of columns.
             partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
-                MiB of input.
+                MiB of input, up to 256.
         """
         from mapreduce.interfaces.datasets.columns import by_name
 
@@ -331,7 +331,7 @@ class Dataset(ActionMethods[T_co]):
             key: Rows are compared by this function of the row, column name, or list of names. By default,
                 whole rows are compared.
             partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
-                MiB of input.
+                MiB of input, up to 256.
         """
         check_partitions("distinct", partitions)
         node = shuffled(verbs.distinct(self._node, key, partitions), self._node, "distinct")
@@ -351,7 +351,7 @@ class Dataset(ActionMethods[T_co]):
             reverse: True sorts in descending order. A list gives a direction for each column, or for each
                 element of a key that is a tuple.
             partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
-                MiB of input.
+                MiB of input, up to 256.
         """
         from mapreduce.interfaces.datasets.columns import by_name
 
@@ -479,7 +479,7 @@ class Dataset(ActionMethods[T_co]):
             broadcast: True sends all of `other` to every task, where it must fit in memory. The left rows are
                 then not shuffled, and keep their order. "right" and "outer" joins do not allow it.
             partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
-                MiB of input.
+                MiB of input, up to 256.
 
         Returns:
             A dataset. With `on`, its rows have the key columns, the other left columns, and then the other
