@@ -46,10 +46,10 @@ def names_in_the_code() -> Iterator[str]:
 def test_every_failpoint_stands_in_the_code_exactly_once_or_is_the_moment_of_a_message() -> None:
     of_messages = [*hook._BEFORE_SENDING.values(), *hook._ON_HEARING.values()]
     on_tables_too = ["attempt.map", "attempt.reduce"]
-    at_urls_too = on_the_ring_too = ["publish.rename", "publish.mark"]
-    from_a_local_file_too = ["push.take"]
+    at_urls_too = on_the_ring_too = for_folders_too = ["publish.rename", "publish.mark"]
+    with_local_files_too = ["push.take", "publish.rename"]
     assert Counter([*names_in_the_code(), *of_messages]) == Counter(
-        [*FAILPOINTS, *on_tables_too, *at_urls_too, *on_the_ring_too, *from_a_local_file_too]
+        [*FAILPOINTS, *on_tables_too, *at_urls_too, *on_the_ring_too, *for_folders_too, *with_local_files_too]
     )
 
 

@@ -14,6 +14,8 @@ from p2p import LocalSwarm
 from tests.mapreduce.tasks.ranges.test_parallel import HEAD, KEYS, MANY_TYPES, NEVER_CUT, TAIL, Run
 
 SILENT = MANY_TYPES.replace('print("key", key)', "")
+# A reducer that can be divided does not fork.
+NEVER_DIVIDED = "\noptions['partitions'] = 1\n"
 
 
 @pytest.mark.slow
@@ -24,7 +26,7 @@ def test_peers_give_the_same_bytes_on_several_cores_even_after_a_job_with_thread
         with LocalSwarm(peers=2, slots=1) as swarm:
             for number, source in enumerate((SILENT, NEVER_CUT["a thread"], SILENT)):
                 path, output = tmp_path / f"job{number}.py", tmp_path / f"result{number}"
-                path.write_text(HEAD + source + TAIL)
+                path.write_text(HEAD + source + NEVER_DIVIDED + TAIL)
                 job, code, _ = finding.load(str(path), {})
                 with swarm.submit(job, lines=map(str, range(KEYS)), code=code, out_format="text") as handle:
                     result = handle.result(120)
