@@ -23,6 +23,7 @@ from mapreduce.engines.ring.leader.lock_manager import LockManager
 from mapreduce.engines.ring.replicas.restoring import Copies
 from mapreduce.engines.ring.worker import worker_job
 from mapreduce.engines.ring.worker.lock_claims import LockClaims
+from mapreduce.engines.ring.worker.worker_job import WorkerJob
 from mapreduce.tasks.division.taping import Taping
 from p2p.answers.releases import JobReleases
 from p2p.client.contact import Contact
@@ -372,6 +373,12 @@ _OF_CUTS = (
     ),
     Plant(
         "minority-takes-ids", "a minority accepts a chosen id", _answers(chosen_ids, "refusal", ""), "same-id"
+    ),
+    Plant(
+        "losing-plan-runs",
+        "a worker runs its own side's submission for the record of the other",
+        _answers(WorkerJob, "has_another_spec", False),
+        "same-id",
     ),
     Plant(
         "results-replaced-silently",

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import os
+import pickle
 import shutil
 import tempfile
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache
 from time import process_time
 from typing import Any
 
 from msgspec import Struct, msgpack
 
+from mapreduce.job import Job
+from mapreduce.packing.specs import configuring
+from mapreduce.packing.user_code.code import Code
 from membership.consensus import effects as reg
 from p2p.client.sending import environments, submission
 from p2p.core.registers import JobRegisters
@@ -113,6 +117,7 @@ def _run(seed: int, story: str | Plot, patch: Callable[[Interception], None]) ->
         _watch_registers(interception, world)
         _watch_names(interception, world)
         _send_no_imports(interception)
+        _pack_plainly(interception)
         patch(interception)
         try:
             if story == DIVIDED:
@@ -184,6 +189,15 @@ def _send_no_imports(interception: Interception) -> None:
         return environments.shipped(code, job, options | {"send_imports": False}, sources)
 
     interception.replace(submission, "shipped", shipped)
+
+
+def _pack_plainly(interception: Interception) -> None:
+    """An option that changes a job has it packed again. That would start real processes, in real time."""
+
+    def repack(job: Job, code: Code) -> Code:
+        return replace(code, job=pickle.dumps(job))
+
+    interception.replace(configuring, "repack", repack)
 
 
 def _watch_registers(interception: Interception, world: PeersWorld) -> None:
