@@ -70,7 +70,7 @@ TABLES: Mapping[str, Sequence[str]] = {
     # Ray uses CPU time even while idle, so it runs beside no other engine.
     "standard-others": [
         f"{_STANDARD} --rounds {{rounds}} --sides script dask --limit 45",
-        f"{_STANDARD} --rounds {{rounds}} --sides ray --limit 45 --plot docs/images/standard.svg",
+        f"{_STANDARD} --rounds {{rounds}} --sides ray --limit 60 --plot docs/images/standard.svg",
     ],
     "join-bytes": [f"{_LINKS} --jobs join-sum join-sum-lines --sources ring --peers 4 --slots 1 --size 96MB"],
     "duckdb": [
