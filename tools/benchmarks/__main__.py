@@ -40,10 +40,10 @@ _COLUMN_QUESTIONS = ("q1-csv", "q3", "tpch-q3", "shuffled-join")
 # The tables of the page, with their rounds. All others have three.
 PAGE_TABLES = {
     "standard": 3,
+    "standard-others": 1,
     "large-join": 1,
     "machines": 1,
     "join-growth": 1,
-    "standard-others": 1,
     "join-bytes": 1,
     "columns": 1,
     "pools": 1,
@@ -55,7 +55,7 @@ PAGE_TABLES = {
 }
 # The commands of each table, as they follow `python -m`.
 TABLES: Mapping[str, Sequence[str]] = {
-    "standard": [f"{_STANDARD} --rounds {{rounds}} --sides spark embedded ring"],
+    "standard": [f"{_STANDARD} --rounds {{rounds}} --sides script spark embedded ring"],
     "large-join": [
         f"{_STANDARD} --rounds {{rounds}} --sides spark embedded ring "
         f"--jobs join --scale {_JOIN_SCALE} --memory 512M"
@@ -67,9 +67,10 @@ TABLES: Mapping[str, Sequence[str]] = {
         f"tools.benchmarks.cost --jobs {LARGE_JOIN} --sides embedded ring --peers 4 --size {_GROWN_SIZE} "
         "--rounds {rounds} --cache {cache}"
     ],
-    # Ray uses CPU time even while idle, so it runs beside no other engine.
+    # Ray and a cluster of Dask use CPU time even while idle, so each runs beside no other engine.
     "standard-others": [
-        f"{_STANDARD} --rounds {{rounds}} --sides script dask --limit 45",
+        f"{_STANDARD} --rounds {{rounds}} --sides dask --limit 45",
+        f"{_STANDARD} --rounds {{rounds}} --sides dask_cluster --limit 45",
         f"{_STANDARD} --rounds {{rounds}} --sides ray --limit 60 --plot docs/images/standard.svg",
     ],
     "join-bytes": [f"{_LINKS} --jobs join-sum join-sum-lines --sources ring --peers 4 --slots 1 --size 96MB"],

@@ -25,6 +25,7 @@ STANDARD_SIDES = {  # titles and colours
     "ring": ("ringreduce, three peers", "#004c8c"),
     "spark": ("PySpark RDDs", "#e69f00"),
     "dask": ("Dask bag", "#c9b38c"),
+    "dask_cluster": ("Dask bag, local cluster", "#c9b38c"),
     "ray": ("Ray Data", "#c9b38c"),
 }
 
@@ -133,7 +134,7 @@ def draw_standard(cells: Mapping[tuple[str, str], Cell], file: Path) -> None:
     pyplot = _pyplot(file.parent)
     jobs = list(dict.fromkeys(job for job, _ in cells))
     sides = [side for side in STANDARD_SIDES if any((job, side) in cells for job in jobs)]
-    figure, grid = pyplot.subplots(2, 5, figsize=(9.5, 4.4), layout="constrained", sharey=True)
+    figure, grid = pyplot.subplots(2, 5, figsize=(9.5, 4.8), layout="constrained", sharey=True)
     for axes in grid.flat[len(jobs) :]:
         axes.set_visible(False)
     for axes, job in zip(grid.flat, jobs, strict=False):

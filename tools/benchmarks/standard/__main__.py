@@ -27,7 +27,7 @@ from tools.benchmarks.standard.results import FIGURES, Run, differences, load, m
 from tools.benchmarks.standard.sides import SIDES, Setup, Side, SideFailed
 
 WARM_UP_SCALE = 0.025
-RIVALS = ("spark", "dask", "ray")
+RIVALS = {"spark": "spark", "dask": "dask", "dask_cluster": "dask", "ray": "ray"}  # each side's engine
 
 
 def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
@@ -43,7 +43,7 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     add("--plot", type=Path, metavar="FILE.svg", help="draw the CPU times")
     add("--port", type=int, default=0, help="the first peer's  [any]")
     add("--cache", type=Path, default=Path(".bench"), help="where inputs and engines are kept  [.bench]")
-    for name in RIVALS:
+    for name in dict.fromkeys(RIVALS.values()):
         add(f"--{name}-python", type=os.path.abspath, metavar="PATH", help="[installed in --cache]")
     options = parser.parse_args(arguments)
     if not 0.001 <= options.scale <= 100:
@@ -57,8 +57,9 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 def _python_of(side: str, options: argparse.Namespace) -> str:
     if side not in RIVALS:
         return sys.executable
+    engine = RIVALS[side]
     try:
-        return str(getattr(options, f"{side}_python") or interpreter_of(ENGINES[side], options.cache))
+        return str(getattr(options, f"{engine}_python") or interpreter_of(ENGINES[engine], options.cache))
     except EngineMissing as error:
         sys.exit(f"{error}; choose other --sides")
 

@@ -25,7 +25,7 @@ from tools.checks.engines.clusters import offline_ray
 
 __all__ = ["SIDES", "Setup", "Side", "SideFailed"]
 
-SIDES = ("script", "spark", "dask", "ray", *OURS)
+SIDES = ("script", "spark", "dask", "dask_cluster", "ray", *OURS)
 PEERS = 3
 WARM_UPS = 2
 PREPARING_LIMIT_S = 600.0  # for each step that is not measured

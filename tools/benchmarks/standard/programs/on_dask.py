@@ -1,7 +1,6 @@
 """The jobs as Dask's bags, with their default scheduler and a running process for each core.
 
-A local cluster of `distributed` costs more on most of these jobs. Sums use `foldby`, which needs no shuffle.
-Bags cannot sort, so that job uses a dataframe.
+Sums use `foldby`, which needs no shuffle. Bags cannot sort, so that job uses a dataframe.
 """
 
 # ruff: noqa: B023 - each round of PageRank has ended before its ranks are replaced
