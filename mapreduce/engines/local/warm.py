@@ -13,7 +13,8 @@ Peers keep a session's workers by a random name in its jobs' plans (`p2p.tasks.r
 after a failure. A job that may leave state, or that needs workers of its own, has none.
 
 Both kinds are replaced once a package was upgraded or removed here. They may have imported the old version,
-and a keep would store its rows under the key of the new one.
+and a keep would store its rows under the key of the new one. They are also replaced once a class has lost
+an attribute (`mapreduce.engines.local.sent_classes`).
 
 Shell: keeps processes.
 """
@@ -28,6 +29,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
 from mapreduce.engines.local.code_on_disk import CodeOnDisk
+from mapreduce.engines.local.sent_classes import SentClasses
 from mapreduce.job import Job
 from mapreduce.packing.user_code.code import Code
 from mapreduce.system.machine import current_directory
@@ -58,7 +60,8 @@ class WarmWorkers:
         self._executor: WarmChildPool | None = None
         self._started_with: object = None
         self._code_on_disk = CodeOnDisk()
-        self._upgrades = 0
+        self._classes = SentClasses()
+        self._generation = 0
         self._timer: threading.Timer | None = None
         self._in_use = threading.Lock()
         self._pid = os.getpid()
@@ -71,7 +74,7 @@ class WarmWorkers:
         """Let the job that runs in this block use the workers on peers; see `lent`."""
 
         def name(job: Job) -> tuple[str, bool]:
-            self._notice_upgrades()
+            self._notice_changes()
             is_alone = _needs_own(job) or (not self.stays_loaded and leaves_state())
             return "" if is_alone else self._name, self.stays_loaded
 
@@ -119,8 +122,8 @@ class WarmWorkers:
         if _needs_own(job):
             self._end()
             return None
-        self._notice_upgrades()
-        surroundings = dict(os.environ), current_directory(), self._upgrades
+        self._notice_changes()
+        surroundings = dict(os.environ), current_directory(), self._generation
         started_with = workers, code.sys_path, code.environment, surroundings
         if self._code_on_disk.have_modules_changed() or started_with != self._started_with:
             self._end()
@@ -156,9 +159,10 @@ class WarmWorkers:
         if executor is not None:
             executor.end()
 
-    def _notice_upgrades(self) -> None:
-        if self._code_on_disk.have_packages_changed():
-            self._upgrades += 1
+    def _notice_changes(self) -> None:
+        has_stale_classes = not self.stays_loaded and self._classes.have_lost_attributes()
+        if self._code_on_disk.have_packages_changed() or has_stale_classes:
+            self._generation += 1
             self._name = os.urandom(16).hex()
 
 

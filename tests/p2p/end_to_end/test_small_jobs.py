@@ -182,3 +182,30 @@ def test_sigterm_cancels_the_jobs_of_an_executors_threads(swarm: rr.LocalSwarm) 
     """
     assert subprocess.call([sys.executable, "-c", program], timeout=120) == -signal.SIGTERM
     assert [row.state for row in swarm.jobs() if row.name.startswith("doomed")] == ["CANCELLED"]
+
+
+def test_an_attribute_that_a_class_has_lost_is_gone_in_the_next_job(session: rr.Session) -> None:
+    class Defaults:
+        size = _limit = 0
+
+    class Settings(Defaults):
+        size = _limit = 1
+
+    seen = rr.items(range(4), per_task=1).map(lambda _: (Settings.size, Settings._limit))
+    assert set(seen.collect()) == {(1, 1)}
+    del Settings.size
+    assert set(seen.collect()) == {(0, 1)}
+    Settings._limit = Defaults._limit  # cloudpickle then leaves it out
+    assert set(seen.collect()) == {(0, 0)}
+
+
+def test_an_attribute_that_a_task_has_added_is_gone_in_the_next_job(session: rr.Session) -> None:
+    class Memo:
+        pass
+
+    def remembered(number: int) -> int:
+        if not hasattr(Memo, "number"):
+            Memo.number = number
+        return Memo.number
+
+    assert [rr.items([number]).map(remembered).collect() for number in range(3)] == [[0], [1], [2]]

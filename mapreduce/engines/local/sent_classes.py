@@ -1,0 +1,44 @@
+"""Tells whether one of the script's classes has lost an attribute since it was sent to warm workers (G12).
+
+A worker reuses its copy of such a class, and assigns the attributes in the next job's pickle. So an attribute
+that is missing there would keep its old value. `mapreduce.tasks.copied_classes` covers what tasks add.
+
+Shell: reads cloudpickle's table of the classes that have travelled by value.
+"""
+
+from __future__ import annotations
+
+import sys
+
+__all__ = ["SentClasses"]
+
+
+class SentClasses:
+    """The names that each class had when the latest job was packed."""
+
+    def __init__(self) -> None:
+        self._names: dict[str, set[str]] = {}
+
+    def have_lost_attributes(self) -> bool:
+        """Compare the classes with those of the previous call."""
+        before = self._names
+        self._names = now = {class_id: _own_names(kind) for class_id, kind in _classes().items()}
+        return any(before[class_id] - now[class_id] for class_id in before.keys() & now.keys())
+
+
+def _classes() -> dict[str, type]:
+    pickler = sys.modules.get("cloudpickle.cloudpickle")
+    if pickler is None:
+        return {}
+    with pickler._DYNAMIC_CLASS_TRACKER_LOCK:  # another thread may be packing a job
+        tracked = dict(pickler._DYNAMIC_CLASS_TRACKER_BY_ID.items())
+    return {class_id: kind for class_id, kind in tracked.items() if isinstance(kind, type)}
+
+
+def _own_names(kind: type) -> set[str]:
+    """Leave out each attribute that a base has with the same value, as cloudpickle does."""
+    inherited: dict[str, object] = {}
+    for base in reversed(kind.__bases__):
+        inherited |= vars(base).copy()
+    own = vars(kind).copy()
+    return {name for name, value in own.items() if name not in inherited or inherited[name] is not value}
