@@ -384,7 +384,7 @@ class Working(Struct, frozen=True, kw_only=True, array_like=True):
     refused_bytes: UInt = 0
     waits_behind: Most[JobId] = ()  # if the job waits for its first slot on this peer: those that hold them
     runs_earlier_job: bool = False  # this peer runs tasks of a job that came before this one
-    free_bytes: UInt | None = None  # how much more its store takes; release 0.8.0 does not say
+    free_bytes: UInt = 0  # how much more its store takes
     room_bytes: UInt | None = None  # the same, plus what it holds of the job and of its inputs
     stalled_jobs: Most[JobId] = ()  # their stalled tasks held slots when this job last got an extra one
 

@@ -65,7 +65,7 @@ class RoomForecast:
         self._asked_bytes = 0
 
     def reported(self, node: NodeId, room_bytes: int | None) -> None:
-        """A peer has so much room for the job, including what it holds of it. Release 0.9.0 does not say."""
+        """A peer has so much room for the job, including what it holds of it. None: not yet measured."""
         if room_bytes is not None:
             self._room_bytes[node] = room_bytes
 

@@ -145,8 +145,8 @@ class WorkerMessages:
             case _:
                 assert_never(message)
 
-    def _note_room(self, node: NodeId, free_bytes: int | None, record: JobRecord, view: View) -> None:
-        if free_bytes is not None and free_bytes != self.tracker.free_bytes.get(node):
+    def _note_room(self, node: NodeId, free_bytes: int, record: JobRecord, view: View) -> None:
+        if free_bytes != self.tracker.free_bytes.get(node):
             self.tracker.free_bytes[node] = free_bytes
             if self.tracker.has_other_keeping:
                 self.broadcasts.make_offer(record, view)
