@@ -24,7 +24,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
@@ -64,6 +64,7 @@ class WarmWorkers:
         self._generation = 0
         self._timer: threading.Timer | None = None
         self._in_use = threading.Lock()
+        self._noticing = threading.Lock()
         self._pid = os.getpid()
         self._name = os.urandom(16).hex()
         self.stays_loaded = False
@@ -160,10 +161,12 @@ class WarmWorkers:
             executor.end()
 
     def _notice_changes(self) -> None:
-        has_stale_classes = not self.stays_loaded and self._classes.have_lost_attributes()
-        if self._code_on_disk.have_packages_changed() or has_stale_classes:
-            self._generation += 1
-            self._name = os.urandom(16).hex()
+        """Only one thread sees a change, so the others wait. A fork may have copied the lock while held."""
+        with self._noticing if os.getpid() == self._pid else nullcontext():
+            has_stale_classes = not self.stays_loaded and self._classes.have_lost_attributes()
+            if self._code_on_disk.have_packages_changed() or has_stale_classes:
+                self._generation += 1
+                self._name = os.urandom(16).hex()
 
 
 def _needs_own(job: Job) -> bool:
