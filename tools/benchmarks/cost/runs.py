@@ -12,7 +12,7 @@ from contextlib import closing
 from pathlib import Path
 
 from tools.benchmarks.checkouts import Checkout
-from tools.benchmarks.cost.data import fingerprint
+from tools.benchmarks.cost.data import LARGE_JOIN, fingerprint
 from tools.benchmarks.cost.quotas import Quotas
 from tools.benchmarks.cost.usage import peaks, used_so_far
 from tools.benchmarks.links.machines import Machines, Server, machines, place
@@ -82,7 +82,8 @@ def measure(
         if prefix:
             run("-m", "ringreduce", "get", "out/", "-o", "out")
         parts = list((home / "out").glob("part-*"))
-        figures |= _least(job, side, inputs[0].stat().st_size, sum(part.stat().st_size for part in parts))
+        input_bytes = sum(path.stat().st_size for path in (inputs if job == LARGE_JOIN else inputs[:1]))
+        figures |= _least(job, side, input_bytes, sum(part.stat().st_size for part in parts))
         return figures, fingerprint(job, parts)
 
 
