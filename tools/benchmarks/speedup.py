@@ -42,6 +42,7 @@ HEAD = (
 )
 CHECK_HEAD = "| job | machines | embedded s | predicted s | measured s | error |\n|---|--:|--:|--:|--:|--:|"
 CHECK_TIMES = 3  # the third size, in times the large one
+REPEATED = ("embedded", "ring")  # the other sides are there for comparison, and run once
 TITLES = {
     "rival": "GNU sort",
     "plain": "plain Python, without exchange or copies",
@@ -93,7 +94,7 @@ def parse(arguments: Sequence[str] | None, host_cores: int) -> argparse.Namespac
     add("--plain", nargs="*", type=positive, default=[1, 4], help="machines for plain Python  [1 4]")
     add("--sizes", nargs=2, type=size, metavar="SIZE", help="of every input  [by the job]")
     add("--check", type=positive, metavar="PEERS", help="predict and measure this ring at a third size")
-    add("--rounds", type=positive, default=3, help="figures are medians of so many  [3]")
+    add("--rounds", type=positive, default=3, help="of the embedded engine and the rings  [3]")
     add("--plot", type=Path, metavar="FILE.svg", help="draw time against machines")
     add("--cache", type=Path, default=Path(tempfile.gettempdir(), "ringreduce-cost"))
     given = parser.parse_args(arguments)
@@ -155,7 +156,8 @@ def _medians(
         print(f"{label}: {wall_s:.1f} s", file=sys.stderr)
         return wall_s
 
-    return {side: median(times_s) for side, times_s in in_turns(sides, rounds, run).items()}
+    times_s = in_turns([side for side in sides if side.kind in REPEATED], rounds, run)
+    return {side: median(times_s[side]) if side in times_s else run(side) for side in sides}
 
 
 def _checked_row(job: str, times: Times, given: argparse.Namespace) -> str:
