@@ -86,7 +86,6 @@ def _no_test_inherits_a_tasks_classes():
     """They would count as state of the next test's function, which then is not divided."""
     from mapreduce.records.values import class_lookup
 
-    class_lookup.in_task = False
     class_lookup.looked_up.clear()
 
 

@@ -172,7 +172,11 @@ def _run_in(
     options["code"] = options["code"] and options["code"].with_variables(options["env"])
     remarks = Remarks()
     with ExitStack() as stack:
-        stack.enter_context(variables_set(options["env"] if options["inline"] else None))
+        if options["inline"]:
+            from mapreduce.engines.local.inline_turns import inline_turn
+
+            stack.enter_context(inline_turn(tell))
+            stack.enter_context(variables_set(options["env"]))
         make_engine: Callable[..., JobRun] = JobRun
         if job.keeps:
             from mapreduce.engines.local.reuse import ReusingJobRun, keeping

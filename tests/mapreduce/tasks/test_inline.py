@@ -6,12 +6,15 @@ import os
 import pty
 import subprocess
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from mapreduce import Job, Step, TotalOrder, identity, task
+from mapreduce.engines.local import inline_turns
 from mapreduce.errors import Interrupted, TaskFailed
 from tests.mapreduce.conftest import TEXT, Place
 
@@ -161,3 +164,52 @@ def test_without_a_terminal_the_error_names_inline(tmp_path: Path) -> None:
     )
     assert "ringreduce run --inline" in done.stderr
     assert done.stderr.count("\n") == 1
+
+
+def test_the_inline_jobs_of_two_threads_keep_their_own_parameters(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(inline_turns, "SILENT_WAIT_S", 0.0)
+    monkeypatch.setenv("RINGREDUCE_SAMPLING", "0")  # with it, a failure would hang
+    has_begun, other_has_come = threading.Event(), threading.Event()
+    told: list[str] = []
+
+    def mapper(line: str) -> Any:
+        (has_begun if line == "first" else other_has_come).set()
+        assert other_has_come.wait(30)
+        yield line, task.params["name"]
+
+    def tell(line: str) -> None:
+        told.append(line)
+        other_has_come.set()
+
+    def run(name: str) -> Any:
+        job = Job(mapper, params={"name": name})
+        return list(job.run(lines=[name], inline=True, on_message=tell))
+
+    with ThreadPoolExecutor(1) as thread:
+        first = thread.submit(run, "first")
+        assert has_begun.wait(30)
+        assert run("second") == [("second", "second")]
+        assert first.result() == [("first", "first")]
+    assert [line.split(";")[0] for line in told] == ["waiting for the inline job of another thread"]
+
+
+def test_an_inline_task_can_run_an_inline_job() -> None:
+    def mapper(line: str) -> Any:
+        yield from Job(words).run(lines=[line], inline=True)
+
+    assert list(Job(mapper).run(lines=["a b"], inline=True)) == [("a", 1), ("b", 1)]
+
+
+def test_a_fork_does_not_wait_for_its_parents_inline_job() -> None:
+    def refuse(_line: str) -> None:
+        os._exit(1)
+
+    def exit_code_of_fork() -> int:
+        if not (pid := os.fork()):
+            inline_turns.SILENT_WAIT_S = 0.0
+            with inline_turns.inline_turn(refuse):
+                os._exit(0)
+        return os.waitpid(pid, 0)[1]
+
+    with inline_turns.inline_turn(refuse), ThreadPoolExecutor(1) as thread:
+        assert thread.submit(exit_code_of_fork).result() == 0
