@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from mapreduce.tasks.caching.result_store import Caches
     from p2p.client.caches.ring_caches import RingCaches
     from p2p.client.sending.kept import SwarmStore
+    from p2p.client.sending.kept_client import KeptClient
 
 __all__ = ["kept"]
 
@@ -61,47 +62,69 @@ def kept(
     With --peer it looks at that ring. Without it, at this directory's .ringreduce, and at the ring of
     RINGREDUCE_PEER or of 'ringreduce up' if there is one.
     """
-    from mapreduce.engines.kept.directory import KeptDirectory
     from mapreduce.tasks.caching.local_caches import LocalCaches
-    from p2p.errors import PeerError
 
     source = click.get_current_context().get_parameter_source("peer")
-    is_swarm_only = source is ParameterSource.COMMANDLINE
-    if local and is_swarm_only:
+    is_ring_only = source is ParameterSource.COMMANDLINE
+    if local and is_ring_only:
         raise UsageError("--local and --peer exclude each other")
-    if (copy or fetch) and (local or remove):
-        raise UsageError(f"--{'copy' if copy else 'fetch'} excludes --local and --remove")
-    for name in copy:
-        _copy(name, LocalCaches(keep_in), given)
-    for name in fetch:
-        _fetch(name, LocalCaches(keep_in), given)
     if copy or fetch:
+        if local or remove:
+            raise UsageError(f"--{'copy' if copy else 'fetch'} excludes --local and --remove")
+        for name in copy:
+            _copy(name, LocalCaches(keep_in), given)
+        for name in fetch:
+            _fetch(name, LocalCaches(keep_in), given)
         return
-    caches: dict[str, Caches] = {}
-    stores: dict[str, KeptDirectory | SwarmStore] = {}
-    ring = None
-    if not is_swarm_only:
-        stores[keep_in] = KeptDirectory(keep_in, DEFAULT_KEEP_TTL_S)
-        caches[keep_in] = LocalCaches(keep_in)
-    with contextlib.ExitStack() as stack:
+    with _Places() as places:
+        if not is_ring_only:
+            places.add_directory(keep_in)
         if not local and (source is not ParameterSource.DEFAULT or given["peer"] != DEFAULT_ADDRESS):
-            try:
-                stores[_RING] = ring = _swarm(given, stack)
-                caches[_RING] = _ring_caches(given)
-            except PeerError as error:
-                if is_swarm_only:
-                    raise
-                click.echo(f"warning: only this machine is looked at: {error}", err=True)
+            places.add_ring(given, is_required=is_ring_only)
         for name in remove:
-            if _RING in _remove(name, stores, caches) and ring is not None:
-                from p2p.cli.jobs.removing import warn_of_absent
+            _remove(name, places)
+        if not remove:
+            _print_all(places, as_json=format == "json")
 
-                warn_of_absent(ring.client, name)
-        if remove:
+
+class _Places(contextlib.ExitStack):
+    """The kept tasks and the caches that the command looks at, by a directory's path or `_RING`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.stores: dict[str, KeptDirectory | SwarmStore] = {}
+        self.caches: dict[str, Caches] = {}
+        self.client: KeptClient | None = None
+
+    def add_directory(self, path: str) -> None:
+        from mapreduce.engines.kept.directory import KeptDirectory
+        from mapreduce.tasks.caching.local_caches import LocalCaches
+
+        self.stores[path] = KeptDirectory(path, DEFAULT_KEEP_TTL_S)
+        self.caches[path] = LocalCaches(path)
+
+    def add_ring(self, given: dict[str, Any], *, is_required: bool) -> None:
+        from p2p.client.sending.kept import SwarmStore
+        from p2p.client.sending.kept_client import KeptClient
+        from p2p.errors import PeerError
+
+        try:
+            client = self.enter_context(Where(**given).connect(KeptClient))
+            client.look_around()
+        except PeerError as error:
+            if is_required:
+                raise
+            click.echo(f"warning: only this machine is looked at: {error}", err=True)
             return
-        rows = [(where, row) for where, store in stores.items() for row in store.names()]
-        cache_rows = [row for where, place in caches.items() for row in _cache_rows(where, place)]
-    if format == "json":
+        self.client = client
+        self.stores[_RING] = SwarmStore(client, DEFAULT_KEEP_TTL_S)
+        self.caches[_RING] = _ring_caches(given)
+
+
+def _print_all(places: _Places, *, as_json: bool) -> None:
+    rows = [(where, row) for where, store in places.stores.items() for row in store.names()]
+    cache_rows = [row for where, caches in places.caches.items() for row in _cache_rows(where, caches)]
+    if as_json:
         print_json([{**row._asdict(), "where": where} for where, row in rows] + cache_rows)
         return
     if rows or not cache_rows:
@@ -112,7 +135,14 @@ def kept(
         _print_caches(cache_rows)
 
 
-def _remove(
+def _remove(name: str, places: _Places) -> None:
+    from p2p.cli.jobs.removing import warn_of_absent
+
+    if _RING in _remove_cheapest(name, places.stores, places.caches) and places.client is not None:
+        warn_of_absent(places.client, name)
+
+
+def _remove_cheapest(
     name: str, stores: Mapping[str, KeptDirectory | SwarmStore], caches: Mapping[str, Caches]
 ) -> list[str]:
     """Remove the kept tasks of a name, or else its caches, which have cost more. Return from where."""
@@ -195,15 +225,6 @@ def _print_keeps(rows: Sequence[tuple[str, KeptName]]) -> None:
 
 def _place_text(where: str) -> str:
     return "ring" if where == _RING else where
-
-
-def _swarm(given: dict[str, Any], stack: contextlib.ExitStack) -> SwarmStore:
-    from p2p.client.sending.kept import SwarmStore
-    from p2p.client.sending.kept_client import KeptClient
-
-    client = stack.enter_context(Where(**given).connect(KeptClient))
-    client.look_around()
-    return SwarmStore(client, DEFAULT_KEEP_TTL_S)
 
 
 def _ring_caches(given: dict[str, Any]) -> RingCaches:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import os
 from pathlib import Path
+from typing import Any
 
 import pytest
-import ringreduce
+import ringreduce as rr
 
 from mapreduce.errors import TaskFailed
 from mapreduce.tasks.caching.local_caches import LocalCaches
@@ -25,8 +28,8 @@ def test_no_row_is_paid_for_twice(tmp_path: Path) -> None:
         return row * row
 
     def run(rows: int, on: LocalSwarm | None) -> list[int]:
-        with ringreduce.session(on=on, keep_in=tmp_path):
-            squares = ringreduce.items(range(rows)).map(square, cache="squares", max_attempts=1)
+        with rr.session(on=on, keep_in=tmp_path):
+            squares = rr.items(range(rows)).map(square, cache="squares", max_attempts=1)
             assert squares.collect() == [row * row for row in range(rows)]
         return sorted(map(int, Path(calls).read_text().split()))
 
@@ -46,3 +49,25 @@ def test_no_row_is_paid_for_twice(tmp_path: Path) -> None:
 
         caches.remove("squares")
         assert caches.names() == []
+
+
+@pytest.mark.slow
+def test_the_command_takes_a_cache_through_a_ring_to_another_folder(
+    local: Any, ringreduce: Any, tmp_path: Path
+) -> None:
+    def kept(folder: str, *arguments: str) -> Any:
+        options = ["--keep-in", str(tmp_path / folder)]
+        return ringreduce("kept", *options, *arguments, RINGREDUCE_PEER=local.peers[0].address)
+
+    def run(folder: str) -> list[Any]:
+        with rr.session(keep_in=tmp_path / folder):
+            return rr.items(range(5)).map(lambda _: os.urandom(8), cache="drawn").collect()
+
+    drawn = run("first")
+    assert "copied 5 results" in kept("first", "--copy", "drawn").stderr
+    assert "the ring has no cache 'drwan'" in kept("second", "--fetch", "drwan").stderr
+    assert "fetched 5 results" in kept("second", "--fetch", "drawn").stderr
+    assert run("second") == drawn
+    assert [row["rows"] for row in json.loads(kept("second", "--format", "json").stdout)] == [5, 5]
+    assert kept("second", "--remove", "drawn").returncode == 0
+    assert json.loads(kept("second", "--format", "json").stdout) == []
