@@ -6,9 +6,9 @@ import os
 import pty
 import subprocess
 import sys
-import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any
 
 import pytest
@@ -167,19 +167,24 @@ def test_without_a_terminal_the_error_names_inline(tmp_path: Path) -> None:
 
 
 def test_the_inline_jobs_of_two_threads_keep_their_own_parameters(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(inline_turns, "SILENT_WAIT_S", 0.0)
+    monkeypatch.setattr(inline_turns, "LOOK_EVERY_S", 0.01)
     monkeypatch.setenv("RINGREDUCE_SAMPLING", "0")  # with it, a failure would hang
-    has_begun, other_has_come = threading.Event(), threading.Event()
+    has_begun: SimpleQueue[None] = SimpleQueue()
+    other_has_come: SimpleQueue[None] = SimpleQueue()
     told: list[str] = []
 
     def mapper(line: str) -> Any:
-        (has_begun if line == "first" else other_has_come).set()
-        assert other_has_come.wait(30)
+        if line == "first":
+            has_begun.put(None)
+            other_has_come.get(timeout=30)
+        else:
+            other_has_come.put(None)
+            first.result(30)
         yield line, task.params["name"]
 
     def tell(line: str) -> None:
         told.append(line)
-        other_has_come.set()
+        other_has_come.put(None)
 
     def run(name: str) -> Any:
         job = Job(mapper, params={"name": name})
@@ -187,10 +192,10 @@ def test_the_inline_jobs_of_two_threads_keep_their_own_parameters(monkeypatch: p
 
     with ThreadPoolExecutor(1) as thread:
         first = thread.submit(run, "first")
-        assert has_begun.wait(30)
+        has_begun.get(timeout=30)
         assert run("second") == [("second", "second")]
         assert first.result() == [("first", "first")]
-    assert [line.split(";")[0] for line in told] == ["waiting for the inline job of another thread"]
+    assert told[0].startswith("waiting for the inline job of another thread")
 
 
 def test_an_inline_task_can_run_an_inline_job() -> None:
@@ -200,13 +205,25 @@ def test_an_inline_task_can_run_an_inline_job() -> None:
     assert list(Job(mapper).run(lines=["a b"], inline=True)) == [("a", 1), ("b", 1)]
 
 
+def test_an_inline_task_can_wait_for_the_inline_job_of_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(inline_turns, "LOOK_EVERY_S", 0.01)
+    told: list[str] = []
+
+    def mapper(line: str) -> Any:
+        yield from thread.submit(Job(words).run, lines=[line], inline=True, on_message=told.append).result(30)
+
+    with ThreadPoolExecutor(1) as thread:
+        assert list(Job(mapper).run(lines=["a b"], inline=True)) == [("a", 1), ("b", 1)]
+    assert "may mix their parameters" in told[-1]
+
+
 def test_a_fork_does_not_wait_for_its_parents_inline_job() -> None:
     def refuse(_line: str) -> None:
         os._exit(1)
 
     def exit_code_of_fork() -> int:
         if not (pid := os.fork()):
-            inline_turns.SILENT_WAIT_S = 0.0
+            inline_turns.LOOK_EVERY_S = 0.0
             with inline_turns.inline_turn(refuse):
                 os._exit(0)
         return os.waitpid(pid, 0)[1]
