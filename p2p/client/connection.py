@@ -424,8 +424,9 @@ class Client:
 
     def _messages_in(self, arrival: Arrival) -> list[Any]:
         """Return a frame's message, or those whose pages it completes."""
-        self._unanswered.discard(arrival.remote)
         message = self._admitted(arrival.frame, arrival.remote)
+        if not self._is_for_earlier_client(getattr(message, "number", 0)):
+            self._unanswered.discard(arrival.remote)
         if not isinstance(message, PageMessage):
             return [message]
         now = self._paged_at = time.monotonic()

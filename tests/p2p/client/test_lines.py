@@ -112,6 +112,16 @@ def test_a_question_without_an_answer_cannot_leave_after_its_client(transports):
     transports[0].forget.assert_called_once_with(SECOND)
 
 
+def test_a_late_answer_does_not_count_for_the_next_clients_question(transports, monkeypatch):
+    with Client(KEYS, [FIRST]) as earlier:
+        late = earlier._numbered(AskMembers(number=0))
+    monkeypatch.setattr(Client, "_admitted", lambda *_: late)
+    with Client(KEYS, [FIRST]) as client:
+        client._send(FIRST, client._numbered(AskMembers(number=0)))
+        client._messages_in(Mock(remote=FIRST))
+    transports[0].forget.assert_called_once_with(FIRST)
+
+
 def test_a_late_page_of_one_listing_is_not_taken_for_the_next(monkeypatch, peers):
     Late(monkeypatch, lambda asked: OwnFilesAre(number=asked.number, node="a", host=asked.listing))
     member = Mock(id="a", address=FIRST)
