@@ -64,10 +64,10 @@ from p2p.storage.segments import FILE_STAGE, WHOLE, whole_output
 __all__ = ["BlocksVanished", "FileClient", "FileExists", "FileLost", "FileRefused", "FileUnknown", "RingFull"]
 
 NAMING_LIMIT_S = 15.0
-# A peer that missed a block's holders learns them at its next comparison, every 5 s.
 # Outlasts the claim that an interrupted put leaves on its name (`p2p.files.catalogue.CLAIM_S`).
 CONTESTED_WAIT_S = 12.0
 CONTESTED_PAUSE_S = 0.5
+# A peer that missed a block's holders learns them at its next comparison, every 5 s.
 LACKING_WAIT_S = 6.0
 LACKING_PAUSE_S = 0.1
 LEASE_AFTER_S = 120.0  # well within `p2p.files.block_replicator.UNNAMED_S`
@@ -182,6 +182,8 @@ class FileClient(FileReader, BlockSender):
         try:
             deque(self._send_blocks(coming, DEFAULT_REPLICAS, lease), maxlen=0)
         except NoRoom as error:
+            for row in leases:  # or a repeat would meet an even fuller ring
+                self._abandon(row.file)
             raise RingFull(f"{error}; {SPACE_HINT}") from None
         return [cut.entry("", DEFAULT_REPLICAS) for cut in cuts]
 

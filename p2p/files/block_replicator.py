@@ -420,6 +420,10 @@ class BlockReplicator:
                 if is_pack(file):
                     self._trimming.review(file, self.mine[file], now)
                 continue
+            if self.inputs.is_leased(file, now):  # its put goes on, and may pause as long as any other
+                self._unnamed[file] = now
+                self._was_named.discard(file)
+                continue
             if self.inputs.get(file) is not None:
                 self._was_named.add(file)
                 continue

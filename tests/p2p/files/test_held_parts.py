@@ -12,7 +12,7 @@ from xxhash import xxh3_128_digest
 
 from mapreduce.records.outputs.styles import Dialect, Style
 from p2p.answers import part_descriptions
-from p2p.client.files import FileClient
+from p2p.client.files import FileClient, NoRoom
 from p2p.client.job_client import JobClient
 from p2p.client.receiving import delivery_client, direct_outputs, held_parts
 from p2p.client.results import SwarmResult
@@ -62,14 +62,17 @@ class Scene:
     def store(self, name: str) -> Any:
         return self.ring.nodes[name].engine.parts.store
 
-    def publish(self, style: Style = Style()) -> list[bytes]:  # noqa: B008
+    def result(self, style: Style) -> SwarmResult:
         client = JobClient(KEYS, self.addresses)
         view: Any = SimpleNamespace(
             job=JOB, counters={}, out_format=str(style), task_folder=None, ended_at_s=0.0
         )
         result = SwarmResult(SimpleNamespace(id=JOB, client=client), view)
         result._rows = lambda: self.rows
-        direct_outputs.write_result(result, "ring:out", None, overwrite=False)
+        return result
+
+    def publish(self, style: Style = Style()) -> list[bytes]:  # noqa: B008
+        direct_outputs.write_result(self.result(style), "ring:out", None, overwrite=False)
         return self.read()
 
     def read(self) -> list[bytes]:
@@ -154,6 +157,19 @@ def test_small_slices_are_joined_by_the_publisher(scene: Scene, monkeypatch: pyt
         scene.publish()
     monkeypatch.setattr(held_parts, "MAX_GATHERED_BYTES", 4)
     assert scene.publish() == [b"x\ny\n"]
+
+
+def test_slices_with_a_layout_are_not_simply_joined(scene: Scene) -> None:
+    slices = [PartRange(**scene.stored(data, "bc")) for data in (b"a\n1\n", b"a\n2\n")]
+    whole = PartRow(part=0, stage=1, attempt=1, digest=b"", size_bytes=8, holders=(), ranges=tuple(slices))
+    scene.rows.append(whole)
+    with pytest.raises(pytest.fail.Exception, match="a process"):
+        scene.publish(CSV)
+
+
+def test_parts_of_another_style_are_not_linked(scene: Scene) -> None:
+    scene.add(b"one\n")
+    assert not held_parts.HeldParts(scene.result(Style())).take(scene.rows, CSV)
 
 
 def test_a_damaged_copy_is_not_linked(scene: Scene) -> None:
@@ -264,6 +280,38 @@ def test_early_blocks_stay_while_later_ones_are_made(scene: Scene, monkeypatch: 
         scene.add(data)
     assert scene.publish() == parts
     assert scene.count(f.NameFile) == 1
+
+
+def test_blocks_outlast_a_pause_after_their_lease(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    def with_pause(client: Any, coming: Any, replicas: int, lease: Any) -> Any:
+        yield from send_blocks(client, coming, replicas, lease)
+        lease(0)
+        scene.ring.run(60)
+        assert scene.links() == [0, 1, 1]
+
+    send_blocks = FileClient._send_blocks
+    monkeypatch.setattr(FileClient, "_send_blocks", with_pause)
+    monkeypatch.setattr("p2p.client.files.LEASE_AFTER_S", 0.0)
+    monkeypatch.setattr("p2p.files.job_inputs.NOTICE_S", 12.0)
+    monkeypatch.setattr(block_replicator, "NO_NAME_ANY_MORE_S", 1.0)
+    scene.add(b"one\n")
+    assert scene.publish() == [b"one\n"]
+    assert scene.count(f.NameFile) == 1
+
+
+def test_a_full_ring_keeps_no_block_of_the_refused_output(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def until_full(client: Any, *given: Any) -> Any:
+        yield from send_blocks(client, *given)
+        raise NoRoom("no room")
+
+    send_blocks = FileClient._send_blocks
+    monkeypatch.setattr(FileClient, "_send_blocks", until_full)
+    scene.add(b"one\n")
+    with pytest.raises(Exception, match="no room"):
+        scene.publish()
+    assert scene.ring.run(10, lambda: scene.links() == [0, 0, 0])
 
 
 def test_a_holder_answers_while_it_reads_and_stops_without_its_client(scene: Scene) -> None:
