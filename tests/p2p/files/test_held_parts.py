@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 from xxhash import xxh3_128_digest
 
+from mapreduce.records.outputs.part_layouts import UNFINISHED
 from mapreduce.records.outputs.styles import Dialect, Style
 from p2p.answers import part_descriptions
 from p2p.client.files import FileClient, NoRoom
@@ -172,6 +173,13 @@ def test_parts_of_another_style_are_not_linked(scene: Scene) -> None:
     assert not held_parts.HeldParts(scene.result(Style())).take(scene.rows, CSV)
 
 
+def test_parts_that_all_need_rewriting_are_not_final(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    scene.add(b"a\n1\n")
+    assert held_parts.HeldParts(scene.result(CSV)).are_final(scene.rows, CSV)
+    monkeypatch.setattr(part_descriptions, "layout_in", lambda *_: UNFINISHED)
+    assert not held_parts.HeldParts(scene.result(CSV)).are_final(scene.rows, CSV)
+
+
 def test_a_damaged_copy_is_not_linked(scene: Scene) -> None:
     scene.add(LONG)
     found = scene.store("b").find(JOB, 1, 1)
@@ -180,6 +188,7 @@ def test_a_damaged_copy_is_not_linked(scene: Scene) -> None:
         file.write(b"rot")
     assert scene.publish() == [LONG]
     assert scene.links() == [0, 0, 0]
+    assert {one.origin.digest for one in scene.sent if isinstance(one, f.PutBlock) and one.origin} == {b""}
     scene.ring.crash("c", wipe=True)
     assert scene.read() == [LONG]
 
