@@ -217,6 +217,7 @@ def test_an_inline_task_can_wait_for_the_inline_job_of_a_thread(monkeypatch: pyt
     assert "may mix their parameters" in told[-1]
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_a_fork_does_not_wait_for_its_parents_inline_job() -> None:
     def refuse(_line: str) -> None:
         os._exit(1)
