@@ -195,7 +195,7 @@ def test_the_inline_jobs_of_two_threads_keep_their_own_parameters(monkeypatch: p
         has_begun.get(timeout=30)
         assert run("second") == [("second", "second")]
         assert first.result() == [("first", "first")]
-    assert told[0].startswith("waiting for the inline job of another thread")
+    assert [line.split(";")[0] for line in told] == ["waiting for the inline job of another thread"]
 
 
 def test_an_inline_task_can_run_an_inline_job() -> None:
