@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from functools import cached_property
 from math import inf
 from typing import TYPE_CHECKING, Any
 
@@ -20,9 +21,7 @@ from mapreduce.engines.protocol.outcome import NOBODY, EventRecord, JobStatus
 from mapreduce.errors import JobError, error_named
 from mapreduce.packing.specs.spec import RingOutput, TaskFolder
 from mapreduce.records.columns.layouts import without_layouts
-from mapreduce.reports.report.cache_hint import CacheHint
 from mapreduce.reports.report.job_report import job_report
-from mapreduce.reports.report.repeated_work import RepeatedWork
 from mapreduce.system.peer_names import named
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import differences
@@ -37,7 +36,9 @@ from p2p.messages.shortfall import Shortfall
 from p2p.reasons import Condition
 
 if TYPE_CHECKING:
+    from mapreduce.reports.report.cache_hint import CacheHint
     from mapreduce.reports.report.progress import Progress
+    from mapreduce.reports.report.repeated_work import RepeatedWork
     from mapreduce.reports.traces.trace import JobTrace
     from p2p.client.receiving.download import Download
     from p2p.messages.restarts import JobRestarted
@@ -185,8 +186,6 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         self._took_s: float | None = None
         self._brought = list(brought)
         self._left_out = dict(left_out or {})
-        self._repeated_work = RepeatedWork()
-        self._cache_hint = CacheHint()
         self.promised = promised
         # Set by `p2p.client.sending.reuse`.
         self.reuse_reasons: list[str] = []
@@ -264,6 +263,18 @@ class JobHandle(AbstractContextManager["JobHandle"]):
                 self.on_tick(time.monotonic())
             if deadline is not None and time.monotonic() >= deadline:
                 raise self._overdue(timeout_s, differ.waiting_for, lacks_quorum=lacks_quorum)
+
+    @cached_property
+    def _cache_hint(self) -> CacheHint:
+        from mapreduce.reports.report.cache_hint import CacheHint
+
+        return CacheHint()
+
+    @cached_property
+    def _repeated_work(self) -> RepeatedWork:
+        from mapreduce.reports.report.repeated_work import RepeatedWork
+
+        return RepeatedWork()
 
     def _warn_of_whole_tasks(self, view: q.JobView) -> None:
         if view.why_idle:

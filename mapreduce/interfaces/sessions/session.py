@@ -35,7 +35,6 @@ from mapreduce.interfaces.sessions.default_engine import (
 )
 from mapreduce.interfaces.sessions.displaying import Watch
 from mapreduce.interfaces.sessions.job_ownership import Retention, SignalGuard, owning
-from mapreduce.interfaces.sessions.lasting_state import leaves_state
 from mapreduce.interfaces.sessions.remedies import has_sampled_reader, respell_remedies
 from mapreduce.interfaces.sessions.user_errors import cause_of, reword
 from mapreduce.job import Job, identity
@@ -199,6 +198,8 @@ class Session:
 
         Callbacks among the options are called after the session's own.
         """
+        from mapreduce.interfaces.sessions.lasting_state import leaves_state
+
         self._check_size(job)
         if "name" not in options:
             options["name"] = self.watch.names.take()

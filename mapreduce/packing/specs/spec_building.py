@@ -35,7 +35,6 @@ from mapreduce.packing.specs.spec import (
     too_many_runs,
 )
 from mapreduce.packing.specs.step_inputs import sources_of, task_inputs
-from mapreduce.packing.specs.step_samples import Sample, samples_of_inputs, spreads_sample
 from mapreduce.packing.specs.task_counts import foreseen_excess
 from mapreduce.packing.user_code.relative_paths import side_file_paths
 from mapreduce.plan import (
@@ -183,12 +182,16 @@ def _step(
     wanted = _partitions(step, options)
     partitions = wanted or default_partitions(sum(split.size_bytes for split in splits))
     sample_keys = step.partitioner.sample if isinstance(step.partitioner, TotalOrder) else 0
-    spreads = bool(sample_keys and (step.after or partitions > 1)) and spreads_sample(step)
-    samples: list[Sample] = []
-    if sample_keys and splits:
-        samples = samples_of_inputs(job, step, sources, partitions, spreads=spreads)[
-            : 1 if step.limit else None
-        ]
+    spreads = False
+    samples = []
+    if sample_keys:
+        from mapreduce.packing.specs.step_samples import samples_of_inputs, spreads_sample
+
+        spreads = bool(step.after or partitions > 1) and spreads_sample(step)
+        if splits:
+            samples = samples_of_inputs(job, step, sources, partitions, spreads=spreads)[
+                : 1 if step.limit else None
+            ]
     if too_large := too_many_runs(name, len(splits), wanted):
         raise UsageError(too_large)
     return StepPlan(
