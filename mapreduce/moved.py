@@ -117,7 +117,7 @@ MOVED = {
     "mapreduce.interfaces.datasets.table_files": "mapreduce.interfaces.datasets.sources.table_files",
     "mapreduce.interfaces.datasets.typed_reading": "mapreduce.interfaces.datasets.sources.typed_reading",
     "mapreduce.interfaces.datasets.verbs": "mapreduce.interfaces.datasets.api.verbs",
-    "mapreduce.interfaces.datasets.writing": "mapreduce.interfaces.datasets.running.writing",
+    "mapreduce.interfaces.datasets.writing": "mapreduce.interfaces.datasets.running.csv_layouts",
     "mapreduce.interfaces.stand_in.coming_home": "mapreduce.interfaces.stand_in.fallback_rule",
     "mapreduce.interfaces.stand_in.home_workers": "mapreduce.interfaces.stand_in.fallback_workers",
     "mapreduce.interfaces.stand_in.way_home": "mapreduce.interfaces.stand_in.fallback",

@@ -17,7 +17,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.errors import BadValue, TaskFailed
-from mapreduce.interfaces.datasets.running.writing import _takes_drafts
+from mapreduce.interfaces.datasets.running.csv_layouts import takes_drafts
 from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.records.outputs.part_writing import write_part
 from mapreduce.records.outputs.styles import Dialect, Style
@@ -134,9 +134,9 @@ def test_rows_that_another_engine_keeps_here_are_announced(tmp_path: Path) -> No
     engine = SimpleNamespace(is_local=False, outlives_client=False)
     session: Any = SimpleNamespace(engine=engine, tell=told.append, pickled=False, options={}, optimizes=True)
     tabs = Dialect(True, True, True, "\t")
-    assert _takes_drafts(session, tables._node, "s3://b/out", tabs._replace(delimiter=","))
-    assert _takes_drafts(session, tables.map(dict)._node, "s3://b/out", tabs)
-    assert not _takes_drafts(session, tables._node, "s3://b/out", tabs)
+    assert takes_drafts(session, tables._node, "s3://b/out", tabs._replace(delimiter=","))
+    assert takes_drafts(session, tables.map(dict)._node, "s3://b/out", tabs)
+    assert not takes_drafts(session, tables._node, "s3://b/out", tabs)
     [warning] = told
     assert "s3://b/out pass through this machine" in warning
 
