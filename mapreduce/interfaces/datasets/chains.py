@@ -1,45 +1,43 @@
 """The mappers of datasets: several of the user's functions, fused into one.
 
-A `Chain` works on Python rows and a `TableChain` on Arrow tables. The engine moves pairs, so a row that is
-not known to be a pair travels as `(None, row)`.
+A `Chain` works on Python rows and a `TableChain` on Arrow tables.
 
 Shell: runs user code, and reads the parts of earlier steps.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from functools import partial, wraps
+from functools import partial
 from inspect import isgeneratorfunction
 from itertools import chain, islice, repeat
-from typing import TYPE_CHECKING, Any, ClassVar, Literal
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.instances import is_mapper_class
+from mapreduce.interfaces.datasets.chain_outputs import FORMS, Gives, fields_of_stored
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.keyed_rows import keyed_rows, rows_by_key
 from mapreduce.interfaces.datasets.pair_joins import looked_up_rows, shortcut_of
 from mapreduce.interfaces.datasets.row_loops import (
-    as_fields,
     filtered_rows,
     lazy_rows,
     mapped_rows,
     refuse_if_coroutine,
     suits_core,
 )
-from mapreduce.interfaces.datasets.table_layouts import count_layout
+from mapreduce.interfaces.datasets.table_stages import applied_to_tables, watched_tables
 from mapreduce.interfaces.datasets.verb_functions import Keyed, by_key, counted, task_number, with_path
 from mapreduce.job import ARROW, batch_kind
 from mapreduce.plan import Split
-from mapreduce.records.columns.plain_rows import as_dicts, rows_among_pairs, rows_of_block
+from mapreduce.records.columns.plain_rows import rows_among_pairs, rows_of_block
 from mapreduce.records.readers.batches import Batch, ListBatch
-from mapreduce.records.readers.rows import Row, columns_like
+from mapreduce.records.readers.rows import Row
 from mapreduce.records.shuffle.run_format import ARROW_CODEC, ROWS_CODEC, decode_block, read_payloads
 from mapreduce.records.values.columns import short_repr
-from mapreduce.records.values.keys import Pair, are_normal_pairs
+from mapreduce.records.values.keys import Pair
 from mapreduce.records.values.kinds import OtherRow
 from mapreduce.records.values.memory_sizes import chunks
 from mapreduce.records.values.pickled import pickle_of
@@ -47,7 +45,7 @@ from mapreduce.stored_by_name import IGNORABLE, stored_by_name
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.attempts.dataset_rows import plain_pair
-from mapreduce.tasks.attempts.user_results import is_pair, iterable_results
+from mapreduce.tasks.attempts.user_results import iterable_results
 from mapreduce.tasks.division.task_functions import RowFunction, StoredResults, Transform, calls_of
 
 if TYPE_CHECKING:
@@ -58,7 +56,6 @@ if TYPE_CHECKING:
 __all__ = [
     "DEALT",
     "Chain",
-    "Gives",
     "PicklingReducer",
     "Stage",
     "TableChain",
@@ -73,21 +70,6 @@ BATCH_ROWS = 4096
 DEALT = b"\0dealt"
 # So many rows stay in the processor's cache from one look at them to the next.
 CACHED_ROWS = 512
-
-Gives = Literal[
-    "as is",
-    "rows",
-    "located",
-    "tables",
-    "pickles",
-    "nothing",
-    "fields",
-    "json",
-    "keyed",
-    "keyed json",
-    "objects",
-    "states",
-]
 
 
 @stored_by_name()
@@ -252,7 +234,7 @@ class Chain:
     Attributes:
         stages: They are applied in this order.
         unwraps: Its records arrive as `(None, row)`.
-        gives: It names the form in which the rows leave; see `_FORMS`.
+        gives: It names the form in which the rows leave; see `mapreduce.interfaces.datasets.chain_outputs`.
         limit: The chain stops after giving this many rows for a file.
         reads: It names the `Form` of the parts that the chain reads. It is "" for files, or to leave pairs as
             they are.
@@ -287,8 +269,8 @@ class Chain:
             rows = task._through(self, partial(self._applied, span), rows)
             rows = self._applied(slice(span.stop, None), rows)
         if self.gives == "fields" and self.reads and not self.stages:
-            return chain.from_iterable(map(_fields_of_stored, chunks(rows, CACHED_ROWS)))
-        return _FORMS[self.gives](rows if self.limit is None else islice(rows, self.limit))
+            return chain.from_iterable(map(fields_of_stored, chunks(rows, CACHED_ROWS)))
+        return FORMS[self.gives](rows if self.limit is None else islice(rows, self.limit))
 
     def _rows_of(self, records: Iterator[Any]) -> Iterator[Any]:
         if self.reads == "LOCATED" and not self.has_batches:
@@ -354,7 +336,7 @@ class Chain:
             gets_paths=gets_paths,
             gives_one=all(stage.call.method in ("map", "filter") for stage in self.stages[span]),
             output_of=partial(self._output, slice(span.stop, None)) if is_by_row else None,
-            feeds_shuffle=_FORMS[self.gives] is iter and self.gives != "states",
+            feeds_shuffle=FORMS[self.gives] is iter and self.gives != "states",
             ends_in_plain_text=not following and self.gives != "pickles",
             is_cached=bool(self.caches),
             stored=_stored_results(self.stages[span]),
@@ -362,7 +344,7 @@ class Chain:
         )
 
     def _output(self, span: slice, rows: Iterator[Any]) -> Iterator[Any]:
-        return _FORMS[self.gives](self._applied(span, rows))
+        return FORMS[self.gives](self._applied(span, rows))
 
     def __per_record__(self) -> Callable[..., Iterator[Any]]:
         """Return a slower mapper of single records, with which bad ones can be left out."""
@@ -558,58 +540,6 @@ def _with_paths_restored(records: Iterator[Pair]) -> Iterator[Any]:
         yield row
 
 
-def _wrapped(rows: Iterable[Any]) -> Iterator[Pair]:
-    return zip(repeat(None), rows)
-
-
-def _nothing(rows: Iterator[Any]) -> Iterator[Pair]:
-    deque(rows, maxlen=0)
-    yield from ()
-
-
-def _fields_of_stored(rows: list[Any]) -> Iterable[Pair]:
-    """Like `as_fields`, for rows that no user code holds, which may therefore wait in a list."""
-    kinds = set(map(type, rows))
-    if tuple not in kinds:
-        return _wrapped(rows)
-    return rows if kinds == {tuple} and are_normal_pairs(rows) else as_fields(iter(rows))
-
-
-def _keyed(rows: Iterator[Any]) -> Iterator[Pair]:
-    for row in rows:
-        if not is_pair(row):
-            raise JobDefinitionError(f"by_key=True takes pairs (key, value), but a row is {short_repr(row)}")
-        yield row
-
-
-def _json(row: Any) -> str:
-    from mapreduce.records.outputs.formats import encode_jsonl
-
-    return encode_jsonl([(None, row)]).decode()[len("[null, ") : -len("]\n")]
-
-
-def _json_lines(rows: Iterator[Any]) -> Iterator[Pair]:
-    from mapreduce.records.outputs.named_rows import json_texts
-
-    return _wrapped(json_texts(rows, _json))
-
-
-_FORMS: Mapping[Gives, Callable[[Iterator[Any]], Iterator[Any]]] = {
-    "as is": iter,  # for a shuffle of pairs, or a ready-made step
-    "rows": _wrapped,
-    "located": lambda rows: ((task.input_path, row) for row in rows),
-    "tables": as_dicts,
-    "pickles": lambda rows: _wrapped(map(pickle_of, rows)),
-    "nothing": _nothing,
-    "fields": as_fields,
-    "json": _json_lines,
-    "keyed": _keyed,
-    "keyed json": lambda rows: ((key, _json(value)) for key, value in _keyed(rows)),
-    "objects": lambda rows: _wrapped(as_dicts(rows)),
-    "states": iter,  # the attempt combines the rows; see `mapreduce.tasks.attempts.combined_rows`
-}
-
-
 @stored_by_name()
 @dataclass(frozen=True, slots=True)
 class TableChain:
@@ -630,9 +560,9 @@ class TableChain:
 
         tables = tables_among([table], given=table.column_names)
         for stage in self.stages:
-            tables = _tables(stage, tables)
+            tables = applied_to_tables(stage, tables)
             if stage.expected_columns:
-                tables = _watched(stage, tables)
+                tables = watched_tables(stage, tables)
         return tables
 
     @property
@@ -646,49 +576,6 @@ class TableChain:
     def table_calls(self) -> list[Call]:
         """The user's functions of tables in this chain."""
         return [stage.call for stage in self.stages if stage.call.takes_tables]
-
-
-def _watched(stage: Stage, tables: Iterator[Any]) -> Iterator[Any]:
-    watch = watch_of(stage.call.place, stage.expected_columns)
-    for table in tables:
-        if watch.missing and len(table):
-            names = tuple(table.column_names)
-            # Behind a CSV file, the verb forgives another spelling.
-            watch.see([*names, *(name for name in watch.missing if columns_like(names, name))])
-        yield table
-
-
-def _tables(stage: Stage, tables: Iterator[Any]) -> Iterator[Any]:
-    from mapreduce.records.columns.none_results import count_result
-    from mapreduce.records.columns.reduction import called
-    from mapreduce.system.return_values import can_only_return_none
-
-    call = stage.call
-    prepared = stage.prepared()
-    # Actions that need its rows have refused such a function, so it runs for its side effects.
-    counts = call.takes_tables and not can_only_return_none(call.function)
-
-    @wraps(prepared, updated=())
-    def function(table: Any) -> Any:
-        result = prepared(table)
-        if counts:
-            count_result(task.counters, call.place, result)
-        index: Any = getattr(result, "index", None)
-        if None in getattr(index, "names", ()) and len(index) and index.dtype.kind not in "iu":
-            warn(f"{call.place}: the unnamed index of its table is dropped; reset_index() keeps the labels")
-        return result
-
-    for table in tables:
-        passes_columns = call.is_ours or call.method == "per_row"
-        if not (len(table) or passes_columns):  # as in the engine, user code gets no empty table
-            continue
-        if stage.counts_layouts:
-            count_layout(str(call), table.schema)
-        try:
-            yield from called(function, table, counts=False)
-        except Exception as error:
-            error.add_note(f"in {call.place}")
-            raise
 
 
 @stored_by_name()

@@ -9,7 +9,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from mapreduce.interfaces.datasets.chains import Chain, Gives, Stage, TableChain
+from mapreduce.interfaces.datasets.chain_outputs import Gives
+from mapreduce.interfaces.datasets.chains import Chain, Stage, TableChain
 from mapreduce.interfaces.datasets.columns.guessed import Untyped
 from mapreduce.interfaces.datasets.compiling.flows import (
     Flow,

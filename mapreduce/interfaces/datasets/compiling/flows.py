@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any
 
-from mapreduce.interfaces.datasets.chains import Chain, Gives, Stage
+from mapreduce.interfaces.datasets.chain_outputs import Gives
+from mapreduce.interfaces.datasets.chains import Chain, Stage
 from mapreduce.interfaces.datasets.logical.nodes import (
     Form,
     Node,

@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from mapreduce.interfaces.datasets.chains import Gives, PicklingReducer, Stage, TableChain
+from mapreduce.interfaces.datasets.chain_outputs import Gives
+from mapreduce.interfaces.datasets.chains import PicklingReducer, Stage, TableChain
 from mapreduce.interfaces.datasets.columns.guessed import guessed_in, note_stored_guesses
 from mapreduce.interfaces.datasets.compiling.flow_closing import FlowClosing
 from mapreduce.interfaces.datasets.compiling.flows import (

@@ -1,0 +1,66 @@
+"""Passes Arrow tables through one stage of a `TableChain` (`mapreduce.interfaces.datasets.chains`).
+
+Shell: runs user code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import wraps
+from typing import TYPE_CHECKING, Any
+
+from mapreduce.context import task
+from mapreduce.interfaces.datasets.table_layouts import count_layout
+from mapreduce.records.readers.rows import columns_like
+from mapreduce.system.warning_lines import warn
+from mapreduce.tasks.attempts.column_watch import watch_of
+
+if TYPE_CHECKING:
+    from mapreduce.interfaces.datasets.chains import Stage
+
+__all__ = ["applied_to_tables", "watched_tables"]
+
+
+def watched_tables(stage: Stage, tables: Iterator[Any]) -> Iterator[Any]:
+    """Pass tables on, and note which of the stage's expected columns they have."""
+    watch = watch_of(stage.call.place, stage.expected_columns)
+    for table in tables:
+        if watch.missing and len(table):
+            names = tuple(table.column_names)
+            # Behind a CSV file, the verb forgives another spelling.
+            watch.see([*names, *(name for name in watch.missing if columns_like(names, name))])
+        yield table
+
+
+def applied_to_tables(stage: Stage, tables: Iterator[Any]) -> Iterator[Any]:
+    """Return the stage's tables, given those before it."""
+    from mapreduce.records.columns.none_results import count_result
+    from mapreduce.records.columns.reduction import called
+    from mapreduce.system.return_values import can_only_return_none
+
+    call = stage.call
+    prepared = stage.prepared()
+    # Actions that need its rows have refused such a function, so it runs for its side effects.
+    counts = call.takes_tables and not can_only_return_none(call.function)
+
+    @wraps(prepared, updated=())
+    def function(table: Any) -> Any:
+        result = prepared(table)
+        if counts:
+            count_result(task.counters, call.place, result)
+        index: Any = getattr(result, "index", None)
+        if None in getattr(index, "names", ()) and len(index) and index.dtype.kind not in "iu":
+            warn(f"{call.place}: the unnamed index of its table is dropped; reset_index() keeps the labels")
+        return result
+
+    for table in tables:
+        passes_columns = call.is_ours or call.method == "per_row"
+        if not (len(table) or passes_columns):  # as in the engine, user code gets no empty table
+            continue
+        if stage.counts_layouts:
+            count_layout(str(call), table.schema)
+        try:
+            yield from called(function, table, counts=False)
+        except Exception as error:
+            error.add_note(f"in {call.place}")
+            raise
