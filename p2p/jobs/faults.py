@@ -38,7 +38,8 @@ from math import inf
 from types import TracebackType
 from typing import Any, Final
 
-from mapreduce.engines.protocol.changes import Fail, changed
+from mapreduce.engines.protocol.change_kinds import Fail
+from mapreduce.engines.protocol.changes import changed
 from mapreduce.engines.protocol.record import Failure
 from mapreduce.engines.protocol.report_limits import plain
 from membership.consensus.register import Record

@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from functools import partial
 from math import inf
 
-from mapreduce.engines.protocol.changes import Proposal, apply
+from mapreduce.engines.protocol.change_kinds import Proposal
+from mapreduce.engines.protocol.changes import apply
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import LeaderEffect
 from mapreduce.engines.protocol.record import JobRecord

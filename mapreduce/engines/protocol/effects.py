@@ -32,7 +32,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct, field
 
-from mapreduce.engines.protocol.changes import Proposal
+from mapreduce.engines.protocol.change_kinds import Proposal
 from mapreduce.engines.protocol.messages import AttemptResult, HeldGroup, Message, Piece
 from mapreduce.engines.protocol.record import EventRecord, JobStatus, StageKind
 from mapreduce.fragments import FailedCall, Fragment, RestRequest

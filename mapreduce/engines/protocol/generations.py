@@ -26,7 +26,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.changes import AddEvents, changed
+from mapreduce.engines.protocol.change_kinds import AddEvents
+from mapreduce.engines.protocol.changes import changed
 from mapreduce.engines.protocol.messages import ATTEMPTS_PER_BALLOT
 from mapreduce.engines.protocol.outcome import EventRecord
 from mapreduce.engines.protocol.record import JobRecord

@@ -22,7 +22,7 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.changes import Change, Redo
+from mapreduce.engines.protocol.change_kinds import Change, Redo
 from mapreduce.engines.protocol.messages import Piece
 from mapreduce.engines.protocol.record import JobRecord, StageKind, Winner
 from mapreduce.packing.specs.bounds import FIRST_TAPE_STAGE

@@ -28,7 +28,8 @@ from typing import Any, assert_never
 
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.changes import Cancel, changed
+from mapreduce.engines.protocol.change_kinds import Cancel
+from mapreduce.engines.protocol.changes import changed
 from mapreduce.engines.protocol.generations import MAX_GENERATION, is_another_generation, restarted
 from mapreduce.engines.protocol.record import MAX_EVENTS, EventRecord, JobRecord
 from mapreduce.engines.ring.leader.job_endings import dissolve_of

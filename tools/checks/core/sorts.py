@@ -7,7 +7,8 @@ from functools import partial
 from typing import Any
 
 from mapreduce.errors import BadValue
-from mapreduce.interfaces.datasets.chains import Chain, Gives
+from mapreduce.interfaces.datasets.chain_outputs import Gives
+from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.records.outputs.formats import encoded
 from mapreduce.records.shuffle.large_partitions import key_ranges
 from mapreduce.records.shuffle.map_output import MapOutput

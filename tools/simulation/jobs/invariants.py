@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from mapreduce.engines.protocol.changes import Lost, Proposal, Redo
+from mapreduce.engines.protocol.change_kinds import Lost, Proposal, Redo
 from mapreduce.engines.protocol.effects import FreeRuns, RunTask
 from mapreduce.engines.protocol.record import JobRecord, JobStatus, StageKind
 from mapreduce.engines.protocol.stages import StageGraph

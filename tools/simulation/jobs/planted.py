@@ -13,7 +13,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.changes import CommitTasks, OpenStage, Proposal, apply, changed
+from mapreduce.engines.protocol.change_kinds import CommitTasks, OpenStage, Proposal
+from mapreduce.engines.protocol.changes import apply, changed
 from mapreduce.engines.protocol.effects import FreeRuns, RunTask, WorkerEffect
 from mapreduce.engines.protocol.messages import AskInventory, CopyOrder, Finished
 from mapreduce.engines.protocol.record import JobRecord, StageRecord

@@ -14,7 +14,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from mapreduce.engines.protocol.changes import Proposal, apply
+from mapreduce.engines.protocol.change_kinds import Proposal
+from mapreduce.engines.protocol.changes import apply
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.record import JobRecord, born
 from mapreduce.engines.protocol.stages import StageGraph

@@ -15,7 +15,8 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Protocol
 
-from mapreduce.engines.protocol.changes import Proposal, apply
+from mapreduce.engines.protocol.change_kinds import Proposal
+from mapreduce.engines.protocol.changes import apply
 from mapreduce.engines.protocol.record import JobRecord
 from membership.features import said_of_us
 from membership.view import Member, NodeId, Status, View

@@ -16,7 +16,7 @@ from itertools import pairwise
 from math import inf
 from pathlib import Path
 
-from mapreduce.engines.protocol.changes import AddTapes, LoseTapes
+from mapreduce.engines.protocol.change_kinds import AddTapes, LoseTapes
 from mapreduce.engines.protocol.effects import Effect, Propose, Send
 from mapreduce.engines.protocol.messages import Grant, GrantItem
 from mapreduce.engines.protocol.record import StageRecord

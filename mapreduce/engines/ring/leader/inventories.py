@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from math import inf
 
-from mapreduce.engines.protocol.changes import Change
+from mapreduce.engines.protocol.change_kinds import Change
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import AskInventory
 from mapreduce.engines.ring.leader.absent_peers import AbsentPeers

@@ -41,7 +41,7 @@ from math import inf
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.call_news import CallNews
-from mapreduce.engines.protocol.changes import AddTapes, Cancel, Change, CommitTasks, Fail, Lost, Redo
+from mapreduce.engines.protocol.change_kinds import AddTapes, Cancel, Change, CommitTasks, Fail, Lost, Redo
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import Announce, JobEnded, LeaderEffect, Propose, Stalled
 from mapreduce.engines.protocol.messages import (

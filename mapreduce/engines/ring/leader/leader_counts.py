@@ -2,7 +2,7 @@
 
 Attempts are numbered under the leader's ballot, so no two leaderships ever give out the same number, and none
 needs to know how far an earlier one came.  Counts go into the record with the next proposal
-(`mapreduce.engines.protocol.changes.CommitTasks`); unsaved counts are lost with their leader.
+(`mapreduce.engines.protocol.change_kinds.CommitTasks`); unsaved counts are lost with their leader.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field
 
-from mapreduce.engines.protocol.changes import CommitTasks, Proposal
+from mapreduce.engines.protocol.change_kinds import CommitTasks, Proposal
 from mapreduce.engines.protocol.messages import ATTEMPTS_PER_BALLOT
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.activity import Activity

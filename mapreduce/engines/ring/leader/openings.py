@@ -13,7 +13,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from mapreduce.context import MAX_COUNTERS
-from mapreduce.engines.protocol.changes import Change, DropStages, Fail, Finish, OpenStage, changed
+from mapreduce.engines.protocol.change_kinds import Change, DropStages, Fail, Finish, OpenStage
+from mapreduce.engines.protocol.changes import changed
 from mapreduce.engines.protocol.key_columns import fitting_borders
 from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, JobRecord, StageKind, StageTallies

@@ -36,7 +36,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.changes import NoteDeaths
+from mapreduce.engines.protocol.change_kinds import NoteDeaths
 from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.engines.protocol.record import JobRecord, PeerDeath
 from mapreduce.engines.protocol.task_pool import Phase, TaskState

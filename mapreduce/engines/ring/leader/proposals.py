@@ -9,7 +9,7 @@ cancellation) takes priority over all of these.
 
 A proposal that would make the record too large is *refused*, and the job must then fail. The record is nearly
 full at that point, so the final change may be refused too. It is then retried in a shorter form, and finally
-in a bare form that clears space in the record (`mapreduce.engines.protocol.changes.Fail`).
+in a bare form that clears space in the record (`mapreduce.engines.protocol.change_kinds.Fail`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from math import inf
 
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.changes import (
+from mapreduce.engines.protocol.change_kinds import (
     AddEvents,
     Cancel,
     Change,
@@ -32,8 +32,8 @@ from mapreduce.engines.protocol.changes import (
     Finish,
     NoteDeaths,
     Proposal,
-    changed,
 )
+from mapreduce.engines.protocol.changes import changed
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import AttemptResult
 from mapreduce.engines.protocol.record import EventRecord, Failure, JobRecord, StageKind

@@ -14,7 +14,7 @@ from math import inf
 
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.changes import AddTapes, Commit
+from mapreduce.engines.protocol.change_kinds import AddTapes, Commit
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failed_calls import FailedCalls
 from mapreduce.engines.protocol.failures import (

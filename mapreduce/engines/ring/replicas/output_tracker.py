@@ -34,7 +34,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from mapreduce.bitmaps import bits_of, is_set, numbers_in
-from mapreduce.engines.protocol.changes import Change, LoseTapes, Lost, LostTask, MoveTargets
+from mapreduce.engines.protocol.change_kinds import Change, LoseTapes, Lost, LostTask, MoveTargets
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failures import NOT_HELD
 from mapreduce.engines.protocol.messages import CopyOrder, HeldGroup

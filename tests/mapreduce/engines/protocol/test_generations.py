@@ -6,7 +6,8 @@ from random import Random
 
 import pytest
 
-from mapreduce.engines.protocol.changes import Cancel, Proposal, apply
+from mapreduce.engines.protocol.change_kinds import Cancel, Proposal
+from mapreduce.engines.protocol.changes import apply
 from mapreduce.engines.protocol.generations import (
     MAX_GENERATION,
     is_another_generation,

@@ -8,9 +8,7 @@ from hypothesis import strategies as st
 from msgspec import structs
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.changes import (
-    MAX_LOG_CHARS,
-    MAX_ROUTINE_EVENTS,
+from mapreduce.engines.protocol.change_kinds import (
     AddEvents,
     Cancel,
     Change,
@@ -25,9 +23,8 @@ from mapreduce.engines.protocol.changes import (
     OpenStage,
     Proposal,
     Redo,
-    apply,
-    changed,
 )
+from mapreduce.engines.protocol.changes import MAX_LOG_CHARS, MAX_ROUTINE_EVENTS, apply, changed
 from mapreduce.engines.protocol.messages import AttemptResult
 from mapreduce.engines.protocol.record import (
     MAX_EVENTS,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mapreduce.engines.protocol.changes import (
+from mapreduce.engines.protocol.change_kinds import (
     AddEvents,
     Cancel,
     Change,

@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce import Job, Step, identity
-from mapreduce.engines.protocol.changes import Commit, CommitTasks, OpenStage, changed
+from mapreduce.engines.protocol.change_kinds import Commit, CommitTasks, OpenStage
+from mapreduce.engines.protocol.changes import changed
 from mapreduce.engines.protocol.messages import AttemptResult
 from mapreduce.engines.protocol.record import StageKind, StageUses
 from mapreduce.engines.protocol.report_limits import reportable_cuts

@@ -8,7 +8,7 @@ import pytest
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
-from mapreduce.engines.protocol.changes import AddTapes
+from mapreduce.engines.protocol.change_kinds import AddTapes
 from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import JobStatus
 from mapreduce.engines.protocol.rests import Rests

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.changes import Lost, LostTask, MoveTargets
+from mapreduce.engines.protocol.change_kinds import Lost, LostTask, MoveTargets
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import HeldGroup
 from mapreduce.engines.protocol.record import Winner
