@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -47,6 +48,19 @@ def test_the_three_uses_give_what_the_readme_shows(tmp_path, tmp_path_factory):
     with terminal_in(tmp_path, tmp_path_factory.mktemp("home")) as terminal:
         for command, shown in EXCHANGES:
             terminal.replay(command, without_figures(shown))
+
+
+@pytest.mark.slow
+def test_the_costly_job_labels_each_line_and_a_rerun_calls_nothing(tmp_path, tmp_path_factory):
+    lines = Path(shutil.copy(ROOT / "README.md", tmp_path)).read_text("utf-8").splitlines()
+    (tmp_path / "label.py").write_text(next(text for _, text in BLOCKS if text.startswith("# label.py")))
+    with terminal_in(tmp_path, tmp_path_factory.mktemp("home")) as terminal:
+        terminal.replay("python label.py", "cache 'labels': reused 0 rows, computed …")
+        terminal.replay("python label.py", f"cache 'labels': reused {len(lines)} rows, computed 0")
+    written = "".join(part.read_text("utf-8") for part in sorted(tmp_path.glob("out/labels/part-*")))
+    assert [json.loads(row) for row in written.splitlines()] == [
+        {"line": line, "label": "long" if len(line.encode()) > 80 else "short"} for line in lines
+    ]
 
 
 @pytest.mark.slow
