@@ -21,7 +21,7 @@ import socket
 import sys
 import time
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from enum import Enum
 from functools import partial
@@ -113,11 +113,18 @@ def _settings_of(
             yield path, "", (_mark(_outline(value)),)
             if id(value) not in seen:
                 seen[id(value)] = value
-                for step, name, part in _parts(value):
-                    if not _OF_ACCESS.search(name) and name not in scratch.get(id(value), ()):
-                        is_private = name.startswith("_") and not is_own(module_of(type(value)))
-                        if not (is_private and type(part) in (dict, list, tuple, bool)):  # a library's memo
-                            waiting.append((path + step, part, is_private))
+                waiting.extend(_compared_parts(path, value, scratch.get(id(value), ())))
+
+
+def _compared_parts(path: str, value: object, scratch: Container[str]) -> Iterator[tuple[str, Any, bool]]:
+    """Yield the path of each part that may hold settings, the part, and whether it is a library's own."""
+    for step, name, part in _parts(value):
+        if _OF_ACCESS.search(name) or name in scratch:
+            continue
+        is_internal = name.startswith("_") and not is_own(module_of(type(value)))
+        is_memo = is_internal and type(part) in (dict, list, tuple, bool)
+        if not is_memo:
+            yield path + step, part, is_internal
 
 
 def _is_handle_of_python(kind: type) -> bool:

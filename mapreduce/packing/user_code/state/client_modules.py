@@ -41,43 +41,64 @@ def edits_for_module(unpicklable: Collection[str], copied: Iterable[object]) -> 
     body: list[ast.stmt] = []
     with suppress(SyntaxError, ValueError):
         body = ast.parse("".join(lines)).body
-    ids = set(map(id, copied))
-    parts = {name for name, value in names_of(MAIN).items() if id(value) in ids}
-    parts -= set().union(*(_changed_by(one) for one in body if isinstance(one, ast.Import | ast.ImportFrom)))
-    variables = set(unpicklable)
-    for one in reversed(body):
-        if variables & _changed_by(one):
-            variables |= parts & _names_in(one)
+    variables = _with_their_parts(unpicklable, copied, body)
     moved = [one for one in body if variables & _changed_by(one)]
+    others = [one for one in body if one not in moved]
     if not moved or not all(_is_movable(one, variables) for one in moved):
         return ""
-    first, last = moved[0].lineno, moved[-1].end_lineno or 0
-    others = [one for one in body if one not in moved]
+    first = moved[0].lineno
+    last = moved[-1].end_lineno or 0
     if any(first <= (one.end_lineno or 0) and one.lineno <= last for one in others):
-        return ""
+        return ""  # they do not stand together
     assigned = set().union(*map(_changed_by, moved))
-    # What only some branch assigns could not be imported.
-    if not assigned <= names_of(MAIN).keys() or not assigned <= set().union(*map(_always_assigned, moved)):
+    if not _can_be_imported(assigned, moved, others):
         return ""
-    if any(assigned & _changed_by(one) for one in others):
+    read = set().union(*map(_names_in, moved)) - assigned
+    if not all(_module_can_have(name, others, first) for name in read):
         return ""
-    repeated = []
-    for name in set().union(*map(_names_in, moved)) - assigned:
-        makers = [one for one in others if name in _changed_by(one)]
-        is_builtin = not makers and hasattr(builtins, name) and name not in names_of(MAIN)
-        if not is_builtin and not (makers and all(_can_be_repeated(one, first) for one in makers)):
-            return ""
-        repeated += makers
-    module = "clients"
-    while module in names_of(MAIN) or find_spec(module):
-        module += "_"
-    head = [ast.unparse(one) for one in others if one in repeated]
+
+    module = _free_module_name()
+    head = [ast.unparse(one) for one in others if read & _changed_by(one)]
     text = "\n".join([*head, "".join(lines[first - 1 : last]).rstrip()])
     place = f"line {first}" if first == last else f"lines {first} to {last}"
     return (
         f"# {near_path(os.path.join(os.path.dirname(file), module))}.py, a new file:\n{text}\n\n"
         f"# {near_path(file)}, in place of {place}:\nfrom {module} import {', '.join(sorted(assigned))}"
     )
+
+
+def _with_their_parts(names: Collection[str], copied: Iterable[object], body: list[ast.stmt]) -> set[str]:
+    """Return these variables, and those of the copied objects from which they are built."""
+    ids = set(map(id, copied))
+    parts = {name for name, value in names_of(MAIN).items() if id(value) in ids}
+    parts -= set().union(*(_changed_by(one) for one in body if isinstance(one, ast.Import | ast.ImportFrom)))
+    variables = set(names)
+    for one in reversed(body):
+        if variables & _changed_by(one):
+            variables |= parts & _names_in(one)
+    return variables
+
+
+def _can_be_imported(names: set[str], moved: list[ast.stmt], others: list[ast.stmt]) -> bool:
+    """Whether the moved statements assign these names in every branch, and no other changes them."""
+    if not names <= names_of(MAIN).keys() or not names <= set().union(*map(_always_assigned, moved)):
+        return False
+    return not any(names & _changed_by(one) for one in others)
+
+
+def _module_can_have(name: str, others: list[ast.stmt], before: int) -> bool:
+    """Whether a name is a builtin, or the new module can repeat all statements that make it."""
+    makers = [one for one in others if name in _changed_by(one)]
+    if not makers:
+        return hasattr(builtins, name) and name not in names_of(MAIN)
+    return all(_can_be_repeated(one, before) for one in makers)
+
+
+def _free_module_name() -> str:
+    module = "clients"
+    while module in names_of(MAIN) or find_spec(module):
+        module += "_"
+    return module
 
 
 def _names_in(statement: ast.stmt) -> set[str]:

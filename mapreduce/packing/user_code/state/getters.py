@@ -21,6 +21,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from copy import deepcopy
+from itertools import chain
 from textwrap import indent
 from types import FunctionType
 from typing import Any, NamedTuple
@@ -142,32 +143,44 @@ class Getters:
     def _rewrite(self, name: str, user: FunctionType) -> None:
         """Write a getter for each assignment, with the statements that go on building its value."""
         statements = _statements_for(name, user)
+        groups = self._grouped(name, statements)
+        if not groups or _is_assigned_by_functions(name, user):
+            self._is_complete = False
+        for one in chain.from_iterable(groups):
+            # A worker runs the getter with the last values of the script's variables.
+            later = statements[statements.index(one) + 1 :]
+            if _change_any(later, _names_behind(one.node, user) - {name}):
+                self._is_complete = False
+        for group in groups:
+            self._replace_group(name, group, statements, user)
+
+    def _grouped(self, name: str, statements: list[_Statement]) -> list[list[_Statement]]:
+        """Return each assignment with its later setup; none if a setup depends on a condition."""
         groups: list[list[_Statement]] = []
         for one in statements:
             if _assigns(one.node, name) and not _reads(one.node, name):
                 groups.append([one])
             elif _assigns(one.node, name) or sets_up(one.node, name):
                 if not groups or one.margin != groups[-1][0].margin or not _is_beside(one, groups[-1][0]):
-                    self._is_complete = False  # it depends on a condition
-                    return
+                    return []
                 groups[-1].append(one)
             elif _binds(one.node, name):
                 self._is_complete = False
             elif isinstance(one.node, ast.Expr) and root_of(getattr(one.node.value, "func", None)) == name:
                 self._notes.append(f"# If {one.place} sets {name} up, move it into {self._getters[name]}.")
-        if not groups or _is_assigned_by_functions(name, user):
-            self._is_complete = False
-        for one in (one for group in groups for one in group):
-            # A worker runs the getter with the last values of the script's variables.
-            read = _names_behind(one.node, user) - {name}
-            later = (each.node for each in statements[statements.index(one) + 1 :])
-            self._is_complete &= not any(_binds(node, n) or sets_up(node, n) for node in later for n in read)
-        for *earlier, last in groups:
-            self._replace(last, self._getter_text(name, [*earlier, last], user))
-            between = statements[statements.index((earlier or [last])[0]) : statements.index(last)]
-            if not any(_reads(one.node, name) for one in between if one not in earlier):
-                for one in earlier:
-                    self._replace(one, "")
+        return groups
+
+    def _replace_group(
+        self, name: str, group: list[_Statement], statements: list[_Statement], user: FunctionType
+    ) -> None:
+        """Put the getter in place of a group's last statement, and delete the others."""
+        *earlier, last = group
+        self._replace(last, self._getter_text(name, group, user))
+        between = statements[statements.index(group[0]) : statements.index(last)]
+        if any(_reads(one.node, name) for one in between if one not in earlier):
+            return  # the script uses the value before the getter builds it
+        for one in earlier:
+            self._replace(one, "")
 
     def _replace(self, statement: _Statement, text: str) -> None:
         self._is_complete &= statement.owns_its_lines
@@ -273,6 +286,10 @@ def _statements_in(source: _Source, block: list[ast.stmt]) -> Iterator[_Statemen
             for part in (node, *getattr(node, "handlers", ()), *getattr(node, "cases", ())):
                 for field in ("body", "orelse", "finalbody"):
                     yield from _statements_in(source, getattr(part, field, []))
+
+
+def _change_any(statements: list[_Statement], names: set[str]) -> bool:
+    return any(_binds(one.node, name) or sets_up(one.node, name) for one in statements for name in names)
 
 
 def _is_beside(one: _Statement, other: _Statement) -> bool:
