@@ -18,7 +18,6 @@ from math import inf
 from typing import Any
 
 from mapreduce.engines.protocol.outcome import JobStatus
-from mapreduce.packing.specs.spec import MIN_ID_CHARS, unique_prefix
 from p2p.client.connection import MAX_PEERS, PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
 from p2p.client.following import DOUBT_LIMIT_S, Following
 from p2p.client.logs import LogClient
@@ -29,6 +28,7 @@ from p2p.messages.questions import AskMembers, MembersAre
 
 __all__ = ["JobClient", "JobUnknown", "is_id_prefix", "matching_id"]
 
+MIN_ID_CHARS = 4
 CANCEL_WAIT_S = 10.0
 FULL_ID_CHARS = 32
 ASKED_IN_DOUBT = 3
@@ -270,7 +270,13 @@ def is_id_prefix(text: str) -> bool:
 
 def matching_id(prefix: str, jobs: Sequence[str]) -> str:
     """Return the one id that begins with a prefix, or raise `JobUnknown`."""
-    try:
-        return unique_prefix(prefix, jobs)
-    except ValueError as error:
-        raise JobUnknown(str(error)) from None
+    found = sorted(known for known in jobs if known.startswith(prefix))
+    if len(prefix) < MIN_ID_CHARS and prefix not in found:
+        raise JobUnknown(f"{prefix!r} is too short for a job id: give at least {MIN_ID_CHARS} characters")
+    if not found:
+        raise JobUnknown(
+            f"no job {prefix!r} is known: 'ringreduce jobs' and 'ringreduce history' list the ids"
+        )
+    if len(found) > 1 and prefix not in found:
+        raise JobUnknown(f"{prefix!r} may be {found[0]} or {found[1]}: give more characters")
+    return found[0] if prefix not in found else prefix

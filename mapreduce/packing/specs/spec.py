@@ -17,7 +17,7 @@ field types define what the codec rejects: wrong types and lengths (`mapreduce.p
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from hashlib import blake2b
 from typing import Annotated
 
@@ -72,7 +72,6 @@ __all__ = [
     "TaskFolder",
     "job_id_of",
     "too_many_runs",
-    "unique_prefix",
 ]
 
 MAX_REPLICAS = 8
@@ -90,7 +89,6 @@ MAX_IMPORTS = 256
 MAX_FILES = 1 << 20  # of one map task
 MAX_TTL_S = 30 * 24 * 3600.0
 PUBLISHING_S = 600.0
-MIN_ID_CHARS = 4
 WITH_IMPORTS = "+imports"  # ends `JobPlan.environment` if the job lists installed packages or code archives
 
 _Files = Annotated[
@@ -580,24 +578,6 @@ def job_id_of(spec_digest: str, nonce: str) -> str:
     A client that repeats a submission with the same nonce means the same job, and so gets the same id.
     """
     return blake2b(f"{spec_digest}/{nonce}".encode(), digest_size=16, person=b"ringreduce.job").hexdigest()
-
-
-def unique_prefix(prefix: str, ids: Sequence[str]) -> str:
-    """Return the only id with this prefix.
-
-    Raises:
-        ValueError: the prefix is too short, or fits none or several ids; one line that says which.
-    """
-    found = sorted(known for known in ids if known.startswith(prefix))
-    if len(prefix) < MIN_ID_CHARS and prefix not in found:
-        raise ValueError(f"{prefix!r} is too short for a job id: give at least {MIN_ID_CHARS} characters")
-    if not found:
-        raise ValueError(
-            f"no job {prefix!r} is known: 'ringreduce jobs' and 'ringreduce history' list the ids"
-        )
-    if len(found) > 1 and prefix not in found:
-        raise ValueError(f"{prefix!r} may be {found[0]} or {found[1]}: give more characters")
-    return found[0] if prefix not in found else prefix
 
 
 def _check(holds: bool, what: str) -> None:
