@@ -52,9 +52,10 @@ from p2p.messages import files as f
 from p2p.reasons import FileReason
 from p2p.storage.file_ranges import FileRange, read_ranges
 from p2p.storage.linked_blocks import Linking
+from p2p.storage.room import StoreFull
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import COPY_BYTES, FILE_STAGE, DamagedSegment, Header, parse_header
-from p2p.storage.store import Store, StoreFull
+from p2p.storage.store import Store
 from p2p.transfers.chunk_codec import decompress, plain_size
 from p2p.transport.interface import Connection
 

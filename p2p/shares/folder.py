@@ -48,7 +48,7 @@ from p2p.shares.tree import FolderFailed, Tree
 from p2p.shares.updates import Update
 from p2p.shares.workers import ShareWorkers
 from p2p.storage.reserve import RESERVE_BYTES
-from p2p.storage.store import StoreFull
+from p2p.storage.room import StoreFull
 from p2p.tasks.events import RunnerEvent
 
 __all__ = ["Folder", "FolderFailed", "relative_path"]

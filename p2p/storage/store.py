@@ -10,21 +10,8 @@ A block may be a link to a part (`p2p.storage.linked_blocks`).
 Runs that are no longer needed leave their segments earlier (`p2p.storage.freed_runs`).
 
 Changes are recorded for other components: `touched` for the replication of blocks and parts, `rotted` for the
-leaders whose outputs are damaged. `p2p.storage.disk` tracks free space and write failures.
-
-Spares are dropped before anything is refused (`p2p.storage.spares`). Then a segment must leave this much:
-
-=========================================  ======================  ========================
-segment                                    of the disk's reserve   of the quota's reserve
-=========================================  ======================  ========================
-a spec, record or lease that we write      nothing                 it may exceed the quota
-of a job or an input that is small here    a quarter               nothing
-another output of this peer's tasks        all                     nothing
-any other                                  all                     all
-=========================================  ======================  ========================
-
-So a job that fills every disk leaves the host its reserve, and small jobs still run beside it.
-A *rewrite* replaces larger segments. It needs only free bytes on the disk, or a full store would stay full.
+leaders whose outputs are damaged. `p2p.storage.disk` tracks free space and write failures, and
+`p2p.storage.room` decides which segments fit.
 
 This module reads and writes files.
 """
@@ -42,7 +29,7 @@ from typing import BinaryIO, Final
 from mapreduce.bitmaps import is_set
 from mapreduce.packing.specs.bounds import FIRST_TAPE_STAGE
 from mapreduce.system.link_names import file_of
-from p2p.blobs import CACHE_BYTES, is_blob
+from p2p.blobs import CACHE_BYTES
 from p2p.blocks import is_file_id
 from p2p.packs import is_pack, packed_id
 from p2p.storage.adoption import adopt, is_adoptable
@@ -57,6 +44,7 @@ from p2p.storage.linked_names import is_anchor, is_linked
 from p2p.storage.pack_salvage import intact_files
 from p2p.storage.packed_blocks import PACK_ATTEMPT, files_in
 from p2p.storage.removals import IN_PLACE, Removals
+from p2p.storage.room import RESERVES_OF_FULL, RESERVES_OF_RECORDS, Room, is_lack_of_room
 from p2p.storage.segment_index import Gone, SegmentIndex
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import (
@@ -83,32 +71,13 @@ from p2p.storage.store_scan import header_of, scan
 from p2p.storage.suspects import Suspect, Suspects, leave_mark, reason_of
 from p2p.storage.syncing import SyncAtOnce, Syncing, Syncs
 
-__all__ = ["SYNCING", "Store", "StoreFull", "is_lack_of_room"]
+__all__ = ["SYNCING", "Store"]
 
-AT_MOST: Final = "it may store no more (--max-disk)"
 SYNCING: Final = -1
 AT_ONCE: Final = SyncAtOnce()
 # Removing a file may wait milliseconds for the disk, and a stage may have thousands.
 REMOVALS_PER_STEP: Final = 16
 COPY_STEP_BYTES: Final = 4 << 20
-SMALL_JOB_BYTES: Final = 1 << 20
-RESERVES_OF_SMALL: Final = 1 / 4
-RESERVES_OF_RECORDS: Final = 1 / 8
-# A store counts as full a little before its reserve, since refused segments never take it there.
-RESERVES_OF_FULL: Final = 1 + 1 / 32
-# Unfetched results go only if that leaves room to work in. Every disk that fills up is first short by little.
-RESERVES_OF_USABLE: Final = 1 + 1 / 4
-
-
-class StoreFull(Exception):
-    """The store has too little space left for other peers' data."""
-
-
-def is_lack_of_room(error: Exception) -> bool:
-    """Whether a segment was refused, or could not be written, because the disk or the quota is used up."""
-    if isinstance(error, OSError):
-        return error.errno in (errno.ENOSPC, errno.EDQUOT)
-    return isinstance(error, StoreFull)
 
 
 def _write_whole(incoming: SegmentWriter, body: bytes) -> None:
@@ -151,7 +120,7 @@ class Store(SegmentIndex):
         self.threads = threads
         self.cache_bytes = cache_bytes if max_bytes is None else min(cache_bytes, max_bytes)
         self._disk = Disk(directory, low_free_bytes, max_bytes)
-        self._small_job_bytes = min(SMALL_JOB_BYTES, max_bytes // 32) if max_bytes else SMALL_JOB_BYTES
+        self._room = Room(self, self._disk)
         super().__init__()
         # The last segment number. It continues across restarts, since the process id may be reused.
         self._number = 0
@@ -162,7 +131,6 @@ class Store(SegmentIndex):
         # Segments that are indexed before their sync has ended.
         self._unsynced: deque[Syncing] = deque()
         self._late_syncs = None if syncs is None else LateSyncs(syncs, self.holds_path, self._lose)
-        self._writers: list[SegmentWriter] = []
         self.touched: set[str] = set()
         """The jobs whose segments have changed. The consumer removes them from the set."""
         os.makedirs(directory, mode=0o700, exist_ok=True)
@@ -180,9 +148,6 @@ class Store(SegmentIndex):
         """What is dropped before the store refuses a segment or counts as full."""
         self.is_input: Callable[[str], bool] = lambda _file: False
         """Whether tasks of this peer read a file. Any blob counts as an input too."""
-        self.refusals = 0
-        """How many segments were refused for lack of room."""
-        self._refused_bytes = 0  # the size of the last one
         self.links = LinkedBlocks(directory, self, syncs, self._admit, self._remove_file)
         self.runs = FreedRuns(directory, self, removals, partial(self.remove_segment, is_damaged=False))
         if unknown := self._scan():
@@ -255,9 +220,9 @@ class Store(SegmentIndex):
         if not is_rewrite:
             self.make_room(parsed.size)
             if not is_small:
-                self._check_room(parsed, own=own, written_bytes=parsed.size)
-        elif self._unpromised_disk_bytes(0) < len(header) + parsed.size:
-            raise OSError(errno.ENOSPC, "the disk is full")
+                self._room.check(parsed, own=own, written_bytes=parsed.size)
+        else:
+            self._room.check_rewrite(len(header) + parsed.size)
         try:
             syncs = self._syncs_of(parsed, syncs_first) if is_synced else None
             if syncs is not None and is_small:
@@ -274,7 +239,7 @@ class Store(SegmentIndex):
         except OSError as error:
             self._disk.note_refused(parsed.size, error)
             raise
-        self._writers.append(writer)
+        self._room.promise(writer)
         return writer
 
     def take(
@@ -382,25 +347,6 @@ class Store(SegmentIndex):
                 yield from self.checking(sources)
             raise
 
-    def _check_room(self, header: Header, *, own: bool, written_bytes: int) -> None:
-        """Apply the module's table to a segment, of which `written_bytes` are not on the disk yet.
-
-        Raises:
-            StoreFull: another peer's segment does not fit.
-            OSError: our own does not.
-        """
-        is_of_work = is_blob(header.job) or not is_file_id(header.job) or self.is_input(header.job)
-        is_small = is_of_work and self.job_bytes(header.job) + header.size <= self._small_job_bytes
-        if self._unpromised_disk_bytes(RESERVES_OF_SMALL if is_small else 1) < written_bytes:
-            code, text = errno.ENOSPC, "the disk is nearly full"
-        elif self._disk.quota_room_bytes(self._promised_bytes(), 0 if is_small or own else 1) < header.size:
-            code, text = errno.EDQUOT, AT_MOST
-        else:
-            return
-        self.refusals += 1
-        self._refused_bytes = header.size
-        raise OSError(code, text) if own else StoreFull(text)
-
     def _syncs_of(self, header: Header, syncs_first: bool) -> Syncs | None:
         """Return the syncer that a segment waits for, if any; see `p2p.storage.syncing`."""
         can_be_recomputed = header.covers.partitions or header.stage >= FIRST_TAPE_STAGE
@@ -412,8 +358,8 @@ class Store(SegmentIndex):
         """Turn the file that holds these outputs into a segment; return False if that is not possible."""
         header = heading(job, stage, sources, covers)
         parsed = parse_header(header, is_behind=True)
-        self._make_room(parsed.size, written_bytes=0)
-        self._check_room(parsed, own=True, written_bytes=0)
+        self._room.make(parsed.size, written_bytes=0)
+        self._room.check(parsed, own=True, written_bytes=0)
         try:
             path = self._fresh_path(parsed)
             if not adopt(sources[0].path, header, parsed, path):
@@ -700,44 +646,19 @@ class Store(SegmentIndex):
         """The error message of a failing disk; "" if the disk works."""
         return self._disk.failing
 
+    @property
+    def refusals(self) -> int:
+        """How many segments were refused for lack of room."""
+        return self._room.refusals
+
     def make_room(self, more_bytes: int) -> None:
         """Drop spares until `more_bytes` can be written without filling the store, or none is left."""
-        self._make_room(more_bytes, written_bytes=more_bytes)
-
-    def _make_room(self, more_bytes: int, *, written_bytes: int) -> None:
-        if self._drop_spares(more_bytes, written_bytes, or_last_resort=False):
-            return
-        lacking_bytes = max(
-            more_bytes - self._disk.quota_room_bytes(self._promised_bytes(), RESERVES_OF_FULL),
-            written_bytes - self._unpromised_disk_bytes(RESERVES_OF_USABLE),
-        )
-        if sum(map(self.job_bytes, self.spares.last_resorts)) >= lacking_bytes:
-            self._drop_spares(more_bytes, written_bytes, or_last_resort=True)
-
-    def _drop_spares(self, more_bytes: int, written_bytes: int, *, or_last_resort: bool) -> bool:
-        """Return whether there is room now."""
-        fits_quota = True
-        while self._disk.quota_room_bytes(self._promised_bytes(), RESERVES_OF_FULL) < more_bytes:
-            if self.runs.is_busy:
-                self.runs.step()
-                continue
-            # The quota counts only segments.
-            if not self.spares.drop_oldest(only_segments=True, or_last_resort=or_last_resort):
-                fits_quota = False
-                break
-        while self._unpromised_disk_bytes(RESERVES_OF_FULL) < written_bytes:
-            is_freeing = self.needs_sweeping or self.removals.pending
-            if not is_freeing and not self.spares.drop_oldest(or_last_resort=or_last_resort):
-                return False
-            while self.needs_sweeping:  # only removed files count as free space
-                self.sweep()
-            self.removals.wait()
-        return fits_quota
+        self._room.make(more_bytes, written_bytes=more_bytes)
 
     def is_full(self, more_bytes: int = 0) -> bool:
         """Make room for `more_bytes`; return whether they leave too little for other peers' outputs."""
         self.make_room(more_bytes)
-        return self._room_bytes(RESERVES_OF_FULL) < more_bytes
+        return self._room.left_bytes(RESERVES_OF_FULL) < more_bytes
 
     def has_room_for_records(self) -> bool:
         """Return whether the disk has ample space for specs and votes, which ignore the quota."""
@@ -745,7 +666,7 @@ class Store(SegmentIndex):
 
     def room_bytes(self) -> int:
         """Return how much more the store takes before it drops spares or is full."""
-        return max(0, self._room_bytes(RESERVES_OF_FULL))
+        return max(0, self._room.left_bytes(RESERVES_OF_FULL))
 
     def spare_bytes(self) -> int:
         """Return the size of the segments that would be dropped for room."""
@@ -753,24 +674,11 @@ class Store(SegmentIndex):
 
     def free_bytes(self) -> int:
         """Return the disk's free space, or the rest of the quota if that is less."""
-        return max(0, self._room_bytes(0))
+        return max(0, self._room.left_bytes(0))
 
     def has_recovered(self) -> bool:
         """Return whether the segment that was last refused would fit easily now."""
-        return self.room_bytes() > 2 * self._refused_bytes
-
-    def _promised_bytes(self) -> int:
-        """What is stored or on its way in. Many segments arrive at once, and each alone might fit."""
-        self._writers = [writer for writer in self._writers if writer.is_under_way]
-        return self.bytes_held + sum(writer.size for writer in self._writers)
-
-    def _unpromised_disk_bytes(self, reserves: float) -> int:
-        unwritten_bytes = sum(one.size - one.written for one in self._writers if one.is_under_way)
-        return self._disk.disk_room_bytes(reserves) - unwritten_bytes
-
-    def _room_bytes(self, reserves: float) -> int:
-        disk = self._disk
-        return min(disk.disk_room_bytes(reserves), disk.quota_room_bytes(self.bytes_held, reserves))
+        return self.room_bytes() > 2 * self._room.refused_bytes
 
     def probe(self) -> None:
         """See `Disk.probe`."""

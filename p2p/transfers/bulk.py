@@ -77,6 +77,7 @@ from membership.view import NodeId
 from p2p.storage.body_checks import DamagedOutput
 from p2p.storage.file_ranges import FileRange
 from p2p.storage.io_threads import Step
+from p2p.storage.room import is_lack_of_room
 from p2p.storage.segments import (
     ROW_COST_BYTES,
     Covers,
@@ -85,7 +86,7 @@ from p2p.storage.segments import (
     are_compressed,
     ranges_of,
 )
-from p2p.storage.store import SYNCING, Store, is_lack_of_room
+from p2p.storage.store import SYNCING, Store
 from p2p.transfers.chunks import Body, Chunk
 from p2p.transfers.compression import Delivered
 from p2p.transfers.inbound import Answer, Inbound, NotReadable, Received, Stored

@@ -43,6 +43,7 @@ from membership.bounds import Finite, Text, UInt
 from membership.view import NodeId
 from p2p.bounds import Recent
 from p2p.storage.file_ranges import FileRange, read_here
+from p2p.storage.room import StoreFull, is_lack_of_room
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import (
     COPY_BYTES,
@@ -54,7 +55,7 @@ from p2p.storage.segments import (
     Header,
     parse_header,
 )
-from p2p.storage.store import Store, StoreFull, is_lack_of_room
+from p2p.storage.store import Store
 from p2p.transfers.chunk_codec import decompress, plain_size
 from p2p.transfers.short_circuit import parse_ranges
 from p2p.transport.interface import MAX_BULK_BYTES

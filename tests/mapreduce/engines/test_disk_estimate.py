@@ -12,7 +12,7 @@ import ringreduce as rr
 
 from mapreduce.engines.disk_estimate import JobSize, StepSize, assumed_step
 from p2p.storage.disk import Disk
-from p2p.storage.store import RESERVES_OF_FULL
+from p2p.storage.room import RESERVES_OF_FULL
 
 GB = 10**9
 SORT = JobSize(

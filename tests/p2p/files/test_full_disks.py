@@ -8,7 +8,7 @@ import pytest
 from mapreduce.engines.ring.replicas.placement import FULL, KEEPS_RECORDS
 from p2p.files.catalogue import INPUTS, STAGING
 from p2p.messages import files as f
-from p2p.storage.store import StoreFull
+from p2p.storage.room import StoreFull
 from tests.p2p.memory_swarm import Asker
 from tests.p2p.ring_puts import BLOCK, content, copies, put
 

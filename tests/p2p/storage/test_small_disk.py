@@ -8,8 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from p2p.storage.room import StoreFull
 from p2p.storage.segments import FILE_STAGE, WHOLE, whole_output
-from p2p.storage.store import Store, StoreFull
+from p2p.storage.store import Store
 
 MIB = 1 << 20
 JOB, OTHER_JOB, FILE = "a" * 32, "b" * 32, "c" * 40
