@@ -48,6 +48,7 @@ from p2p.bounds import CHUNK_BYTES, Recent
 from p2p.core.context import Context
 from p2p.files.blobs.relatives import equal_block
 from p2p.files.part_blocks import link_to_part, ranges_in_part
+from p2p.messages import file_upkeep as u
 from p2p.messages import files as f
 from p2p.reasons import FileReason
 from p2p.storage.file_ranges import FileRange, read_ranges
@@ -95,7 +96,7 @@ class _Upload:
     waiting: set[NodeId] = field(default_factory=set)
     replaced: set[NodeId] = field(default_factory=set)  # peers that were slow, or whose copy has failed
     is_stored: bool = False
-    offer: f.CopyEqual | None = None
+    offer: u.CopyEqual | None = None
     related: list[NodeId] = field(default_factory=list)
     chunks: Iterator[bytes] | None = None
 
@@ -170,7 +171,7 @@ class BlockPuts:
             return
         self._answer(client, put.upload, received, now)
 
-    def on_copy_equal(self, message: f.CopyEqual, now: float) -> None:
+    def on_copy_equal(self, message: u.CopyEqual, now: float) -> None:
         """Make a block from an equal one. If that is not possible, the peer sends its bytes later."""
         name = xxh3_128_hexdigest(message.header)
         put = f.PutBlock(
@@ -220,7 +221,7 @@ class BlockPuts:
         ranges, related = self._equal_bytes(upload, header, put.origin)
         if ranges and sum(one.length for one in ranges) == header.size:
             upload.chunks = None if upload.is_syncing else read_ranges(ranges, COPY_BYTES)
-            upload.offer = f.CopyEqual(header=put.header, origin=put.origin)
+            upload.offer = u.CopyEqual(header=put.header, origin=put.origin)
             upload.related = related
 
     def _equal_bytes(

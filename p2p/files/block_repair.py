@@ -32,7 +32,7 @@ from p2p.core.context import Context
 from p2p.files.job_inputs import JobInputs
 from p2p.files.replication import Copy, Drop, Item, Wait, decide
 from p2p.messages.entries import Entry
-from p2p.messages.files import FileInUse
+from p2p.messages.file_upkeep import FileInUse
 from p2p.packs import index_of, is_pack, pack_of, packed_id
 from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store

@@ -50,6 +50,7 @@ from p2p.files.outputs import new_files
 from p2p.files.pack_trimming import PackTrimming
 from p2p.files.replication import IN_USE_S, Peers
 from p2p.files.suspect_review import SuspectReview
+from p2p.messages import file_upkeep as u
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
 from p2p.packs import is_pack, pack_of, packed_id
@@ -174,7 +175,7 @@ class BlockReplicator:
 
     # -- who holds what --------------------------------------------------------------------------------
 
-    def on_holds(self, message: f.HoldsBlocks, sender: NodeId, now: float) -> None:
+    def on_holds(self, message: u.HoldsBlocks, sender: NodeId, now: float) -> None:
         """Handle a peer's report of its blocks."""
         rows = [(row.file, bitmap_from(row.blocks)) for row in message.rows]
         self._follow_members(now)
@@ -194,7 +195,7 @@ class BlockReplicator:
             self._confirmed_at.pop(sender, None)
             self._review_peers(now)
 
-    def on_compare(self, message: f.CompareBlocks, sender: NodeId, now: float) -> None:
+    def on_compare(self, message: u.CompareBlocks, sender: NodeId, now: float) -> None:
         """Handle a digest of a peer's blocks."""
         self._follow_members(now)
         if message.room_bytes is not None:
@@ -202,7 +203,7 @@ class BlockReplicator:
         if self.holdings.state(sender) == message.state:
             self._confirm(sender, now)
         else:
-            self._context.send(sender, f.AskBlocks())
+            self._context.send(sender, u.AskBlocks())
         if message.ends_waits:
             self.absences.give_up(self._context.view)
             self._review_peers(now)
@@ -225,9 +226,9 @@ class BlockReplicator:
         if _is_full_frame(frames[0]):
             self._compare_at = min(self._compare_at, self._compared_at + LEAST_COMPARE_S)
 
-    def _report(self, rows: tuple[f.HeldFile, ...], *, is_all: bool) -> f.HoldsBlocks:
+    def _report(self, rows: tuple[u.HeldFile, ...], *, is_all: bool) -> u.HoldsBlocks:
         session = self._context.swim.me.session
-        return f.HoldsBlocks(rows=rows, is_all=is_all, room_bytes=self.own_room_bytes(), session=session)
+        return u.HoldsBlocks(rows=rows, is_all=is_all, room_bytes=self.own_room_bytes(), session=session)
 
     def own_room_bytes(self) -> int:
         """How much repairs may add to our store. Spare data would yield to them."""
@@ -248,7 +249,7 @@ class BlockReplicator:
         awaited = self.peers.awaited.union(self.absences.returning.ends)
         self.absences.give_up(self._context.view)
         self._review_peers(now)
-        self._tell_others(f.CompareBlocks(state=self.holdings.state(self._context.me), ends_waits=True))
+        self._tell_others(u.CompareBlocks(state=self.holdings.state(self._context.me), ends_waits=True))
         return awaited.difference(self.peers.awaited, self.absences.returning.ends)
 
     def jobs_read(self, files: Iterable[str]) -> None:
@@ -455,11 +456,11 @@ class BlockReplicator:
         """Return the bitmap of the files in our copy of a pack that must keep their copies."""
         return self.mine.get(pack, 0) & (~1 if self.inputs.is_read(pack) else self._catalogue.named_in(pack))
 
-    def wanted(self, file: str) -> Entry | f.FileInUse | None:
+    def wanted(self, file: str) -> Entry | u.FileInUse | None:
         """Describe a file that must keep its copies: it has a name, or an unfinished job reads it."""
         named = self._catalogue.of_file(file)
         if named is not None and is_pack(file):
-            return f.FileInUse(file=file, blocks=1, replicas=named.replicas)
+            return u.FileInUse(file=file, blocks=1, replicas=named.replicas)
         return named or self.inputs.get(file)
 
     def to_hand_over(self) -> int:
@@ -517,7 +518,7 @@ class BlockReplicator:
         for node in sorted(self._sessions.keys() - unchanged):
             # Both, since the peer that hears of the other first gets no answer.
             self.tell_all(node)
-            self._context.send(node, f.AskBlocks())
+            self._context.send(node, u.AskBlocks())
         self._review_peers(now)
 
     def _review_peers(self, now: float) -> None:
@@ -535,10 +536,10 @@ class BlockReplicator:
 
     def _keep_house(self, now: float) -> None:
         self._tell_others(
-            f.CompareBlocks(state=self.holdings.state(self._context.me), room_bytes=self.own_room_bytes())
+            u.CompareBlocks(state=self.holdings.state(self._context.me), room_bytes=self.own_room_bytes())
         )
         if moving := self.puts.moving():
-            self._tell_others(f.PutsGoOn(files=moving))
+            self._tell_others(u.PutsGoOn(files=moving))
         for file in moving:
             self.put_goes_on(file, now)
         self._single.clear()
@@ -577,13 +578,13 @@ class BlockReplicator:
         self._anchors.close()
 
 
-def _in_frames(held: dict[str, int]) -> Iterator[tuple[f.HeldFile, ...]]:
+def _in_frames(held: dict[str, int]) -> Iterator[tuple[u.HeldFile, ...]]:
     """Split the holdings into at least one message."""
-    rows: list[f.HeldFile] = []
+    rows: list[u.HeldFile] = []
     size = 0
     for file, bits in held.items():
         packed = bitmap_bytes(bits)
-        rows.append(f.HeldFile(file=file, blocks=packed))
+        rows.append(u.HeldFile(file=file, blocks=packed))
         size += len(packed) + ROW_BYTES
         if size >= MAX_ROW_BYTES or len(rows) >= f.FILES_AT_A_TIME:
             yield tuple(rows)
@@ -593,5 +594,5 @@ def _in_frames(held: dict[str, int]) -> Iterator[tuple[f.HeldFile, ...]]:
         yield tuple(rows)
 
 
-def _is_full_frame(rows: Collection[f.HeldFile]) -> bool:
+def _is_full_frame(rows: Collection[u.HeldFile]) -> bool:
     return len(rows) >= f.FILES_AT_A_TIME or sum(len(row.blocks) + ROW_BYTES for row in rows) >= MAX_ROW_BYTES

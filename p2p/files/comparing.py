@@ -21,7 +21,7 @@ from membership.view import NodeId
 from p2p.core.context import Context
 from p2p.files.catalogue import Catalogue, is_forgotten, supersedes
 from p2p.files.name_bundles import send_bundled
-from p2p.messages import files as f
+from p2p.messages import file_upkeep as u
 from p2p.messages.entries import Entry, NameRow
 
 __all__ = ["Comparisons"]
@@ -56,7 +56,7 @@ class Comparisons:
 
     _context: Context
     _catalogue: Catalogue
-    _on_page: Callable[[f.NamesHere, NodeId], None]
+    _on_page: Callable[[u.NamesHere, NodeId], None]
 
     def __post_init__(self) -> None:
         self._open: dict[NodeId, _Comparison] = {}
@@ -79,28 +79,28 @@ class Comparisons:
         self._open.pop(node, None)
         self._completed.pop(node, None)
 
-    def on_compare(self, message: f.CompareNames, sender: NodeId) -> None:
+    def on_compare(self, message: u.CompareNames, sender: NodeId) -> None:
         """Send the first page, unless the catalogues are equal."""
         if message.state != self._catalogue.state:
             self._send_page("", message.number, sender)
 
-    def on_ask(self, message: f.AskNames, sender: NodeId) -> None:
+    def on_ask(self, message: u.AskNames, sender: NodeId) -> None:
         """Send entries, and the next page."""
         self._send_entries(filter(None, map(self._catalogue.known, message.names)), sender)
         if message.more_after:
             self._send_page(message.more_after, message.number, sender)
 
-    def on_page(self, page: f.NamesHere, sender: NodeId, now: float) -> None:
+    def on_page(self, page: u.NamesHere, sender: NodeId, now: float) -> None:
         """Exchange the differences within a page."""
         ours = self._awaiting(page, sender)
         if ours is None and page.number:
             return
         self._on_page(page, sender)
         better, wanted = self._catalogue.compare(page.rows, page.after, page.last)
-        self._send_entries(better[: f.NAMES_AT_A_TIME], sender)
+        self._send_entries(better[: u.NAMES_AT_A_TIME], sender)
         more_after = page.last if ours is None else ""
         if wanted or more_after:
-            self._context.send(sender, f.AskNames(names=tuple(wanted), more_after=more_after))
+            self._context.send(sender, u.AskNames(names=tuple(wanted), more_after=more_after))
         if ours is not None:
             rows = {row.name: row for row in page.rows}
             ours.last = page.last
@@ -131,7 +131,7 @@ class Comparisons:
         """When to be ticked again, unless a message comes first."""
         return min(ours.due_at for ours in self._open.values()) if self._open else inf
 
-    def _awaiting(self, page: f.NamesHere, sender: NodeId) -> _Comparison | None:
+    def _awaiting(self, page: u.NamesHere, sender: NodeId) -> _Comparison | None:
         ours = self._open.get(sender)
         if ours is None or (ours.after, ours.number) != (page.after, page.number):
             return None
@@ -156,14 +156,14 @@ class Comparisons:
         ours.wanted = {}
         ours.due_at = now + ASK_AGAIN_S
         if ours.after:
-            self._context.send(node, f.AskNames(names=(), more_after=ours.after, number=ours.number))
+            self._context.send(node, u.AskNames(names=(), more_after=ours.after, number=ours.number))
         else:
-            self._context.send(node, f.CompareNames(state=NO_STATE, number=ours.number))
+            self._context.send(node, u.CompareNames(state=NO_STATE, number=ours.number))
 
     def _send_entries(self, entries: Iterable[Entry], to: NodeId) -> None:
-        send_bundled(self._context, ((to, f.KeepName(number=-1, entry=entry)) for entry in entries))
+        send_bundled(self._context, ((to, u.KeepName(number=-1, entry=entry)) for entry in entries))
 
     def _send_page(self, after: str, number: int, to: NodeId) -> None:
-        rows = self._catalogue.rows(after, f.NAMES_AT_A_TIME)
-        last = rows[-1].name if len(rows) == f.NAMES_AT_A_TIME else ""
-        self._context.send(to, f.NamesHere(rows=tuple(rows), after=after, last=last, number=number))
+        rows = self._catalogue.rows(after, u.NAMES_AT_A_TIME)
+        last = rows[-1].name if len(rows) == u.NAMES_AT_A_TIME else ""
+        self._context.send(to, u.NamesHere(rows=tuple(rows), after=after, last=last, number=number))

@@ -47,7 +47,7 @@ from p2p.files.comparing import Comparisons
 from p2p.files.outputs import above
 from p2p.files.voter_file import VoterFile
 from p2p.files.voters import Voters, covers, has_majority, latest
-from p2p.messages import files as f
+from p2p.messages import file_upkeep as u
 from p2p.messages.entries import Entry, NameRow, Parting, VoterList
 from p2p.messages.keys import ALONE_META
 
@@ -80,7 +80,7 @@ class Check:
     prefix: str | None
     rows: tuple[NameRow, ...] = ()
     asked_at: dict[NodeId, float] = field(default_factory=dict)
-    answers: dict[NodeId, f.NamesChecked] = field(default_factory=dict)
+    answers: dict[NodeId, u.NamesChecked] = field(default_factory=dict)
     to_compare: set[NodeId] = field(default_factory=set)
 
     def is_about(self, name: str) -> bool:
@@ -120,7 +120,7 @@ class Confirming:
         self._due_at = now
         self._checked_at = self._passed_at = -inf
         self._leaves_at = self._met_at = inf
-        self._reports: dict[NodeId, f.VoterReport] = {}  # the latest of each member
+        self._reports: dict[NodeId, u.VoterReport] = {}  # the latest of each member
         self._rumoured: dict[NodeId, Parting] = {}  # known to others; we may still lack their entries
         self._heard_at_s: dict[NodeId, float] = {}
         self._shared_at_s: dict[NodeId, float] = {}
@@ -144,7 +144,7 @@ class Confirming:
         check = Check(self._context.fresh_number(), now, row, prefix)
         siblings = {one.rpartition("/")[0]: one for one in only}
         names = sorted(set(only).union(*map(above, siblings.values())))
-        if len(names) <= f.NAMES_AT_A_TIME and sum(map(len, names)) <= MAX_CHECKED_CHARS:
+        if len(names) <= u.NAMES_AT_A_TIME and sum(map(len, names)) <= MAX_CHECKED_CHARS:
             check.rows = tuple(map(self._row, names))
         self._checks[check.number] = check
         self._ask(check, now)
@@ -158,7 +158,7 @@ class Confirming:
         """Forget a check."""
         del self._checks[check.number]
 
-    def on_check(self, message: f.CheckNames, sender: NodeId, now: float) -> None:
+    def on_check(self, message: u.CheckNames, sender: NodeId, now: float) -> None:
         """Answer another peer's check."""
         self._take_report(message.report, sender, now)
         known = None if message.row is None else self._catalogue.known(message.row.name)
@@ -171,7 +171,7 @@ class Confirming:
         if message.report.state != self._catalogue.state:
             has_more |= any(supersedes(row, theirs.get(row.name)) for row in self._rows_above(subject))
         is_other = message.report.voters != self.voters.own
-        answer = f.NamesChecked(
+        answer = u.NamesChecked(
             number=message.number,
             report=self._report(sender, now),
             has_more=has_more,
@@ -179,7 +179,7 @@ class Confirming:
         )
         self._context.send(sender, answer)
 
-    def on_checked(self, message: f.NamesChecked, sender: NodeId, now: float) -> bool:
+    def on_checked(self, message: u.NamesChecked, sender: NodeId, now: float) -> bool:
         """Take an answer to one of our checks; return False if nothing waits for it."""
         self._take_report(message.report, sender, now)
         self._rumoured.update({parting.node: parting for parting in message.partings})
@@ -279,7 +279,7 @@ class Confirming:
             if now - check.asked_at.get(node, -inf) >= ASK_AGAIN_S:
                 check.asked_at[node] = now
                 report = self._report(node, now)
-                question = f.CheckNames(
+                question = u.CheckNames(
                     number=check.number,
                     report=report,
                     row=check.row,
@@ -324,8 +324,8 @@ class Confirming:
 
     # -- reports ---------------------------------------------------------------------------------------
 
-    def _report(self, to: NodeId, now: float) -> f.VoterReport:
-        return f.VoterReport(
+    def _report(self, to: NodeId, now: float) -> u.VoterReport:
+        return u.VoterReport(
             voters=self.voters.own,
             state=self._catalogue.state,
             returned_s=self.voters.returned_s,
@@ -333,7 +333,7 @@ class Confirming:
             forgets_before_s=self._context.clock.at(now) - REMOVAL_KEPT_S + CLOCK_MARGIN_S,
         )
 
-    def _take_report(self, report: f.VoterReport, sender: NodeId, now: float) -> None:
+    def _take_report(self, report: u.VoterReport, sender: NodeId, now: float) -> None:
         before = self._reports.get(sender)
         self._reports[sender] = report
         self._heard_at_s[sender] = self._context.clock.at(now)

@@ -23,7 +23,7 @@ from mapreduce.bitmaps import is_set
 from membership.view import NodeId
 from p2p.blocks import attempt_of
 from p2p.core.context import Context
-from p2p.messages.files import CopyEqual
+from p2p.messages.file_upkeep import CopyEqual
 from p2p.storage.packed_blocks import sources_of
 from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store

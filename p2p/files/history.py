@@ -35,7 +35,7 @@ from msgspec.structs import replace
 from p2p.blocks import Layout
 from p2p.bounds import MAX_NAME_CHARS
 from p2p.messages.entries import MARK_BYTES, MAX_EARLIER, Entry
-from p2p.messages.files import NameClaimed
+from p2p.messages.file_upkeep import NameClaimed
 
 __all__ = [
     "CONFLICTS",

@@ -33,7 +33,8 @@ from p2p.blocks import RingPath, block_count, is_file_id
 from p2p.core.context import Context
 from p2p.core.table import JobTable
 from p2p.files.catalogue import ARCHIVES, LAUNCHES, Catalogue
-from p2p.messages.files import FILES_AT_A_TIME, FileInUse, FilesInUse
+from p2p.messages.file_upkeep import FileInUse, FilesInUse
+from p2p.messages.files import FILES_AT_A_TIME
 from p2p.packs import by_pack, is_pack, is_packed, pack_of
 from p2p.storage.store import Store
 

@@ -16,6 +16,7 @@ from msgspec import msgpack
 
 from membership.view import NodeId
 from p2p.core.context import Context
+from p2p.messages import file_upkeep as u
 from p2p.messages import files as f
 from p2p.transport.interface import Connection
 
@@ -25,11 +26,11 @@ LEAST_BUNDLED: Final = 4
 BUNDLE_BYTES: Final = 60 << 10  # less than a large frame (`p2p.peer.large_frames`)
 
 _FIELDS: Final[dict[type, str]] = {
-    f.ClaimName: "claims",
-    f.NameClaimed: "grants",
-    f.UnclaimName: "unclaims",
-    f.KeepName: "entries",
-    f.NameKept: "receipts",
+    u.ClaimName: "claims",
+    u.NameClaimed: "grants",
+    u.UnclaimName: "unclaims",
+    u.KeepName: "entries",
+    u.NameKept: "receipts",
 }
 
 
@@ -48,8 +49,8 @@ def send_bundled(context: Context, messages: Iterable[tuple[NodeId, Any]]) -> No
 def _bundled(alike: Sequence[Any]) -> Iterator[object]:
     if len(alike) == 1:  # an output's entry may fill a frame
         yield alike[0]
-    elif len(alike) <= f.NAMES_AT_A_TIME and len(msgpack.encode(alike)) <= BUNDLE_BYTES:
-        yield f.NameBundle(**{_FIELDS[type(alike[0])]: tuple(alike)})
+    elif len(alike) <= u.NAMES_AT_A_TIME and len(msgpack.encode(alike)) <= BUNDLE_BYTES:
+        yield u.NameBundle(**{_FIELDS[type(alike[0])]: tuple(alike)})
     else:
         yield from _bundled(alike[: len(alike) // 2])
         yield from _bundled(alike[len(alike) // 2 :])

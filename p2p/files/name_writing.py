@@ -33,7 +33,7 @@ from p2p.files.claim_file import ClaimFile
 from p2p.files.name_bundles import send_bundled
 from p2p.files.name_files import NameFiles
 from p2p.files.outputs import files_of
-from p2p.messages import files as f
+from p2p.messages import file_upkeep as u
 from p2p.messages.entries import Entry
 from p2p.reasons import FileReason
 from p2p.storage.reserve import DiskReserve, is_disk_full
@@ -42,7 +42,7 @@ __all__ = ["NameWriting"]
 
 CLAIMS: Final = "claims"
 
-ToWrite = f.ClaimName | f.KeepName
+ToWrite = u.ClaimName | u.KeepName
 
 
 @dataclass(eq=False, repr=False)
@@ -77,7 +77,7 @@ class NameWriting:
                 self._catalogue.restore_claim(name, put, version, now)
         self._tidied: list[tuple[str, str, int]] | None = None
         self._waiting: list[tuple[ToWrite, NodeId]] = []
-        self._replies: list[tuple[NodeId, f.NameClaimed | f.NameKept]] = []
+        self._replies: list[tuple[NodeId, u.NameClaimed | u.NameKept]] = []
         self._hidden: set[str] = set()
 
     def __bool__(self) -> bool:
@@ -94,14 +94,14 @@ class NameWriting:
             batch: dict[str, tuple[ToWrite, NodeId]] = {}
             later: list[tuple[ToWrite, NodeId]] = []
             for message, sender in self._waiting:
-                name = message.name if isinstance(message, f.ClaimName) else message.entry.name
+                name = message.name if isinstance(message, u.ClaimName) else message.entry.name
                 if name in batch:
                     later.append((message, sender))
                 else:
                     batch[name] = message, sender
             self._waiting = later
-            self._claim([(one, by) for one, by in batch.values() if isinstance(one, f.ClaimName)], now)
-            self._keep([(one, by) for one, by in batch.values() if isinstance(one, f.KeepName)], now)
+            self._claim([(one, by) for one, by in batch.values() if isinstance(one, u.ClaimName)], now)
+            self._keep([(one, by) for one, by in batch.values() if isinstance(one, u.KeepName)], now)
             self._reserve.fill()
             replies, self._replies = self._replies, []
             send_bundled(self._context, replies)
@@ -125,7 +125,7 @@ class NameWriting:
         for hidden, output in found:
             removal = history.eviction(hidden, output, catalogue.file(hidden.name), until_s)
             if removal is not None and hidden.file in self._hidden:
-                self.take(f.KeepName(number=-1, entry=removal), self._context.me)
+                self.take(u.KeepName(number=-1, entry=removal), self._context.me)
         self._hidden = {hidden.file for hidden, _ in found}
 
     def remove(self, *names: str) -> None:
@@ -135,16 +135,16 @@ class NameWriting:
 
     # -- claims ----------------------------------------------------------------------------------------
 
-    def _claim(self, messages: Sequence[tuple[f.ClaimName, NodeId]], now: float) -> None:
+    def _claim(self, messages: Sequence[tuple[u.ClaimName, NodeId]], now: float) -> None:
         """Claim names here, durably; see `Catalogue.claim`."""
-        answers: list[tuple[f.ClaimName, NodeId, FileReason, int]] = []
+        answers: list[tuple[u.ClaimName, NodeId, FileReason, int]] = []
         granted: list[tuple[str, str, int]] = []
         for message, sender in messages:
             name = message.name
             put = message.put
             known = self._catalogue.known(name)
             if known is not None and history.has_replaced(known, put):
-                answer = f.NameClaimed(
+                answer = u.NameClaimed(
                     number=message.number, version=known.version, reason=FileReason.BUSY, is_replaced=True
                 )
                 self._replies.append((sender, answer))
@@ -166,7 +166,7 @@ class NameWriting:
         for message, sender, reason, version in answers:
             why = reason if is_written or message.name not in noted else FileReason.DISK
             earlier, is_whole = history.after(self._catalogue.known(message.name), message.put)
-            answer = f.NameClaimed(
+            answer = u.NameClaimed(
                 number=message.number,
                 version=version,
                 reason=why,
@@ -209,7 +209,7 @@ class NameWriting:
 
     # -- entries ---------------------------------------------------------------------------------------
 
-    def _keep(self, messages: Sequence[tuple[f.KeepName, NodeId]], now: float) -> None:
+    def _keep(self, messages: Sequence[tuple[u.KeepName, NodeId]], now: float) -> None:
         """Persist entries and report the outcome to their coordinators."""
         answers = [self._answer_to(message, now) for message, _ in messages]
         wanted = [
@@ -277,9 +277,9 @@ class NameWriting:
         failed = self._save([entry for entry in renamed.values() if self._is_news(entry, now)], now)
         return {name: failed[entry.name] for name, entry in renamed.items() if entry.name in failed}
 
-    def _answer_to(self, message: f.KeepName, now: float) -> f.NameKept:
+    def _answer_to(self, message: u.KeepName, now: float) -> u.NameKept:
         """Return the refusal of an entry that may not be written; else the answer once it is on disk."""
-        kept = f.NameKept(number=message.number, cause=Cause.OTHER)
+        kept = u.NameKept(number=message.number, cause=Cause.OTHER)
         contested = replace(kept, cause=Cause.CONTESTED)
         entry = message.entry
         known = self._catalogue.known(entry.name)

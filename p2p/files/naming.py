@@ -36,7 +36,8 @@ from p2p.files.catalogue import WRITE_WITHIN_S
 from p2p.files.history import with_history
 from p2p.files.name_bundles import SharedAnswer
 from p2p.messages.entries import Entry
-from p2p.messages.files import ClaimName, FileNamed, KeepName, NameClaimed, NameKept, UnclaimName
+from p2p.messages.file_upkeep import ClaimName, KeepName, NameClaimed, NameKept, UnclaimName
+from p2p.messages.files import FileNamed
 from p2p.reasons import FileReason
 from p2p.transport.interface import Connection
 

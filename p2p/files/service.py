@@ -53,6 +53,7 @@ from p2p.files.scrub_file import SCRUB_FILE
 from p2p.files.scrubbing import Scrubber
 from p2p.files.shortfall import Shortfalls
 from p2p.files.voter_file import VoterFile
+from p2p.messages import file_upkeep as u
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
 from p2p.messages.jobs import BlocksReleased, ReleaseBlocks
@@ -78,7 +79,7 @@ those that missed a removal learn of it, and it learns which files jobs read."""
 
 MAX_LEAST_VERSION = 1 << 60
 
-_FROM_CLIENTS = {one.message for one in f.FILE_KINDS if one.role < Role.PEER} | {
+_FROM_CLIENTS = {one.message for one in u.FILE_KINDS if one.role < Role.PEER} | {
     f.ForgetAbsent,
     AskScrub,
     ReleaseBlocks,
@@ -99,7 +100,7 @@ class RingFiles(JobPart):
         counted_dead: It returns the dead members that jobs still count.
     """
 
-    handles = frozenset[type](_FROM_CLIENTS).union(one.message for one in f.FILE_PEER_KINDS)
+    handles = frozenset[type](_FROM_CLIENTS).union(one.message for one in u.FILE_PEER_KINDS)
 
     def __init__(
         self,
@@ -204,7 +205,7 @@ class RingFiles(JobPart):
             case f.PutBlock():
                 self.blocks.puts.on_put(question, connection, now)
             case f.AbandonPut(file=file):
-                self._tell_all(f.DropPut(file=file))
+                self._tell_all(u.DropPut(file=file))
                 self._context.answer(connection, f.PutAbandoned(number=number))
             case f.AskHolders(file=file, first=first):
                 last = min(question.blocks, first + f.TARGET_ROWS_AT_A_TIME)
@@ -215,7 +216,7 @@ class RingFiles(JobPart):
                 scarce = () if question.only_renews else self._scarce_blocks(question, now)
                 self._context.answer(connection, f.BlobsLack(number=number, rows=scarce))
             case ReleaseBlocks():
-                self._tell_all(f.BlocksMapped(job=question.job, rows=question.rows))
+                self._tell_all(u.BlocksMapped(job=question.job, rows=question.rows))
                 self._context.answer(connection, BlocksReleased(number=number))
             case AskScrub():
                 self._context.answer(connection, self._scrubber.answer(question, now))
@@ -228,59 +229,59 @@ class RingFiles(JobPart):
     def on_peer(self, message: Any, sender: NodeId, now: float) -> None:
         """Handle a message from a peer, which may be this one."""
         match message:
-            case f.ClaimName() | f.NameClaimed() | f.UnclaimName() | f.KeepName() | f.NameKept():
+            case u.ClaimName() | u.NameClaimed() | u.UnclaimName() | u.KeepName() | u.NameKept():
                 self._perform(self._on_naming(message, sender, now))
-            case f.NameBundle():
+            case u.NameBundle():
                 bundled = chain.from_iterable(astuple(message))
                 self._perform([step for one in bundled for step in self._on_naming(one, sender, now)])
-            case f.CompareNames():
+            case u.CompareNames():
                 self._comparisons.on_compare(message, sender)
-            case f.NamesHere() if self.confirming.has_met_all(now):
+            case u.NamesHere() if self.confirming.has_met_all(now):
                 self._comparisons.on_page(message, sender, now)
                 self._go_on(now)
-            case f.AskNames():
+            case u.AskNames():
                 self._comparisons.on_ask(message, sender)
-            case f.CheckNames():
+            case u.CheckNames():
                 self.confirming.on_check(message, sender, now)
-            case f.NamesChecked():
+            case u.NamesChecked():
                 is_awaited = self.confirming.on_checked(message, sender, now)
                 if is_awaited and not self._questions.on_checked(message.number, now):
                     self._go_on(now)
-            case f.FilesInUse():
+            case u.FilesInUse():
                 self.blocks.jobs_read(self._inputs.hear(message, sender, now))
-            case f.BlocksMapped():
+            case u.BlocksMapped():
                 self.blocks.mapped.release(message.job, message.rows, now)
-            case f.HoldsBlocks():
+            case u.HoldsBlocks():
                 self.blocks.on_holds(message, sender, now)
-            case f.CompareBlocks():
+            case u.CompareBlocks():
                 self.blocks.on_compare(message, sender, now)
                 if message.ends_waits:
                     self.shortfalls.forget_absent()
-            case f.CopyEqual():
+            case u.CopyEqual():
                 self.blocks.puts.on_copy_equal(message, now)
-            case f.AskBlocks():
+            case u.AskBlocks():
                 self.blocks.tell_all(sender)
-            case f.DropPut(file=file) if self.blocks.wanted(file) is None:
+            case u.DropPut(file=file) if self.blocks.wanted(file) is None:
                 self.blocks.puts.abort(file)
-            case f.PutsGoOn(files=files):
+            case u.PutsGoOn(files=files):
                 for file in files:
                     self.blocks.put_goes_on(file, now)
 
     def _on_naming(self, message: object, sender: NodeId, now: float) -> list[Step]:
         match message:
-            case f.ClaimName(put=put):
+            case u.ClaimName(put=put):
                 self.blocks.put_goes_on(put, now)
                 self._writing.take(message, sender)
-            case f.NameClaimed():
+            case u.NameClaimed():
                 if message.reason == FileReason.EXISTS or message.is_replaced:
                     # Catalogues may differ: the next tick compares ours with all.
                     self._known_peers = frozenset()
                 return self._namings.on_claimed(message, sender, now)
-            case f.UnclaimName(name=name, put=put):
+            case u.UnclaimName(name=name, put=put):
                 self._writing.unclaim(name, put, now)
-            case f.KeepName():
+            case u.KeepName():
                 self._on_entry(message, sender, now)
-            case f.NameKept():
+            case u.NameKept():
                 return self._namings.on_kept(message, sender, now)
         return []
 
@@ -296,7 +297,7 @@ class RingFiles(JobPart):
     def _lease(self, question: f.AskBlobs, now: float) -> None:
         replicas = question.replicas
         rows = [
-            f.FileInUse(file=row.file, blocks=row.blocks, replicas=replicas, job=question.job)
+            u.FileInUse(file=row.file, blocks=row.blocks, replicas=replicas, job=question.job)
             for row in question.rows
         ]
         self._inputs.lease(tuple(rows), now)
@@ -421,7 +422,7 @@ class RingFiles(JobPart):
         """Return a ring time in milliseconds, which is above the versions of all forgotten entries."""
         return min(max(0, int(time_s * 1000)), MAX_LEAST_VERSION)
 
-    def _on_entry(self, message: f.KeepName, sender: NodeId, now: float) -> None:
+    def _on_entry(self, message: u.KeepName, sender: NodeId, now: float) -> None:
         if message.number < 0:
             if not self.confirming.has_met_all(now):
                 return
@@ -432,7 +433,7 @@ class RingFiles(JobPart):
                 return
         self._writing.take(message, sender)
 
-    def _drop_outdated(self, page: f.NamesHere, sender: NodeId) -> None:
+    def _drop_outdated(self, page: u.NamesHere, sender: NodeId) -> None:
         """Drop the names within a page that were removed while we were away, and forgotten since."""
         if self._lost_names.is_marked(sender):
             return
@@ -496,7 +497,7 @@ class RingFiles(JobPart):
             self._forget_old(now)
         for node in sorted(newcomers):
             if node != self._context.me:
-                self._context.send(node, f.CompareNames(state=self.catalogue.state))
+                self._context.send(node, u.CompareNames(state=self.catalogue.state))
         if now >= self._marks.due_at:
             self._lost_names.review(now, has_joined=self._catching_up.is_done)
             self.blocks.keeps_unnamed = self._lost_names.keeps_unnamed
@@ -537,11 +538,11 @@ class RingFiles(JobPart):
         """Remove a cached file. All peers are told at once, or a client would think it need not send it."""
         removal = history.withdrawal(entry, self._context.clock.at(now) + REMOVAL_KEPT_S)
         for node in sorted(self._context.member_ids()):
-            self._context.send(node, f.KeepName(number=-1, entry=removal))
+            self._context.send(node, u.KeepName(number=-1, entry=removal))
 
     def lease_files(self, entries: Sequence[Entry], now: float) -> None:
         """Tell all peers that an unfinished job needs these files."""
-        rows = [f.FileInUse(file=one.file, blocks=one.blocks, replicas=one.replicas) for one in entries]
+        rows = [u.FileInUse(file=one.file, blocks=one.blocks, replicas=one.replicas) for one in entries]
         for start in range(0, len(rows), f.FILES_AT_A_TIME):
             self._inputs.lease(tuple(rows[start : start + f.FILES_AT_A_TIME]), now)
 

@@ -27,7 +27,7 @@ from p2p.jobs.recovery.restart_votes import VOTE_KINDS
 from p2p.messages.caches import CACHE_KINDS
 from p2p.messages.calls import CALL_KINDS
 from p2p.messages.deliveries import DELIVERY_KINDS
-from p2p.messages.files import FILE_KINDS
+from p2p.messages.file_upkeep import FILE_KINDS
 from p2p.messages.inquiries import INQUIRY_KINDS
 from p2p.messages.jobs import QUESTION_KINDS
 from p2p.messages.kept import KEPT_KINDS

@@ -21,7 +21,7 @@ from p2p.files.catalogue import (
     why_no_name,
 )
 from p2p.files.naming import ROUND_LIMIT_S, TRIES, Named, Namings, Told
-from p2p.messages.files import ClaimName, KeepName, NameClaimed, NameKept, UnclaimName
+from p2p.messages.file_upkeep import ClaimName, KeepName, NameClaimed, NameKept, UnclaimName
 from p2p.transport.interface import Connection
 
 PEERS = [NodeId(name) for name in "abcde"]

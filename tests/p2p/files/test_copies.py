@@ -11,7 +11,7 @@ import pytest
 from membership.view import NodeId
 from p2p.blocks import attempt_of
 from p2p.files.copies import OFFER_S, BlockCopies
-from p2p.messages.files import CopyEqual
+from p2p.messages.file_upkeep import CopyEqual
 from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store
 from p2p.transfers.bulk import SendFailed, Sent

@@ -9,7 +9,7 @@ from p2p.bounds import MAX_NAME_CHARS
 from p2p.files import history
 from p2p.files.catalogue import Catalogue, why_no_name
 from p2p.messages.entries import MAX_EARLIER, Entry
-from p2p.messages.files import NameClaimed
+from p2p.messages.file_upkeep import NameClaimed
 from tests.p2p.ring_puts import entry_of
 
 

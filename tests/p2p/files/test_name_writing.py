@@ -10,7 +10,7 @@ from p2p.files.history import CONFLICTS
 from p2p.files.name_files import NameFiles
 from p2p.files.name_writing import NameWriting
 from p2p.messages.entries import Entry
-from p2p.messages.files import ClaimName, KeepName
+from p2p.messages.file_upkeep import ClaimName, KeepName
 
 CUT_OFF, NEXT = "f" * 40, "1" * 40
 

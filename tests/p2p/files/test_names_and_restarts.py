@@ -13,6 +13,7 @@ from p2p.core.service import Origin
 from p2p.files.catalogue import CLAIM_S, Catalogue
 from p2p.files.catching_up import ALONE_AGAIN_S, ALONE_S, LONGEST_S, CatchingUp
 from p2p.files.claim_file import ClaimFile
+from p2p.messages import file_upkeep as u
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
 from p2p.messages.roles import Role
@@ -129,8 +130,8 @@ def test_a_claim_that_is_given_back_before_it_is_answered_is_never_granted(swarm
     origin = Origin(NodeId("b"), 1, Role.PEER, None)
     files = node.engine.parts.ring_files
     for put in ("1" * 40, "2" * 40):
-        files.receive(f.ClaimName(number=1, name=put[0], put=put, replaces=False), origin, swarm.now)
-    files.receive(f.UnclaimName(name="1", put="1" * 40), origin, swarm.now)
+        files.receive(u.ClaimName(number=1, name=put[0], put=put, replaces=False), origin, swarm.now)
+    files.receive(u.UnclaimName(name="1", put="1" * 40), origin, swarm.now)
     swarm.run(2 * ALONE_S)
     assert not files.catalogue.is_claimed_by("1", "1" * 40)
     assert files.catalogue.is_claimed_by("2", "2" * 40)
@@ -142,11 +143,11 @@ def test_an_entry_is_written_for_a_coordinator_only_while_its_put_has_the_name(s
     origin = Origin(NodeId("b"), 1, Role.PEER, None)
     files = node.engine.parts.ring_files
     entry = replace(entry_of("x", b"", "1" * 40, 1), version=1)
-    files.receive(f.KeepName(number=1, entry=entry), origin, swarm.now)
+    files.receive(u.KeepName(number=1, entry=entry), origin, swarm.now)
     files.tick(swarm.now)
     assert standing(node) is None
-    files.receive(f.ClaimName(number=2, name="x", put="1" * 40, replaces=False), origin, swarm.now)
-    files.receive(f.KeepName(number=2, entry=entry), origin, swarm.now)
+    files.receive(u.ClaimName(number=2, name="x", put="1" * 40, replaces=False), origin, swarm.now)
+    files.receive(u.KeepName(number=2, entry=entry), origin, swarm.now)
     files.tick(swarm.now)
     assert standing(node) == entry
 
@@ -159,7 +160,7 @@ def test_claims_that_come_together_are_synced_together(
     origin, files = Origin(NodeId("b"), 1, Role.PEER, None), node.engine.parts.ring_files
     power = Power(monkeypatch)
     for number in range(1, 9):
-        claim = f.ClaimName(number=number, name=f"n{number}", put=str(number) * 40, replaces=False)
+        claim = u.ClaimName(number=number, name=f"n{number}", put=str(number) * 40, replaces=False)
         files.receive(claim, origin, swarm.now)
     files.tick(swarm.now)
     assert all(files.catalogue.is_claimed_by(f"n{number}", str(number) * 40) for number in range(1, 9))
@@ -172,12 +173,12 @@ def test_a_peer_that_has_said_goodbye_writes_no_name_as_it_hands_on_no_blocks_an
     a, b = swarm.start("a", "b")
     swarm.run(2 * ALONE_S)
     origin, files = Origin(a.id, 1, Role.PEER, None), b.engine.parts.ring_files
-    files.receive(f.ClaimName(number=1, name="x", put="1" * 40, replaces=False), origin, swarm.now)
+    files.receive(u.ClaimName(number=1, name="x", put="1" * 40, replaces=False), origin, swarm.now)
     b.peer.leave(swarm.now)
     while b.peer.swim.me.status.in_ring:
         swarm.run(STEP_S)
         b.peer.leave(swarm.now)
-    files.receive(f.KeepName(number=1, entry=entry_of("x", b"", "1" * 40, 1)), origin, swarm.now)
+    files.receive(u.KeepName(number=1, entry=entry_of("x", b"", "1" * 40, 1)), origin, swarm.now)
     files.tick(swarm.now)
     assert standing(b) is None
 

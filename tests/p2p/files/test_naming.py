@@ -12,7 +12,7 @@ from membership.view import NodeId
 from p2p.files import naming
 from p2p.files.naming import PAUSE_S, ROUND_LIMIT_S, Named, Namings, Step, Told
 from p2p.messages.entries import Entry
-from p2p.messages.files import KeepName, NameClaimed, NameKept, UnclaimName
+from p2p.messages.file_upkeep import KeepName, NameClaimed, NameKept, UnclaimName
 from p2p.reasons import FileReason
 from p2p.transport.interface import Connection
 

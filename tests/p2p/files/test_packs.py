@@ -23,7 +23,7 @@ from p2p.client.storing.local_files import fetch_below
 from p2p.client.storing.many_files import ToPut, put_all
 from p2p.files import block_repair, block_replicator, service
 from p2p.files.job_room import JobRoom
-from p2p.messages import files as f
+from p2p.messages import file_upkeep as u
 from p2p.packs import index_of, pack_of
 from p2p.storage.packed_blocks import PACK_ATTEMPT, find_in_pack, sources_of
 from p2p.storage.segments import FILE_STAGE
@@ -155,7 +155,7 @@ def test_removed_and_replaced_files_leave_the_disks_and_then_the_ring_rests(ring
 
 
 def test_a_removed_file_stays_while_a_job_reads_it(ring, client):
-    read = f.FilesInUse(rows=(f.FileInUse(file=put(client)["d/1"], blocks=1, replicas=2),))
+    read = u.FilesInUse(rows=(u.FileInUse(file=put(client)["d/1"], blocks=1, replicas=2),))
     for node in ring.nodes.values():
         files_of(node).on_peer(read, "a", ring.now)
     client.remove("d/1")

@@ -9,7 +9,8 @@ import pytest
 
 from p2p.files.absences import REPAIR_AFTER_META
 from p2p.files.block_repair import SURPLUS_S
-from p2p.messages.files import ForgetAbsent, HoldsBlocks
+from p2p.messages.file_upkeep import HoldsBlocks
+from p2p.messages.files import ForgetAbsent
 from p2p.messages.questions import AskMembers
 from p2p.storage.store import Store
 from tests.p2p.files.test_job_inputs import queue_job

@@ -8,7 +8,7 @@ import pytest
 
 from p2p.files import claim_file, name_files
 from p2p.messages.entries import Entry
-from p2p.messages.files import KeepName
+from p2p.messages.file_upkeep import KeepName
 from p2p.storage import reserve
 from tests.p2p.files.test_name_writing import Peer
 

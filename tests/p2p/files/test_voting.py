@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from p2p.files.catalogue import REMOVAL_KEPT_S
 from p2p.files.history import CONFLICTS
+from p2p.messages import file_upkeep as u
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
 from p2p.messages.keys import DISK_META
@@ -117,7 +118,7 @@ def test_a_peer_that_missed_a_put_fetches_it_before_it_answers(ring: MemorySwarm
 def test_a_new_peer_lists_all_names_however_long_it_takes_to_learn_them(
     ring: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(f, "NAMES_AT_A_TIME", 1)
+    monkeypatch.setattr(u, "NAMES_AT_A_TIME", 1)
     monkeypatch.setattr("p2p.files.catching_up.LONGEST_S", 1.0)
     ring.start("a")
     names = [f"n{number:02}" for number in range(40)]

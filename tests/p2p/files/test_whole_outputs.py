@@ -13,6 +13,7 @@ from p2p.bounds import MAX_NAME_CHARS
 from p2p.files import history, outputs
 from p2p.files.catalogue import REMOVAL_KEPT_S, Catalogue
 from p2p.files.name_files import DIGEST_BYTES, NameFiles
+from p2p.messages import file_upkeep as u
 from p2p.messages import files as f
 from p2p.messages.entries import Entry, OutputPart, OutputParts
 from p2p.reasons import FileReason
@@ -168,7 +169,7 @@ def test_a_peer_that_has_missed_an_output_does_not_serve_the_old_parts(ring: Mem
 def test_an_entry_that_has_lost_its_list_is_not_stored(ring: MemorySwarm) -> None:
     start(ring, "ab")
     files = ring.nodes["a"].engine.parts.ring_files
-    files.on_peer(f.KeepName(number=-1, entry=replace(output("a", 1), output=None)), "b", ring.now)
+    files.on_peer(u.KeepName(number=-1, entry=replace(output("a", 1), output=None)), "b", ring.now)
     ring.run(1)
     assert files.catalogue.known("out") is None
 

@@ -12,7 +12,7 @@ from mapreduce.engines.protocol.failures import NO_ROOM, NOT_HELD, blame_disk, i
 from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.errors import Cause
 from p2p.client.launches.changes import without_upgrade_row
-from p2p.messages.files import NameKept
+from p2p.messages.file_upkeep import NameKept
 from p2p.reasons import restart_advice
 
 WITH_CAUSES: list[tuple[Any, Cause]] = [

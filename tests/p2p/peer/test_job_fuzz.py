@@ -18,7 +18,7 @@ from membership.view import Member, NodeId
 from p2p.core.ring_clock import RingClock
 from p2p.core.service import Origin
 from p2p.errors import MalformedFrame, OversizedFrame
-from p2p.messages.files import FILE_KINDS
+from p2p.messages.file_upkeep import FILE_KINDS
 from p2p.messages.inquiries import INQUIRY_KINDS
 from p2p.messages.jobs import QUESTION_KINDS
 from p2p.messages.leader_worker import JOB_KINDS

@@ -17,7 +17,7 @@ from p2p.blocks import BLOB_MARK, RingPath, attempt_of
 from p2p.client.blobs.releasing import RENEW_S, MappedInput
 from p2p.files.blobs.mapped_blocks import RELEASE_S, MappedBlocks
 from p2p.files.job_inputs import JobInputs
-from p2p.messages.files import FileInUse, FilesInUse
+from p2p.messages.file_upkeep import FileInUse, FilesInUse
 from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store
 from tests.mapreduce.fake_swarm import node, plan
