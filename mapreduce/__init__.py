@@ -14,10 +14,10 @@ TYPE_CHECKING = False  # of `typing`, which takes longer to import than all that
 if TYPE_CHECKING:
     from mapreduce import steps
     from mapreduce.context import task
-    from mapreduce.engines.backends.backend import ClusterUnavailable
     from mapreduce.errors import (
         BadKey,
         BadValue,
+        ClusterUnavailable,
         EnvironmentFailed,
         InputError,
         Interrupted,
@@ -32,13 +32,13 @@ if TYPE_CHECKING:
         TooManyBadRecords,
         UsageError,
     )
-    from mapreduce.interfaces.calls.executor import Executor, register_joblib
-    from mapreduce.interfaces.calls.pool import Pool
+    from mapreduce.extensions.calls.executor import Executor, register_joblib
+    from mapreduce.extensions.calls.pool import Pool
+    from mapreduce.extensions.mrjobs import provide_mrjob
+    from mapreduce.extensions.stand_in.installation import install
     from mapreduce.interfaces.datasets.api.dataset import Dataset, items, read, write
     from mapreduce.interfaces.datasets.sources.typed_reading import read_csv, read_json, read_parquet
-    from mapreduce.interfaces.mrjobs import provide_mrjob
     from mapreduce.interfaces.sessions.session import Session, session
-    from mapreduce.interfaces.stand_in.installation import install
     from mapreduce.job import Job, Step, TotalOrder, batch, identity
     from mapreduce.packing.specs.options import RunOptions, SubmitOptions
     from mapreduce.records.columns.table import Table
@@ -116,17 +116,16 @@ __all__ = [
 
 # The module of each name; all other names are in `errors`.
 _HOMES = {
-    "interfaces.calls.executor": "Executor register_joblib",
-    "interfaces.calls.pool": "Pool",
-    "interfaces.stand_in.installation": "install",
+    "extensions.calls.executor": "Executor register_joblib",
+    "extensions.calls.pool": "Pool",
+    "extensions.stand_in.installation": "install",
     "records.columns.table": "Table",
     "context": "task",
     "interfaces.datasets.api.dataset": "Dataset items read write",
     "interfaces.datasets.sources.typed_reading": "read_csv read_json read_parquet",
     "interfaces.sessions.session": "Session session",
-    "engines.backends.backend": "ClusterUnavailable",
     "job": "Job Step TotalOrder batch identity",
-    "interfaces.mrjobs": "provide_mrjob",
+    "extensions.mrjobs": "provide_mrjob",
     "reports.report.result": "Result",
     "records.readers": "Csv FixedLength Json JsonLines Pairs Parquet Text Warc WholeFile reader",
     "reports.report.progress": "Progress",

@@ -135,6 +135,12 @@ class RanTooLong(TaskFailed):
     """The job did not finish within `max_runtime_s`."""
 
 
+class ClusterUnavailable(JobError):
+    """A cluster of Dask, Ray or Spark does not answer, or has no workers."""
+
+    exit_code = 3
+
+
 class EnvironmentFailed(JobError):
     """The machine ran out of disk space, memory or processes.  Another attempt may succeed."""
 

@@ -27,13 +27,16 @@ GROWN_TASKS = 4_096
 DEFAULT_REPLICAS = 2
 DEFAULT_TTL_S = 3600.0
 LAUNCH_STEP = "ringreduce.launch"
-"""The step of a launched script (`mapreduce.interfaces.each_and_launch.launch`).
+"""The step of a launched script (`mapreduce.extensions.each_and_launch.launch`).
 
 It waits for other jobs, and takes no slot.
 """
 
 CARRIER_STEP = "ringreduce.calls"
-"""The step of a job that carries a program for direct calls (`p2p.calls.carriers`). Its task never runs."""
+"""The step of a job that carries a program for direct calls (`p2p.extensions.calls.peer.carriers`).
+
+Its task never runs.
+"""
 CARRIER_LABEL = "a pool's calls"  # ends the name of a job with that step
 CALLS_COUNTER = "ringreduce: calls"  # views show a carrier's counters as its tasks
 ENDED_CALLS_COUNTER = "ringreduce: calls ended"

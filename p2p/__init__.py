@@ -6,6 +6,8 @@ should not import what only a submission needs.
 
 from __future__ import annotations
 
+import mapreduce  # noqa: F401 - it lets the old names of modules lead to them
+
 # ruff: noqa: F405 - `__all__` also names the errors
 
 TYPE_CHECKING = False  # of `typing`, which takes longer to import than all that is here

@@ -66,6 +66,9 @@ UPWARD = {
         "mapreduce.records.columns",
     ): "Parquet() and typed fields give the rows of tables",
     ("mapreduce.records.shuffle.run_format", "mapreduce.records.columns"): "a run may hold blocks of tables",
+    ("mapreduce.interfaces.cli.settings", "p2p.cli"): "a settings file may have a table for each command",
+    ("p2p.cli.extensions", "p2p.extensions"): "a seam",
+    ("p2p.client.ring_engine", "p2p.extensions"): "a seam",
     ("p2p.__main__", "p2p.cli"): "`python -m p2p` is the command",
 }
 
@@ -73,13 +76,13 @@ UPWARD = {
 POOL_CODE = (
     *(f"mapreduce.interfaces.{name}" for name in ("calls", "each_and_launch", "stand_in")),
     "mapreduce.system.sharing",
-    *("p2p.calls", "p2p.shares"),
+    *("p2p.extensions.calls.peer", "p2p.extensions.shares.peer"),
     *(f"p2p.client.{name}" for name in ("calls", "launches", "shares")),
     *(f"p2p.messages.{name}" for name in ("calls", "readonly", "relay", "shares", "stock")),
 )
 RING = ("membership", "mapreduce.engines.protocol", "mapreduce.engines.ring", "p2p")
 # Not part of the ring: these offer both jobs and pools to users.
-FRONT_ENDS = ("p2p.cli", "p2p.client", "p2p.hosts", "p2p.public")
+FRONT_ENDS = ("p2p.cli", "p2p.client", "p2p.extensions.hosts", "p2p.public")
 # The only modules of the ring that import pool code, and why.
 KNOW_POOLS = {
     "p2p.chaos.project": "copies a script's project by the rules for shared folders",
@@ -337,7 +340,7 @@ def test_the_picture_shows_every_module_and_nothing_else() -> None:
 
 
 def test_no_two_files_of_mapreduce_share_a_name() -> None:
-    named_by_others = (f"{EXAMPLES}.", "mapreduce.interfaces.mrjobs.")
+    named_by_others = (f"{EXAMPLES}.", "mapreduce.extensions.mrjobs.")
     ours = [
         name for name in MODULES if package_of(name) == "mapreduce" and not name.startswith(named_by_others)
     ]
@@ -433,14 +436,14 @@ def test_pickles_are_opened_in_child_processes_only() -> None:
         and {"pickle.loads", "pickle.load", "pickle.Unpickler"}.intersection(dotted(nodes_of(source)))
     }
     # A protocol of mrjob opens what the same job has written, where the job's own code runs.
-    jobs_own = {"mapreduce.interfaces.mrjobs.protocol"}
+    jobs_own = {"mapreduce.extensions.mrjobs.protocol"}
     assert opening - jobs_own == {
-        "mapreduce.interfaces.calls.objects.exchange",  # the operations of calls, like their results
-        "mapreduce.interfaces.calls.objects.handles",
-        "mapreduce.interfaces.each_and_launch.launch",  # a mapper opens a field of its own
-        "mapreduce.interfaces.calls.pickle_pieces",
+        "mapreduce.extensions.calls.objects.exchange",  # the operations of calls, like their results
+        "mapreduce.extensions.calls.objects.handles",
+        "mapreduce.extensions.each_and_launch.launch",  # a mapper opens a field of its own
+        "mapreduce.extensions.calls.pickle_pieces",
         "mapreduce.packing.user_code.state.incomplete",
-        "mapreduce.interfaces.calls.call_mapper",  # an executor's user has asked for pickles
+        "mapreduce.extensions.calls.call_mapper",  # an executor's user has asked for pickles
         "mapreduce.tasks.beginning_anew",
         "mapreduce.tasks.child",
         "mapreduce.tasks.division.tape_values",  # tasks open the tapes of their own job

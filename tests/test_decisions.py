@@ -38,7 +38,7 @@ def looks_behind_the_interface(source: str) -> Iterator[str]:
 # Where `on` is looked at for another purpose than to run something, or is something else.
 MAY_INSPECT = {
     ENGINE: "chooses the engine",
-    "mapreduce.engines.backends.backend": "tells Dask, Ray and Spark apart",
+    "mapreduce.extensions.backends.backend": "tells Dask, Ray and Spark apart",
     "mapreduce.interfaces.sessions.default_engine": "reads the words 'ring' and 'local'",
 }
 
@@ -91,13 +91,13 @@ _PHRASE = re.compile(r"[a-z:] [a-z]")
 MAY_READ_WORDS = {
     "mapreduce.errors": "`read_cause`: records of 0.5 have no code",
     "mapreduce.engines.kept.reuse_planning": "the labels of a step's ingredients are stored keys",
-    "mapreduce.interfaces.calls.call_mapper": "the tag of a status line that carries data",
+    "mapreduce.extensions.calls.call_mapper": "the tag of a status line that carries data",
     "mapreduce.system.excerpts": "its own marks within a task's printed output",
-    "mapreduce.engines.backends.spark_backend": "Spark's words",
+    "mapreduce.extensions.backends.spark_backend": "Spark's words",
     "mapreduce.packing.user_code.load_errors": "Python's words",
     "mapreduce.interfaces.sessions.user_errors": "Python's words",
     "mapreduce.tasks.noticing.hooks": "Python's words",
-    "mapreduce.interfaces.each_and_launch.receiving": "a shell's words",
+    "mapreduce.extensions.each_and_launch.receiving": "a shell's words",
     "mapreduce.records.readers.headers": "the words of an input",
     "mapreduce.tasks.starting.interpreter": "the words of /proc",
     "p2p.transport.forwarder": "ssh's words",
@@ -154,7 +154,7 @@ MAY_SEARCH_MESSAGES = {
     "p2p.jobs.recovery.pair_rules": "an event that a peer of 0.10.0 has written has no subject",
     "mapreduce.tasks.attempts.damaged_inputs": "only rewords an error, if it begins with the input's name",
     "mapreduce.records.inputs.input_errors": "a store's words",
-    "mapreduce.engines.backends.spark_backend": "Spark's words",
+    "mapreduce.extensions.backends.spark_backend": "Spark's words",
 }
 
 

@@ -10,16 +10,16 @@ from tests.test_architecture import SOURCES
 
 # The words that the manual explains by a class, and the module of that class.
 CENTRAL_WORDS = {
-    "Deliveries": "mapreduce.interfaces.calls.deliveries",
+    "Deliveries": "mapreduce.extensions.calls.deliveries",
     "Engine": "mapreduce.engines.engine",
-    "Executor": "mapreduce.interfaces.calls.executor",
-    "Gate": "p2p.shares.gate",
+    "Executor": "mapreduce.extensions.calls.executor",
+    "Gate": "p2p.extensions.shares.peer.gate",
     "LazyShare": "mapreduce.system.sharing.lazy_share",
-    "Ledger": "p2p.client.shares.ledger",
-    "Owner": "mapreduce.interfaces.calls.direct.owner",
-    "Pool": "mapreduce.interfaces.calls.pool",
+    "Ledger": "p2p.extensions.shares.client.ledger",
+    "Owner": "mapreduce.extensions.calls.direct.owner",
+    "Pool": "mapreduce.extensions.calls.pool",
     "Reserve": "mapreduce.system.reserves",
-    "Runner": "mapreduce.interfaces.calls.call_mapper",
+    "Runner": "mapreduce.extensions.calls.call_mapper",
     "Session": "mapreduce.interfaces.sessions.session",
     "Slots": "p2p.messages.calls",
 }

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import ringreduce as rr
 
-from mapreduce.interfaces.each_and_launch import each
+from mapreduce.extensions.each_and_launch import each
 from mapreduce.packing.specs import package_choice
 from mapreduce.packing.specs.spec import JobEnvironment, Package
 from mapreduce.packing.user_code import installed, package_locking

@@ -26,8 +26,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from mapreduce.engines.kept.reuse_planning import ReusePlan
-    from mapreduce.interfaces.calls.direct.sites import Lifetime, Sites
-    from mapreduce.interfaces.calls.large_values import LargeValues
+    from mapreduce.engines.local.local_attempts import ClusterWorkers
+    from mapreduce.extensions.calls.direct.sites import Lifetime, Sites
+    from mapreduce.extensions.calls.large_values import LargeValues
     from mapreduce.interfaces.sessions.session import Session
     from mapreduce.job import Job
     from mapreduce.packing.specs.options import RunOptions
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 
     Tell = Callable[[str], None]
 
-__all__ = ["Engine", "OtherCluster", "Ring", "RunsJobs", "ThisMachine", "engine_for"]
+__all__ = ["Engine", "OtherCluster", "Ring", "RunsJobs", "ThisMachine", "engine_for", "workers_of_cluster"]
 
 
 class Engine(ABC):
@@ -189,7 +190,7 @@ class OtherCluster(Engine):
     """Dask, Ray or Spark. This process schedules the tasks, and the cluster's workers run them."""
 
     def __init__(self, on: object) -> None:
-        from mapreduce.engines.backends.connections import Connections
+        from mapreduce.extensions.backends.connections import Connections
 
         self._on = on
         self._connections = Connections()
@@ -202,8 +203,8 @@ class OtherCluster(Engine):
 
     def slots(self, workers: int | None, tell: Tell) -> int:
         """Return `workers`, or else the cluster's cores once it has any."""
-        from mapreduce.engines.backends.backend import connect, resolve
-        from mapreduce.engines.backends.preparation import await_workers
+        from mapreduce.extensions.backends.backend import connect, resolve
+        from mapreduce.extensions.backends.preparation import await_workers
 
         with (
             self._connections.lent(),
@@ -212,12 +213,19 @@ class OtherCluster(Engine):
             return workers or sum(await_workers(backend, tell).values()) or 1
 
     def keeping_connections(self) -> AbstractContextManager[None]:
-        """See `mapreduce.engines.backends.connections`."""
+        """See `mapreduce.extensions.backends.connections`."""
         return self._connections.lent()
 
     def close(self) -> None:
         """Disconnect, if a job has made the connection."""
         self._connections.close()
+
+
+def workers_of_cluster(job: Job, options: RunOptions) -> ClusterWorkers:
+    """Return what runs a job's tasks on the cluster that `options["on"]` names."""
+    from mapreduce.extensions.backends.cluster_executor import ClusterExecutor
+
+    return ClusterExecutor(job, options)
 
 
 class _OfUser(Engine):

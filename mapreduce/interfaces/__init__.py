@@ -1,1 +1,1 @@
-"""The ways in: how users describe their work. Each becomes jobs or calls for an engine."""
+"""The ways in: how users describe their work. Each becomes jobs for an engine."""

@@ -10,7 +10,7 @@ it is noticed                            then
 =======================================  ==================================================================
 before a pool's first call               `trial` collects it. The pool runs here, and one line says why.
 later                                    `catching` collects it. The pool goes on here, and one line says
-                                         why (`mapreduce.interfaces.stand_in.fallback_rule`).
+                                         why (`mapreduce.extensions.stand_in.fallback_rule`).
 later, and the pool cannot fall back     The pool stops. Its unfinished calls raise `ShareFailed`, and so
                                          does its end (`mapreduce.system.sharing.share_errors`).
 later, but a right program may meet it   It is a warning. A guess must neither repeat calls nor fail them.

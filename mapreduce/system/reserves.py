@@ -15,7 +15,8 @@ would make Python warn of a fork           closed before it (`mapreduce.system.f
 is there when the process forks            forgotten by the child: it belongs to the parent
 =========================================  ==============================================================
 
-`p2p.client.lines` keeps the connections here, and `p2p.client.shares.lasting_share` the shared folder.
+`p2p.client.lines` keeps the connections here, and `p2p.extensions.shares.client.lasting_share` the shared
+folder.
 
 Shell: starts threads, and reads clocks.
 """

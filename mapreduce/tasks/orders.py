@@ -150,7 +150,9 @@ class ReduceOrder:
     out_path: str
     number: int = 0
     step_is_empty: bool = False  # no partition has any input
-    indexed_bytes: int = 0  # of runs that a worker has yet to look up: `mapreduce.engines.backends.run_index`
+    indexed_bytes: int = (
+        0  # of runs that a worker has yet to look up: `mapreduce.extensions.backends.run_index`
+    )
     checksums: dict[str, bytes] | None = None  # see `TaskFiles`
     tapes: tuple[Split, ...] = ()  # see `MapOrder`
     failed_calls: tuple[FailedCall, ...] = ()  # likewise
@@ -197,7 +199,7 @@ class CallOrder(NamedTuple):
     The child answers with `CallReport`s, or with a `TaskError` if it cannot run the program.
 
     Attributes:
-        calls: See `mapreduce.interfaces.calls.direct.codec`.
+        calls: See `mapreduce.extensions.calls.direct.codec`.
         side_files: It maps the names of the batch's large values to local paths. They are added to the step's
             side files.
         budget_s: No further call begins once the batch has run this long.
@@ -400,7 +402,7 @@ class TaskLock:
 
 @dataclass(slots=True)
 class CallReport:
-    """News of a `CallOrder`. Only the client reads `outcomes`; see `mapreduce.interfaces.calls.direct.codec`.
+    """News of a `CallOrder`. Only the client reads `outcomes`; see `mapreduce.extensions.calls.direct.codec`.
 
     Attributes:
         outcomes: It holds the packed outcomes of the next calls.
@@ -433,7 +435,7 @@ class CallReport:
 
 @dataclass(slots=True)
 class ScriptQuestion:
-    """A running call uses an object of its script; see `mapreduce.interfaces.calls.objects`."""
+    """A running call uses an object of its script; see `mapreduce.extensions.calls.objects`."""
 
     task: int
     attempt: int

@@ -11,6 +11,7 @@ import sys
 
 from mapreduce.system.interrupts import end_at_once, end_undisturbed
 from p2p import NOT_ON_WINDOWS
+from p2p.cli import extensions
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
@@ -22,15 +23,8 @@ _START_OBJECTS = 100_000
 # {name: ("module:attribute", its `short_help`)}; `mapreduce.interfaces.cli.help_sections` orders them for
 # --help.
 COMMANDS = {
-    "python": ("p2p.cli.python:python", "Run a Python program, with its pools on a ring."),
     "run": ("mapreduce.interfaces.cli.run_command:run", "Run a job on this machine's cores."),
     "submit": ("p2p.cli.jobs.submit:submit", "Run a job on a ring."),
-    "each": ("p2p.cli.jobs.each:each", "Run a shell command for each file."),
-    "launch": ("p2p.cli.jobs.launch:launch", "Run a whole script on a ring."),
-    "streaming": ("p2p.cli.jobs.streaming:streaming", "Run a Hadoop Streaming job."),
-    "mrjob": ("p2p.cli.jobs.mrjob:mrjob", "Run an mrjob job."),
-    "up": ("p2p.cli.up:up", "Start a ring on other machines over SSH."),
-    "down": ("p2p.cli.up:down", "Stop the ring that 'up' started."),
     "peer": ("p2p.cli.ring:peer", "Start a peer; SIGTERM makes it leave."),
     "swarm": ("p2p.cli.ring:swarm", "Start a ring of N peers on this machine."),
     "jobs": ("p2p.cli.jobs.manage:jobs", "List the jobs of a ring."),
@@ -71,6 +65,7 @@ COMMANDS = {
     "health": ("p2p.cli.health:health", "Check that a peer is ready for work."),
     "new": ("mapreduce.interfaces.cli.new:new", "Create a job file and its test."),
     "completion": ("p2p.cli.completion:completion", "Print the completion script for a shell."),
+    **extensions.COMMANDS,
 }
 
 

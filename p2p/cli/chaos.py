@@ -64,7 +64,7 @@ def _begins_program(earlier: Sequence[str], word: str) -> bool:
 
 
 def _takes_value(word: str) -> bool:
-    from p2p.cli.python import python
+    from p2p.extensions.stand_in.cli import python
 
     return any(
         isinstance(one, click.Option) and not one.is_flag and word in one.opts for one in python.params

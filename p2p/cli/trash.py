@@ -19,7 +19,7 @@ from mapreduce.system.sharing.paths import is_below
 from p2p.cli.options import format_option, print_json, print_table
 
 if TYPE_CHECKING:
-    from p2p.client.shares.trash.journal import Item, Run
+    from p2p.client.trash.journal import Item, Run
 
 __all__ = ["trash"]
 
@@ -84,7 +84,7 @@ def restore(ctx: click.Context, words: Sequence[str]) -> None:
     trash, and files that the run has added stay. If you have changed a file since the run, a terminal
     asks first.
     """
-    from p2p.client.shares.trash import restoring
+    from p2p.client.trash import restoring
 
     if words and _START_OF_RUN_NAME.fullmatch(words[0]):
         runs, paths = [_named(words[0])], words[1:]
@@ -128,8 +128,8 @@ def _has_terminal() -> bool:
 
 def _runs() -> list[Run]:
     """Return the runs that hold anything, the oldest first."""
-    from p2p.client.shares.trash.journal import all_runs
-    from p2p.client.shares.trash.takeover import take_over
+    from p2p.client.trash.journal import all_runs
+    from p2p.client.trash.takeover import take_over
 
     take_over(os.getcwd(), _warn)
     return [run for run in all_runs() if any(map(os.path.exists, (run.originals.journal, run.later.journal)))]
@@ -157,7 +157,7 @@ def _named(start: str) -> Run:
 
 def _latest_at(paths: Sequence[str], runs: Sequence[Run]) -> dict[Run, list[Item]]:
     """Return the originals of each path from the last run that has any."""
-    from p2p.client.shares.trash.restoring import originals_at
+    from p2p.client.trash.restoring import originals_at
 
     items: dict[Run, list[Item]] = {}
     missing = list(paths)

@@ -23,8 +23,8 @@ from p2p.client.lines import lines_to
 if TYPE_CHECKING:
     from mapreduce.engines.engine import RunsJobs, Tell
     from mapreduce.engines.kept.reuse_planning import ReusePlan
-    from mapreduce.interfaces.calls.direct.sites import Lifetime, Sites
-    from mapreduce.interfaces.calls.large_values import LargeValues
+    from mapreduce.extensions.calls.direct.sites import Lifetime, Sites
+    from mapreduce.extensions.calls.large_values import LargeValues
     from mapreduce.interfaces.sessions.session import Session
     from mapreduce.job import Job
     from mapreduce.packing.specs.options import RunOptions
@@ -161,7 +161,7 @@ class RingEngine(Engine):
         self._shares_files = True
 
         def open_share(failures: Failures) -> Share:
-            from p2p.client.shares.lasting_share import share_for
+            from p2p.extensions.shares.client.lasting_share import share_for
 
             return share_for(self._keys, self._lasting_addresses(), shared, failures, tell)
 
@@ -169,7 +169,7 @@ class RingEngine(Engine):
 
     def call_sites(self, session: Session, large: LargeValues, lifetime: Lifetime) -> Sites | None:
         """Return the peers as an executor's sites; None if its calls must run as jobs."""
-        from p2p.client.calls.ring_sites import open_ring_sites
+        from p2p.extensions.calls.client.ring_sites import open_ring_sites
 
         return open_ring_sites(self._keys, self._lasting_addresses(), session, large, lifetime)
 

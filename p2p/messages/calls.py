@@ -3,8 +3,8 @@
 A client uses them to run batches of function calls in a peer's processes. The *carrier* is the job that gives
 those processes their code.
 
-`p2p.calls.channel` delivers each message once and in order. A batch ends with its last `BatchReport`, or with
-`BatchEnded`, `BatchFailed` or `BatchDeclined`.
+`p2p.extensions.calls.peer.channel` delivers each message once and in order. A batch ends with its last
+`BatchReport`, or with `BatchEnded`, `BatchFailed` or `BatchDeclined`.
 
 A peer sends the messages `OfWorkers` only to a client that has given its workers time to exit.
 """
@@ -285,7 +285,7 @@ class WorkersEnded(Struct, frozen=True, array_like=True, tag=12):
 
 
 class BatchAsked(Struct, frozen=True, array_like=True, tag=21):
-    """A call uses an object of its script, and waits; see `mapreduce.interfaces.calls.objects`."""
+    """A call uses an object of its script, and waits; see `mapreduce.extensions.calls.objects`."""
 
     batch: UInt
     ticket: UInt

@@ -1,4 +1,7 @@
-"""How peers get blocks of read-only files from each other; see `p2p.shares.readonly.blocks`."""
+"""How peers get blocks of read-only files from each other.
+
+See `p2p.extensions.shares.peer.readonly.blocks`.
+"""
 
 from __future__ import annotations
 

@@ -3,8 +3,9 @@
 The client lists its files in a *manifest*, and sends its changes in numbered *generations*. A *harvest* goes
 the other way: it is one batch of the changes that user code has made on a peer.
 
-`p2p.calls.channel` delivers each message once and in order. A folder lives as long as its channel, so a new
-channel begins with `OpenFolder` and the whole manifest, less what the peer has cached (`p2p.messages.stock`).
+`p2p.extensions.calls.peer.channel` delivers each message once and in order. A folder lives as long as its
+channel, so a new channel begins with `OpenFolder` and the whole manifest, less what the peer has cached
+(`p2p.messages.stock`).
 
 =========  ==========================================  ==========================================
 exchange   begins with                                 is answered by
@@ -20,7 +21,8 @@ last look  the client's `AskLook`                      a harvest, if any, and th
 `p2p.messages.readonly` has the exchanges about read-only paths.
 
 What is at a path is described by its *state*: `ABSENT`, `FOLDER`, or the digest of a file or of a `Link`.
-Every change names its *base*, the state from which it was made. `p2p.client.shares.ledger` judges by that.
+Every change names its *base*, the state from which it was made. `p2p.extensions.shares.client.ledger` judges
+by that.
 
 A path is relative to the folder, and travels as `os.fsencode` gives it: some file names are no text.
 """
@@ -97,6 +99,7 @@ BUCKETS = 256  # the number of each fits in a byte
 ABSENT = ""
 EMPTY = sha256().hexdigest()
 FOLDER = "folder"
+SPECIAL = "special"  # the state of a pipe, socket or device
 
 RelativePath = Annotated[bytes, Meta(min_length=1, max_length=4_096)]
 Mode = Annotated[int, Meta(ge=0, le=0o777)]
@@ -345,7 +348,7 @@ class HarvestBegan(Struct, frozen=True, array_like=True, tag=4):
 
 
 class Tail(Struct, frozen=True, array_like=True):
-    """Calls have only appended to a file; see `p2p.shares.appends`.
+    """Calls have only appended to a file; see `p2p.extensions.shares.peer.appends`.
 
     Attributes:
         offset: The appended bytes begin here, at the end of the base.

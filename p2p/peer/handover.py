@@ -84,7 +84,7 @@ class Handover:
             only_here += [f"job {job[:12]}" for job in parts.store.jobs if self._has_result(job)]
         if only_here:
             only_here.sort(key=lambda name: name.startswith(INPUTS))  # the list is cut short
-            # `ringreduce down` finds this line in the log by its first words (`p2p.hosts.agent`).
+            # `ringreduce down` finds this line in the log by its first words (`p2p.extensions.hosts.agent`).
             parts.context.warn(
                 f"leaves with the only reachable copy of {some_of(only_here)}: "
                 "keep its data, and start it again to use them"

@@ -1,8 +1,8 @@
 """Builds the parts of a peer's engine and connects them.
 
 Each part names in its constructor what it uses; only those of this package get `EngineParts`.
-They are in `p2p.core`, `p2p.jobs`, `p2p.answers`, `p2p.calls`, `p2p.shares`, `p2p.files` and `p2p.traces`.
-`p2p.peer.engine` drives them.
+They are in `p2p.core`, `p2p.jobs`, `p2p.answers`, `p2p.extensions.calls.peer`, `p2p.extensions.shares.peer`,
+`p2p.files` and `p2p.traces`. `p2p.peer.engine` drives them.
 """
 
 from __future__ import annotations
@@ -32,9 +32,6 @@ from p2p.answers.releases import JobReleases
 from p2p.answers.unfetched import UnfetchedResults
 from p2p.answers.watches import JobWatches
 from p2p.blobs import is_blob
-from p2p.calls.carriers import Carriers
-from p2p.calls.host import CallHost
-from p2p.calls.values import CallValues
 from p2p.core.arrivals import JobArrivals
 from p2p.core.context import Context
 from p2p.core.data_ports import DataPorts
@@ -44,6 +41,13 @@ from p2p.core.queue import EffectQueue
 from p2p.core.registers import JobRegisters
 from p2p.core.ring_clock import RingClock
 from p2p.core.table import JobTable
+from p2p.extensions.calls.peer.carriers import Carriers
+from p2p.extensions.calls.peer.host import CallHost
+from p2p.extensions.calls.peer.values import CallValues
+from p2p.extensions.shares.peer.host import ShareHost
+from p2p.extensions.shares.peer.kept.shelf import Shelf
+from p2p.extensions.shares.peer.readonly.relay import Relay
+from p2p.extensions.shares.peer.work import SharedWork
 from p2p.files.absent_blocks import absent_for
 from p2p.files.blobs.extent_copies import ExtentCopies
 
@@ -77,10 +81,6 @@ from p2p.jobs.submitting.submissions import JobSubmissions, OpenSubmissions
 from p2p.jobs.submitting.vetting import JobVetting
 from p2p.peer.deadline_cache import DeadlineCache
 from p2p.peer.effects import EffectPerformer
-from p2p.shares.host import ShareHost
-from p2p.shares.kept.shelf import Shelf
-from p2p.shares.readonly.relay import Relay
-from p2p.shares.work import SharedWork
 from p2p.storage.job_files import JobFiles
 from p2p.storage.reserve import DiskReserve
 from p2p.storage.segments import SPEC_STAGE

@@ -40,6 +40,7 @@ from p2p.answers.part_descriptions import PartDescriptions
 from p2p.core.ring_clock import RingClock
 from p2p.core.service import Service
 from p2p.errors import NoPeerReached
+from p2p.extensions.shares.peer.host_links import remove_leftovers
 from p2p.files.absences import REPAIR_AFTER_META
 from p2p.files.pack_guard import GuardedNames, guarding
 from p2p.messages.keys import ALONE_META, DISK_META
@@ -66,7 +67,6 @@ from p2p.process.system import (
     silence_stderr,
     stop_signals,
 )
-from p2p.shares.host_links import remove_leftovers
 from p2p.storage.directory import DataDirectory, Identity, unusable
 from p2p.storage.io_threads import IoThreads
 from p2p.storage.job_files import JobFiles

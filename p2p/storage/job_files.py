@@ -6,7 +6,7 @@
     DIR/JOB/attempts/STAGE/…  what attempts write, until it has been pushed to the peers that store it
     DIR/tables/FILE           a table of `cache=`, which outlasts its jobs (`p2p.files.blobs.table_copies`)
     DIR/value-N/side/0        a large value of a pool's calls, which outlasts their jobs
-    DIR/share-ID/files/…      the working folder of a session with `share` (`p2p.shares`)
+    DIR/share-ID/files/…      the working folder of a session with `share` (`p2p.extensions.shares.peer`)
     DIR/work-N/files/…        that of any other job or session, if the peer gives it one (`work_folders`)
     DIR/removed-N             a file or folder that a thread is about to remove (`removals`)
 

@@ -96,7 +96,7 @@ _WITH_TABLES = (
     *("pyarrow._parquet", "pyarrow.compute"),
 )
 # A pool's worker imports these only with its first batch, when the template for its libraries has started.
-_WITH_CALLS = ("mapreduce.interfaces.calls.first_look", "mapreduce.tasks.attempts.batch_watching")
+_WITH_CALLS = ("mapreduce.extensions.calls.first_look", "mapreduce.tasks.attempts.batch_watching")
 
 
 class _Name(NamedTuple):

@@ -178,7 +178,7 @@ class TaskRunner:
             self.begin_check(job)
 
     def begin_check(self, job: str) -> None:
-        """Queue a job's check. With `share`, `p2p.shares.work` calls this when the check may begin."""
+        """Queue a job's check. With `share`, `SharedWork` calls this when the check may begin."""
         self._quiet_until = -inf
         self._queues.unchecked.append(self.deferred_checks.pop(job))
         self._dispatcher.hand_out()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mapreduce.interfaces.each_and_launch.stop_pipe import Stop, ask_to_stop, is_listening
+from mapreduce.system.stop_pipe import Stop, ask_to_stop, is_listening
 
 __all__ = ["StoppingScripts"]
 
@@ -10,7 +10,10 @@ SAVE_LIMIT_S = 3600.0  # a life gives up by itself if the ring refuses its files
 
 
 class StoppingScripts:
-    """The scripts on one peer that may have files to save. Their side is `p2p.client.launches.saver`."""
+    """The scripts on one peer that may have files to save.
+
+    Their side is `p2p.extensions.each_and_launch.client.saver`.
+    """
 
     def __init__(self) -> None:
         self._directories: dict[str, str] = {}

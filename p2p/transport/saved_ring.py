@@ -106,7 +106,7 @@ class SavedRing(Struct, kw_only=True):
         via: Clients reach the peers through this SSH host. With "" they connect directly.
         over_ssh: Each peer is reached through its host's sshd.
         identity: This file, beside `ring.json`, holds the ring's SSH key. It is "" if there is none.
-        revision: It tells which is newer, this list or a copy on a host (`p2p.hosts.taking_up`).
+        revision: It tells which is newer, this list or a copy on a host (`p2p.extensions.hosts.taking_up`).
         keys_digest: It identifies the keys that the hosts have.
     """
 

@@ -26,7 +26,7 @@ for threshold in range(1, 30):
 # The callback stands for a finalizer that lets the watched thread run, and the thread then frees its frames.
 WITH_ENDING_THREAD = """
 import gc, threading
-from mapreduce.interfaces.calls import script_waits
+from mapreduce.extensions.calls import script_waits
 from mapreduce.packing.user_code.state.script_code import running_frames
 
 def wait(started, may_end, depth):

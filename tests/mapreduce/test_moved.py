@@ -12,8 +12,8 @@ import pytest
 
 import mapreduce
 import tools
-from mapreduce.interfaces.calls import call_mapper
-from mapreduce.interfaces.calls.direct import script_end
+from mapreduce.extensions.calls import call_mapper
+from mapreduce.extensions.calls.direct import script_end
 from mapreduce.moved import MOVED
 from mapreduce.records.readers.rows import MissingColumn, Row
 from mapreduce.tasks import child_pool
@@ -68,9 +68,15 @@ def test_a_module_that_never_existed_is_not_found_under_an_old_package():
     assert find_spec("mapreduce.readers.no_such_reader") is None
 
 
-def test_a_fresh_process_finds_an_old_name_of_the_peers_package():
-    script = "import p2p.jobs.uploads as old; print(old.__name__)"
-    assert python("-c", script) == "p2p.jobs.submitting.uploads\n"
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("p2p.jobs.uploads", "p2p.jobs.submitting.uploads"),
+        ("p2p.shares.host_links", "p2p.extensions.shares.peer.host_links"),
+    ],
+)
+def test_a_fresh_process_finds_an_old_name_of_the_peers_package(old, new):
+    assert python("-c", f"import {old} as old; print(old.__name__)") == f"{new}\n"
 
 
 @pytest.mark.parametrize("dumps", [pickle.dumps, cloudpickle.dumps])

@@ -28,7 +28,7 @@ EXTRAS = sorted(PROJECT["optional-dependencies"].keys() - {"test", "docs", "benc
 BUILD_TOOLS = ("build", "twine", *PYPROJECT["build-system"]["requires"])
 TESTS = (
     "tests/test_installation.py",
-    "tests/mapreduce/engines/backends/test_lock_use.py",
+    "tests/mapreduce/extensions/backends/test_lock_use.py",
     "tests/mapreduce/records/inputs/test_s3_time_limits.py",
     "tests/mapreduce/records/inputs/test_store_requests.py",
 )

@@ -28,10 +28,10 @@ _PYTEST = (*_PYTHON, "pytest", "-q", "-n", "2", "--dist", "loadfile", "--duratio
 # These depend on the C API, frames, forks or audit events, or show whole jobs. The gate has the others.
 _ON_NEWEST_PYTHON = (
     "tests/mapreduce/engines/kept",
-    "tests/mapreduce/interfaces/calls/test_common_bulk.py",
-    "tests/mapreduce/interfaces/calls/test_item_groups.py",
+    "tests/mapreduce/extensions/calls/test_common_bulk.py",
+    "tests/mapreduce/extensions/calls/test_item_groups.py",
     "tests/mapreduce/interfaces/datasets/test_slices.py",
-    "tests/mapreduce/interfaces/stand_in",
+    "tests/mapreduce/extensions/stand_in",
     "tests/mapreduce/packing/specs",
     "tests/mapreduce/packing/user_code/test_inherited.py",
     "tests/mapreduce/packing/user_code/test_library_settings.py",

@@ -19,13 +19,13 @@ from itertools import count, product
 from math import ceil, inf
 from statistics import median
 
-from mapreduce.interfaces.calls.call_mapper import RETURNED, Outcome
-from mapreduce.interfaces.calls.choice import ON_RING
-from mapreduce.interfaces.calls.direct.decisions import Recall, Send, Settle
-from mapreduce.interfaces.calls.direct.owner import Owner
-from mapreduce.interfaces.calls.direct.sites import BatchEvent, Began, Ended, Outcomes, SiteReady
-from mapreduce.interfaces.calls.direct.waiting import Call
-from mapreduce.interfaces.calls.pool import CHUNKS_PER_WORKER_ELSEWHERE
+from mapreduce.extensions.calls.call_mapper import RETURNED, Outcome
+from mapreduce.extensions.calls.choice import ON_RING
+from mapreduce.extensions.calls.direct.decisions import Recall, Send, Settle
+from mapreduce.extensions.calls.direct.owner import Owner
+from mapreduce.extensions.calls.direct.sites import BatchEvent, Began, Ended, Outcomes, SiteReady
+from mapreduce.extensions.calls.direct.waiting import Call
+from mapreduce.extensions.calls.pool import CHUNKS_PER_WORKER_ELSEWHERE
 from tools.simulation.chance import child_random
 
 __all__ = ["Run", "TimedWorld"]

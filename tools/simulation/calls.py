@@ -22,8 +22,8 @@ from itertools import count
 from math import inf
 from typing import assert_never
 
-from mapreduce.interfaces.calls.call_mapper import OUT_OF_MEMORY, RETURNED, Outcome
-from mapreduce.interfaces.calls.direct.decisions import (
+from mapreduce.extensions.calls.call_mapper import OUT_OF_MEMORY, RETURNED, Outcome
+from mapreduce.extensions.calls.direct.decisions import (
     Drop,
     Effect,
     Fail,
@@ -36,8 +36,8 @@ from mapreduce.interfaces.calls.direct.decisions import (
     Stop,
     Warn,
 )
-from mapreduce.interfaces.calls.direct.owner import Owner
-from mapreduce.interfaces.calls.direct.sites import (
+from mapreduce.extensions.calls.direct.owner import Owner
+from mapreduce.extensions.calls.direct.sites import (
     BatchEvent,
     Began,
     Cut,
@@ -49,7 +49,7 @@ from mapreduce.interfaces.calls.direct.sites import (
     SiteLost,
     SiteReady,
 )
-from mapreduce.interfaces.calls.direct.waiting import Call
+from mapreduce.extensions.calls.direct.waiting import Call
 from tools.simulation.chance import child_random
 from tools.simulation.world import Violation
 

@@ -28,7 +28,7 @@ from membership.features import RELEASE
 __all__ = ["NUMBERED", "Recipes"]
 
 # What `task` tells user code of its position in the job; jobs for mrjob and Hadoop get all of it.
-NUMBERED = frozenset({"task_id", "mapreduce.interfaces.mrjobs", "mapreduce.interfaces.streaming"})
+NUMBERED = frozenset({"task_id", "mapreduce.extensions.mrjobs", "mapreduce.extensions.streaming"})
 _ASKED = (*NUMBERED, "task", "step", "input_path")
 
 
@@ -115,7 +115,7 @@ def _sees_step_names(found: Fingerprint) -> bool:
 
 def _doubt(found: Fingerprint, job_doubt: str, side_files: dict[str, str]) -> str:
     """Return why a step's tasks cannot be reused; "" if they can."""
-    if "mapreduce.interfaces.streaming" in found.names:
+    if "mapreduce.extensions.streaming" in found.names:
         return "it runs other programs"
     unknown = (f"side file {file}: it has no version" for file, version in side_files.items() if not version)
     return found.doubt or job_doubt or next(unknown, "")

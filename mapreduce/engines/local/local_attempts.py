@@ -15,7 +15,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.engines.local.recorder import Recorder
 from mapreduce.engines.local.stage import LocalStage, death, final_error, out_of_time
@@ -33,6 +33,15 @@ from mapreduce.tasks.orders import (
     TaskProgress,
     TaskSaved,
 )
+
+if TYPE_CHECKING:
+    import os
+    from collections.abc import Mapping
+    from contextlib import AbstractContextManager
+
+    from mapreduce.packing.user_code.code import Code
+    from mapreduce.records.inputs.split_planning import InputSource
+    from mapreduce.records.outputs.publishing import Output
 
 __all__ = ["LocalAttempts", "RemoteWorkers", "Sums", "Workers"]
 
@@ -103,6 +112,23 @@ class RemoteWorkers(Workers, Protocol):
 
     def download(self, path: str, target: str) -> None:
         """Make a task's part readable at a local path."""
+
+
+class ClusterWorkers(RemoteWorkers, Protocol):
+    """The workers of another engine. They run orders only within a `connected` block."""
+
+    local_temp_dir: str | os.PathLike[str] | None
+
+    def connected(
+        self,
+        code: Code | None,
+        work_dir: str,
+        sources: Sequence[InputSource],
+        side_files: Mapping[str, str],
+        tell: Callable[[str], None],
+        target: Output | None = None,
+    ) -> AbstractContextManager[None]:
+        """Connect, check the workers and store what they need; undo all that after the block."""
 
 
 @dataclass(eq=False, repr=False, kw_only=True)

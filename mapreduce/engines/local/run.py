@@ -16,11 +16,12 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
+from mapreduce.engines.engine import workers_of_cluster
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.engines.local.local_limits import task_resources
 from mapreduce.engines.local.notebook import shown_in_notebook
 from mapreduce.engines.local.results import LocalResult
-from mapreduce.errors import EnvironmentFailed, InputError, UsageError, describe_os_error
+from mapreduce.errors import ClusterUnavailable, EnvironmentFailed, InputError, UsageError, describe_os_error
 from mapreduce.job import Job
 from mapreduce.packing.specs.configuring import configured
 from mapreduce.packing.specs.options import (
@@ -49,7 +50,7 @@ from mapreduce.system.machine import (
 from mapreduce.system.work_directory import WorkDirectory
 
 if TYPE_CHECKING:
-    from mapreduce.engines.backends.cluster_executor import ClusterExecutor
+    from mapreduce.engines.local.local_attempts import ClusterWorkers
     from mapreduce.records.outputs.part_workers import Workers
     from mapreduce.records.outputs.publishing import Output
 
@@ -70,7 +71,7 @@ def run(job: Job, inputs: Sequence[str] = (), **given: Unpack[RunOptions]) -> Re
     options = checked(given)
     job, options["code"] = configured(job, options, inputs)
     _check_request(job, inputs, options)
-    cluster = _cluster(job, options)
+    cluster = None if options["on"] is None else workers_of_cluster(job, options)
     finishers = None
     if cluster is not None:
         finishers = _finishers(options)
@@ -93,17 +94,8 @@ def _check_request(job: Job, inputs: Sequence[str], options: RunOptions) -> None
     check_reports(options["report"], options["bad_records"], inputs)
 
 
-def _cluster(job: Job, options: RunOptions) -> ClusterExecutor | None:
-    if options["on"] is None:
-        return None
-    from mapreduce.engines.backends.cluster_executor import ClusterExecutor
-
-    return ClusterExecutor(job, options)
-
-
 def _finishers(options: RunOptions) -> Workers:
     """Return the cluster as the user has named it, before its options are replaced by this machine's."""
-    from mapreduce.engines.backends.backend import ClusterUnavailable
     from mapreduce.engines.finishing_jobs import FinishingJobs
 
     where: Any = {name: options.get(name) for name in ("on", "temp_dir", "workers", "memory_bytes")}
@@ -156,7 +148,7 @@ def _run_in(
     inputs: Sequence[str],
     options: RunOptions,
     target: Output | None,
-    cluster: ClusterExecutor | None,
+    cluster: ClusterWorkers | None,
 ) -> Result:
     side_files = side_file_paths(job.side_files)
     tell = _wrap_callback_errors(options["on_message"] or (lambda text: print(text, file=sys.stderr)))

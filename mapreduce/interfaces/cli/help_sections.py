@@ -8,16 +8,15 @@ import click
 
 from mapreduce.packing.specs.options import OPTIONS
 
-# The first two sections fit on a screen of 24 lines.
+# The first two sections fit on a screen of 24 lines. A command in no section is listed as an extension.
 COMMAND_SECTIONS = {
     "Jobs": ("new", "run", "submit", "jobs", "status", "attach", "result", "cancel", "chaos"),
     "Rings": ("peer", "swarm", "members", "health", "drain", "demo"),
     "Files": ("put", "get", "ls", "rm", "df"),
     "Inspect jobs": ("logs", "tasks", "profile", "history", "report", "dashboard"),
     "Inspect rings": ("where", "why", "monitor"),
-    "Repair and clean up": ("restart", "kept", "scrub", "forget-absent", "finish-output"),
+    "Repair and clean up": ("restart", "kept", "trash", "scrub", "forget-absent", "finish-output"),
     "Set up": ("init", "token", "keys", "completion"),
-    "Extensions": ("up", "down", "python", "trash", "each", "launch", "streaming", "mrjob"),
 }
 
 _OPTION_SECTIONS = {
@@ -34,7 +33,7 @@ def write_commands(formatter: click.HelpFormatter, summaries: Mapping[str, str])
     """Write {command: summary} by section."""
     width = max(map(len, summaries))  # one for all sections, so that the summaries line up
     left = dict(summaries)
-    for title, names in {**COMMAND_SECTIONS, "Other": tuple(summaries)}.items():
+    for title, names in {**COMMAND_SECTIONS, "Extensions": tuple(summaries)}.items():
         rows = [(name.ljust(width), left.pop(name)) for name in names if name in left]
         if rows:
             with formatter.section(title):

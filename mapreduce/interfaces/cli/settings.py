@@ -40,10 +40,10 @@ _OPTION_OF = {"peers": "peer"}
 
 
 def tables() -> set[str]:
-    """Return the names that a table may have: those of the commands, which `p2p.cli` defines."""
-    from mapreduce.interfaces.cli.help_sections import COMMAND_SECTIONS
+    """Return the names that a table may have: those of the commands."""
+    from p2p.cli import COMMANDS
 
-    return {name for names in COMMAND_SECTIONS.values() for name in names}
+    return set(COMMANDS)
 
 
 def environment_variable(option: str) -> str:

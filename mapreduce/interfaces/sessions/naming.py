@@ -43,8 +43,8 @@ def _program_name() -> str:
 def _origin() -> str:
     frame = next(users_frames())
     module = frame.f_globals.get("__name__", "")
-    if module.startswith("p2p.cli."):
+    if module.startswith("p2p.") and "cli" in module.split("."):
         return "from the command line"
-    if module.startswith("p2p.client.") or not begins_users(frame.f_code.co_filename):
+    if module.startswith(("p2p.client.", "p2p.extensions.")) or not begins_users(frame.f_code.co_filename):
         return "in the background"
     return f"line {frame.f_lineno}"

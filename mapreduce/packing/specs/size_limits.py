@@ -89,7 +89,7 @@ def check_whole(spec: JobSpec, size_bytes: int, limit_bytes: int) -> None:
 def _runs_calls(job: Job) -> bool:
     """Whether an executor has made the job. Its user knows neither steps nor `setup()`."""
     return any(
-        type(step.mapper).__module__.startswith("mapreduce.interfaces.calls.") for step in job.steps.values()
+        type(step.mapper).__module__.startswith("mapreduce.extensions.calls.") for step in job.steps.values()
     )
 
 

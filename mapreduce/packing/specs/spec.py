@@ -385,7 +385,8 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
             `mapreduce.engines.local.warm`.
         stays_loaded: A shared worker process does not load the same code again.
         has_rival: The job replaces one that may still run, so its tasks get no locks.
-        share: The tasks run in the shared folder with this id, unless it is ""; see `p2p.shares`.
+        share: The tasks run in the shared folder with this id, unless it is ""; see
+            `p2p.extensions.shares.peer`.
         share_generation: The shared folder must have reached this generation before a task begins.
         reads_blobs: Some inputs or side files are blobs, which may arrive after the job.
         level: The client's code has this feature level; see `membership.features`. It is 0 for a client of

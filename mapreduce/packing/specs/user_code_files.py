@@ -86,7 +86,7 @@ class Imports:
             self._waiting.append(name.rpartition(".")[0] if is_script else name)
         if code.file is not None:
             self._follow(JOB_MODULE, os.path.basename(code.file), code.file)
-        if b"mapreduce.interfaces.mrjobs" in code.job and (script := names_of(MAIN).get("__file__")):
+        if b"mapreduce.extensions.mrjobs" in code.job and (script := names_of(MAIN).get("__file__")):
             self._follow(MAIN, os.path.basename(script), script)  # its tasks execute all of the script
         seen = {""}
         while self._waiting:  # ends: a name is looked at once, and a file adds names once

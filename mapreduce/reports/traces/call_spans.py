@@ -1,8 +1,8 @@
 """What a trace keeps of a pool's calls: *spans*, which every view shows as the attempts of the pool's job.
 
 A span is one slow batch of calls, or the quick batches of one function that a peer has run in a stretch of
-time. `p2p.client.calls.call_log` makes them. Those that have ended are rows of the journal, and the others
-are the running attempts of the head.
+time. `p2p.extensions.calls.client.call_log` makes them. Those that have ended are rows of the journal, and
+the others are the running attempts of the head.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Hides from Python that the client's paths are links on this host.
 
-Where a host forbids mounts, its peer makes links that lead into the working folder (`p2p.shares.host_links`).
-Most functions follow them. The others would rename the link instead of the folder, refuse to remove it, or
-return the working folder's path, which the client does not know. Those are replaced here. Other programs
-still see the link.
+Where a host forbids mounts, its peer makes links that lead into the working folder
+(`p2p.extensions.shares.peer.host_links`). Most functions follow them. The others would rename the link
+instead of the folder, refuse to remove it, or return the working folder's path, which the client does not
+know. Those are replaced here. Other programs still see the link.
 
 Shell: replaces functions of this process.
 """

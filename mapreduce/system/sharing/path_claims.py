@@ -7,8 +7,8 @@ was running, unless command lines explain the change (`mapreduce.system.sharing.
 
 A claim explains one change: it is used up when its path is copied back.
 
-Appends need more (`p2p.shares.appends`). A worker claims them also outside calls, says when it reads such a
-file or looks at it, and waits with such a claim while the peer replaces a file.
+Appends need more (`p2p.extensions.shares.peer.appends`). A worker claims them also outside calls, says when
+it reads such a file or looks at it, and waits with such a claim while the peer replaces a file.
 
 Shell: appends to a file in the folder, and reads it.
 """

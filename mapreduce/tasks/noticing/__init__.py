@@ -20,5 +20,5 @@ user's machine     `this_machine`      answers the judge's questions
 user's machine     `differences`       words the verdicts for `mapreduce.system.difference_rule`
 =================  ==================  ===================================================================
 
-A detached script has its own scope and messages (`p2p.client.launches.detached`).
+A detached script has its own scope and messages (`p2p.extensions.each_and_launch.client.detached`).
 """

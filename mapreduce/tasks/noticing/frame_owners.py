@@ -53,7 +53,7 @@ LISTENERS = (
     COMMAND_LISTENER,
     "engines/kept/arguments.py",
     "engines/kept/recording.py",
-    "interfaces/stand_in/worker_variables.py",
+    "extensions/stand_in/worker_variables.py",
     "packing/user_code/inherited/watched_arguments.py",
     "packing/user_code/repeated_imports.py",
     "tasks/noticing/frame_owners.py",
@@ -62,7 +62,7 @@ LISTENERS = (
     "tasks/noticing/taken_paths.py",
 )
 # The modules that call a pool's function. They go by name, as some of their functions travel by value.
-CALLS_PACKAGE = "mapreduce.interfaces.calls."
+CALLS_PACKAGE = "mapreduce.extensions.calls."
 POOL_MODULES = ("joblib.parallel", CALLS_PACKAGE)
 
 # These look at the machine or at source code, whoever calls them.

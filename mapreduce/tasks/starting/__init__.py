@@ -43,7 +43,7 @@ TASK_MODULES = (
 )
 CALL_MODULES = (
     "cloudpickle",
-    "mapreduce.interfaces.calls.call_mapper",
+    "mapreduce.extensions.calls.call_mapper",
     "mapreduce.packing.user_code.by_value",
     "mapreduce.packing.user_code.inherited.loggers",
     "mapreduce.tasks.starting.template",

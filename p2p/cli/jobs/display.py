@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from dataclasses import replace
 
-from mapreduce.interfaces.each_and_launch.script_output import ScriptOutput, streams_are_merged
 from mapreduce.reports.report.progress import Progress, Reporter
+from mapreduce.reports.report.script_output import ScriptOutput, streams_are_merged
 from p2p.client.jobs import JobHandle
 from p2p.client.progress import is_detached, is_launch
 from p2p.client.receiving.follower import TROUBLES, Follower

@@ -19,6 +19,7 @@ import click
 from mapreduce.errors import JobError
 from mapreduce.interfaces.cli.console import interruptible, told_if_full
 from mapreduce.records.inputs.names import is_ring, is_url
+from p2p.cli.extensions import deliver_script
 from p2p.cli.options import Where, split_addresses
 
 if TYPE_CHECKING:
@@ -104,7 +105,7 @@ class FollowOptions:
 
     def has_partial_output(self) -> bool:
         """Whether the directory has only the files of an unfinished script."""
-        from mapreduce.interfaces.each_and_launch.partial_output import is_partial_output
+        from mapreduce.records.outputs.partial_output import is_partial_output
 
         return self.output is not None and is_partial_output(self.output)
 
@@ -181,9 +182,7 @@ def follow_job(
         options.on_report(report)
     write_reports(handle, options.report, options.bad_records, reporter.message)
     if is_launch(handle.status()):
-        from p2p.cli.jobs.launch import deliver
-
-        return deliver(handle, options, display.script_output)
+        return deliver_script(handle, options, display.script_output)
     result = handle.result()
     try:
         if options.output is not None:

@@ -16,6 +16,7 @@ from mapreduce.errors import UsageError
 from mapreduce.interfaces.cli.console import Command, interruptible
 from mapreduce.plan import SCRIPT_FAILED
 from mapreduce.system.peer_names import name_of
+from p2p.cli.extensions import deliver_running_script, end_scripts_jobs
 from p2p.cli.jobs.following import ID_CHARS, FollowOptions, follow_job
 from p2p.cli.options import (
     Where,
@@ -184,9 +185,7 @@ def result(
             raise QuorumMissing(f"job {view.job[:ID_CHARS]} has no result for now: {view.waiting_for}")
         if not view.state.is_final:
             if is_launch(view):
-                from p2p.cli.jobs.launch_files import deliver_partial
-
-                deliver_partial(handle, options, is_running=True)
+                deliver_running_script(handle, options)
             raise JobTimeout(
                 f"job {view.job[:ID_CHARS]} is still running; wait for it with "
                 f" {same_swarm('attach', view.job)}"
@@ -211,9 +210,7 @@ def cancel(job: str, format: str, **where_to: Any) -> int:  # noqa: ARG001
         if view is not None and view.failure is not None:
             close_task_folder(view.task_folder)
         if view is not None and view.state in (JobStatus.CANCELLED, JobStatus.FAILED) and is_launch(before):
-            from p2p.cli.jobs.launch import end_jobs
-
-            end_jobs(client, found)
+            end_scripts_jobs(client, found)
             click.echo(f"job {found[:ID_CHARS]} is {view.state}, and its jobs have ended", err=True)
             click.echo(f"fetch the script's files with  {same_swarm('result', found, '-o', 'DIR')}", err=True)
             return 0

@@ -10,6 +10,7 @@ from mapreduce.errors import UsageError
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.warning_lines import warn
 from membership.view import Status
+from p2p.cli.extensions import remove_scripts_files
 from p2p.client.job_client import JobClient, JobUnknown, is_id_prefix, matching_id
 from p2p.client.jobs import ID_CHARS, close_task_folder
 from p2p.client.progress import is_launch
@@ -85,9 +86,7 @@ def remove_job(client: JobClient, job: str, *, gives_up_output: bool = False) ->
 
 
 def _remove_scripts_work(client: JobClient, job: str) -> None:
-    from p2p.cli.jobs.launch import remove_leftovers  # removing a file needs none of its imports
-
-    remove_leftovers(client, job)
+    remove_scripts_files(client, job)
     for row in client.jobs().jobs:
         if row.name.endswith(mark_of(job)) and row.state.is_final:
             client.release(row.job)

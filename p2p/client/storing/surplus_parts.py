@@ -102,9 +102,9 @@ def remove_surplus(surplus: Surplus, markers: Collection[str]) -> None:
 
 def _save(files: list[Path]) -> str:
     """Give files a second name in the trash, and return the command that restores them."""
-    from p2p.client.shares.named_paths import AnchoredPath
-    from p2p.client.shares.trash import Trash
-    from p2p.client.shares.trash.runs import OpenRun
+    from p2p.client.trash import Trash
+    from p2p.client.trash.runs import OpenRun
+    from p2p.client.user_files.named_paths import AnchoredPath
 
     run = OpenRun(os.path.realpath("."))
     trash = Trash(run.project, lambda kind, text: warn(text, kind=kind), run=run)

@@ -14,7 +14,8 @@ at once                  if it is the first living member of the group, in ring 
 `PATIENCE_S` later       if it is the second, and so on: it has room where the first has none, or the first
                          cannot begin the job; the youngest first, so that the two do not meet
 even above the limit     if the job is to be cancelled: only a leader can record that; or if it carries
-                         direct calls, whose batches wait for slots instead (`p2p.calls.carriers`)
+                         direct calls, whose batches wait for slots instead
+                         (`p2p.extensions.calls.peer.carriers`)
 =======================  =============================================================================
 
 A member begins a job by standing for its election (`membership.consensus.election`); two candidates cost

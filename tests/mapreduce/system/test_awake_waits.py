@@ -14,8 +14,8 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.engines.local.flowing import FlowingJob
-from mapreduce.interfaces.calls.pool_results import AsyncResult
-from mapreduce.interfaces.calls.unread import UnreadFailures
+from mapreduce.extensions.calls.pool_results import AsyncResult
+from mapreduce.extensions.calls.unread import UnreadFailures
 from mapreduce.system import awake_waits
 
 

@@ -14,9 +14,10 @@ from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.errors import UsageError
 from mapreduce.plan import LAUNCH_STEP
 from membership.view import Status
-from p2p.cli.jobs import launch, removing
+from p2p.cli.jobs import removing
 from p2p.client.local_peers import LocalPeers
 from p2p.client.sending.launched import mark_of
+from p2p.extensions.each_and_launch.cli import launch
 from p2p.jobs.recovery.pair_rules import death_mark
 from p2p.messages.keys import GIVEN_UP_META
 from tests.p2p.conftest import Run

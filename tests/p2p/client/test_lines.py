@@ -11,7 +11,6 @@ import pytest
 from membership.view import Status
 from p2p.client import connection, lines, scout
 from p2p.client.blobs.client import BlobClient
-from p2p.client.calls.connection import CallConnection
 from p2p.client.connection import Client
 from p2p.client.contact import Addresses, Contact
 from p2p.client.files import FileClient
@@ -19,10 +18,11 @@ from p2p.client.jobs import JobHandle
 from p2p.client.lines import Lines, lines_to
 from p2p.client.sending.peer_inputs import _ListingClient
 from p2p.client.sending.submit_client import SubmitClient
-from p2p.client.shares.connection import FolderConnection
 from p2p.client.swarm import Swarm
 from p2p.dashboard.observer import ObservingClient
 from p2p.errors import NoPeerReached, RequestRefused
+from p2p.extensions.calls.client.connection import CallConnection
+from p2p.extensions.shares.client.connection import FolderConnection
 from p2p.messages.client_protocol import client_wire_format
 from p2p.messages.jobs import JobIs
 from p2p.messages.own_files import ListOwnFiles, OwnFilesAre

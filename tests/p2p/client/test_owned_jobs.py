@@ -9,7 +9,7 @@ import pytest
 
 from mapreduce import Job, identity
 from mapreduce.engines.protocol.outcome import JobStatus
-from mapreduce.interfaces.calls.executor import Executor
+from mapreduce.extensions.calls.executor import Executor
 from mapreduce.interfaces.sessions.job_ownership import Retention, is_owned, owning
 from mapreduce.interfaces.sessions.session import session
 from p2p.client.receiving.delivery import run_to_end

@@ -17,7 +17,7 @@ from mapreduce.records.outputs import file_plans, finishing
 from mapreduce.records.outputs.url_outputs import UrlStorage
 from p2p.client.receiving import direct_outputs
 from p2p.files import outputs
-from tests.mapreduce.engines.backends.test_direct_parts import files_at
+from tests.mapreduce.extensions.backends.test_direct_parts import files_at
 from tests.mapreduce.records.inputs.s3_server import Store
 from tests.mapreduce.records.inputs.test_remote_kinds import bucket as bucket  # noqa: PLC0414 - a fixture
 from tests.p2p.client.test_direct_outputs import on_ring

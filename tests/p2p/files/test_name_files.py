@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mapreduce.interfaces.streaming.directories import unpack
+from mapreduce.extensions.streaming.directories import unpack
 from p2p.files.name_files import NameFiles
 from p2p.messages.entries import Entry
 from tests.p2p.memory_swarm import MemorySwarm

@@ -11,7 +11,7 @@ from msgspec.structs import fields
 from mapreduce.engines.protocol.failures import NO_ROOM, NOT_HELD, blame_disk, is_for_lack_of_room
 from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.errors import Cause
-from p2p.client.launches.changes import without_upgrade_row
+from p2p.extensions.each_and_launch.client.changes import without_upgrade_row
 from p2p.messages.file_upkeep import NameKept
 from p2p.reasons import restart_advice
 

@@ -10,14 +10,14 @@ import pytest
 from click.testing import CliRunner
 
 from mapreduce.engines.kept import uses
-from mapreduce.interfaces.each_and_launch.partial_output import is_partial_output
 from mapreduce.plan import Split
+from mapreduce.records.outputs.partial_output import is_partial_output
 from mapreduce.tasks.division.tape_files import TapeReader
 from mapreduce.tasks.division.tape_values import opened
 from membership.features import RELEASE
 from p2p.cli import cli
-from p2p.client.launches.elsewhere import other_changes
-from p2p.client.shares import disks as mounts
+from p2p.client.user_files import disks as mounts
+from p2p.extensions.each_and_launch.client.elsewhere import other_changes
 from p2p.files.name_files import NameFiles
 from p2p.messages.leader_worker import PAGED_FORMAT, unpack_record
 from p2p.messages.stored import format_of

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce.interfaces.each_and_launch.stop_pipe import Stop, StopPipe
+from mapreduce.system.stop_pipe import Stop, StopPipe
 from p2p.tasks.stopping_scripts import SAVE_LIMIT_S, StoppingScripts
 
 

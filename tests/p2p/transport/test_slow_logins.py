@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from p2p.hosts.login import HostFailed, Login
+from p2p.extensions.hosts.login import HostFailed, Login
 from p2p.transport import slow_logins
 from p2p.transport.masters import Master
 from p2p.transport.saved_ring import SavedHost

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from p2p.shares.readonly.attaching import DEVICE
+from p2p.extensions.shares.peer.readonly.attaching import DEVICE
 from tools.checks.readonly.generating import generate, groups_of
 from tools.checks.readonly.judging import EQUAL, Verdict, judge
 from tools.checks.readonly.programs import Change, Program, Setting, Submit

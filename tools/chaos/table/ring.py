@@ -17,8 +17,8 @@ from membership.view import Status
 from p2p.blobs import is_blob
 from p2p.client import process_faults
 from p2p.client.files import FileClient
-from p2p.client.launches.snapshots import current_snapshot, folder_of
 from p2p.errors import PeerError
+from p2p.extensions.each_and_launch.client.snapshots import current_snapshot, folder_of
 from p2p.transport.key_source import KeySource
 from tools.chaos import proc
 from tools.chaos.injectors.hosts import LAPTOP, Hosts

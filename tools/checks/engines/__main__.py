@@ -10,9 +10,9 @@ from tools.checks.engines.clusters import CLUSTERS, ENGINE_VARIABLE
 from tools.release.environments import ROOT, environment, lowest, requirements, run
 
 TESTS = [
-    f"tests/mapreduce/engines/backends/test_{kind}_on_engines.py"
+    f"tests/mapreduce/extensions/backends/test_{kind}_on_engines.py"
     for kind in ("datasets", "control", "jobs", "own_code")
-] + ["tests/mapreduce/engines/backends/test_run_index.py::test_a_killed_worker_changes_no_byte"]
+] + ["tests/mapreduce/extensions/backends/test_run_index.py::test_a_killed_worker_changes_no_byte"]
 SHORT = "wordcount or sessions or traceback or interrupt or on_s3 or killed_spark"
 EXTRAS = ("arrow", "warc")
 MEASUREMENTS = {

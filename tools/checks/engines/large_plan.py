@@ -26,12 +26,12 @@ from unittest.mock import patch
 from xxhash import xxh3_128_digest
 
 from mapreduce import Job, TotalOrder, identity
-from mapreduce.engines.backends import cluster_executor
-from mapreduce.engines.backends.driver_messages import Call, Outcome, Status
-from mapreduce.engines.backends.indexed_merges import IndexedBlock, MergedIndex
-from mapreduce.engines.backends.run_index import IndexedOutput, RunIndex
-from mapreduce.engines.backends.store import open_store, unique_name
-from mapreduce.engines.backends.transfers import output_path
+from mapreduce.extensions.backends import cluster_executor
+from mapreduce.extensions.backends.driver_messages import Call, Outcome, Status
+from mapreduce.extensions.backends.indexed_merges import IndexedBlock, MergedIndex
+from mapreduce.extensions.backends.run_index import IndexedOutput, RunIndex
+from mapreduce.extensions.backends.store import open_store, unique_name
+from mapreduce.extensions.backends.transfers import output_path
 from mapreduce.records.values.columns import pack_column
 from mapreduce.reports.traces.meter import Meter
 from mapreduce.tasks.orders import MapOrder, SampleOrder, TaskDone

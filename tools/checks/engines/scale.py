@@ -24,8 +24,8 @@ from statistics import median
 from typing import Any
 
 from mapreduce import Job
-from mapreduce.engines.backends import cluster_executor
-from mapreduce.engines.backends.store import UrlStore
+from mapreduce.extensions.backends import cluster_executor
+from mapreduce.extensions.backends.store import UrlStore
 from tools.checks.engines.clusters import CLUSTERS, WORKERS, local_s3
 from tools.checks.engines.samples import sample_input
 

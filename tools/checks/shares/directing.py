@@ -12,8 +12,8 @@ from typing import Any, assert_never
 from unittest.mock import patch
 
 from mapreduce.errors import ShareFailed
+from p2p.extensions.shares.peer.updates import Update
 from p2p.messages.shares import Entry
-from p2p.shares.updates import Update
 from tools.checks.shares.judging import Result, Verdict, _empty_trash, differences_of
 from tools.checks.shares.operations import Operation, perform, tree
 from tools.checks.shares.played_peer import PlayedPeer

@@ -18,8 +18,8 @@ from typing import Literal, Protocol, assert_never
 from unittest.mock import patch
 
 from mapreduce.errors import ShareFailed
-from p2p.client.shares.trash import runs, stores
-from p2p.client.shares.trash.journal import all_runs
+from p2p.client.trash import runs, stores
+from p2p.client.trash.journal import all_runs
 from tools.checks.shares.footprints import Unfit, footprint
 from tools.checks.shares.layouts import Layout, World, new_world
 from tools.checks.shares.one_machine import Expected, expected

@@ -11,20 +11,20 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from p2p.client.shares import appends
-from p2p.client.shares.arrivals import Arrival
-from p2p.client.shares.arriving_files import ArrivingFiles
-from p2p.client.shares.deletions import Deletions
-from p2p.client.shares.ledger import Ledger, Verdict, Version
-from p2p.client.shares.named_paths import AnchoredPath
-from p2p.client.shares.ring_share import RingShare
-from p2p.client.shares.trash.pool_trash import Trash, item_of
-from p2p.client.shares.writing import Occupant
+from p2p.client.trash.pool_trash import Trash, item_of
+from p2p.client.user_files.named_paths import AnchoredPath
+from p2p.client.user_files.writing import Occupant
+from p2p.extensions.shares.client import appends
+from p2p.extensions.shares.client.arrivals import Arrival
+from p2p.extensions.shares.client.arriving_files import ArrivingFiles
+from p2p.extensions.shares.client.deletions import Deletions
+from p2p.extensions.shares.client.ledger import Ledger, Verdict, Version
+from p2p.extensions.shares.client.ring_share import RingShare
+from p2p.extensions.shares.peer.kept import users
+from p2p.extensions.shares.peer.kept.folder_reuse import FolderReuse
+from p2p.extensions.shares.peer.tree import Tree, has_same_content
+from p2p.extensions.shares.peer.updates import Update
 from p2p.messages.shares import FOLDER, Entry, EntryKind
-from p2p.shares.kept import users
-from p2p.shares.kept.folder_reuse import FolderReuse
-from p2p.shares.tree import Tree, has_same_content
-from p2p.shares.updates import Update
 
 _is_intact = FolderReuse._is_intact
 _append = ArrivingFiles._append

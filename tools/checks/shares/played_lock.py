@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from typing import assert_never
 
-from mapreduce.interfaces.calls.objects.ledger import (
+from mapreduce.extensions.calls.objects.ledger import (
     Apply,
     Asker,
     Dismiss,
@@ -14,7 +14,7 @@ from mapreduce.interfaces.calls.objects.ledger import (
     Refuse,
     Reply,
 )
-from mapreduce.interfaces.calls.objects.questions import Request, Trace
+from mapreduce.extensions.calls.objects.questions import Request, Trace
 from tools.checks.shares.played_threads import Scheduler
 
 ACQUIRE = b"acquire"

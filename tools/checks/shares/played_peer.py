@@ -31,13 +31,13 @@ from mapreduce.tasks.orders import CallReport, ScriptAnswer, ScriptQuestion
 from membership.view import NodeId
 from p2p.blobs import Extent
 from p2p.blocks import RingPath
+from p2p.extensions.shares.peer.host import ShareHost
+from p2p.extensions.shares.peer.kept.shelf import Shelf
+from p2p.extensions.shares.peer.readonly.relay import Relay
+from p2p.extensions.shares.peer.work import SharedWork
 from p2p.files.blobs.extent_copies import ExtentCopy
 from p2p.messages.calls import ChannelClosed, Packet
 from p2p.messages.shares import ShareClosed, SharePacket
-from p2p.shares.host import ShareHost
-from p2p.shares.kept.shelf import Shelf
-from p2p.shares.readonly.relay import Relay
-from p2p.shares.work import SharedWork
 from p2p.storage.removals import IN_PLACE
 from p2p.storage.spares import Spares
 from p2p.tasks import events as t
@@ -348,7 +348,7 @@ def claiming(folder: str, call: tuple[int, int] | None, shared: SharedPaths | No
 
 
 class PlayedWorkers:
-    """Stands in for `p2p.shares.workers.ShareWorkers`."""
+    """Stands in for `p2p.extensions.shares.peer.workers.ShareWorkers`."""
 
     def __init__(self, runner: Any, share: str) -> None:
         self._peer: PlayedPeer = runner.peer

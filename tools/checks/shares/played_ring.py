@@ -25,24 +25,24 @@ from unittest.mock import Mock, patch
 from msgspec.msgpack import Decoder
 
 from mapreduce.errors import ShareFailed
-from mapreduce.interfaces.calls.objects.ledger import Asker, Reply
+from mapreduce.extensions.calls.objects.ledger import Asker, Reply
 from mapreduce.system.changes import locks
 from mapreduce.system.sharing import events
 from mapreduce.system.sharing.lazy_share import LazyShare, current_share
 from mapreduce.system.sharing.paths import SharedPaths, shared_paths
 from mapreduce.system.sharing.share_errors import Failures
 from membership.view import Status
-from p2p.calls.channel import Channel
 from p2p.client.blobs.planning import Blob
-from p2p.client.calls.batch_files import BatchFiles
-from p2p.client.shares import ring_share
-from p2p.client.shares.exchange import ShareListener
-from p2p.client.shares.lasting_share import LastingShare
+from p2p.extensions.calls.client.batch_files import BatchFiles
+from p2p.extensions.calls.peer.channel import Channel
+from p2p.extensions.shares.client import ring_share
+from p2p.extensions.shares.client.exchange import ShareListener
+from p2p.extensions.shares.client.lasting_share import LastingShare
+from p2p.extensions.shares.peer import blobs as peers_blobs
+from p2p.extensions.shares.peer import folder, host
+from p2p.extensions.shares.peer.kept import users
 from p2p.messages.calls import ChannelClosed
 from p2p.messages.shares import MAX_MESSAGE_BYTES, FromFolder, ToFolder
-from p2p.shares import blobs as peers_blobs
-from p2p.shares import folder, host
-from p2p.shares.kept import users
 from p2p.storage.segments import WHOLE
 from tools.checks.shares.judging import Result
 from tools.checks.shares.layouts import BYSTANDERS_TEXT
@@ -250,7 +250,7 @@ def _ignore(_line: str) -> None:
 
 
 class _Exchange:
-    """Stands in for `p2p.client.shares.exchange.ShareExchange`, with a channel to each peer."""
+    """Stands in for `p2p.extensions.shares.client.exchange.ShareExchange`, with a channel to each peer."""
 
     def __init__(self, ring: PlayedRing) -> None:
         self._ring = ring
@@ -323,7 +323,7 @@ class _Batch:
 
 
 class _Pool:
-    """Treats its `LazyShare` as `mapreduce.interfaces.calls.intake` and `p2p.client.calls.batches` do."""
+    """Treats its `LazyShare` as a pool's `intake` and `batches` do."""
 
     def __init__(self, ring: PlayedRing, lazy_share: LazyShare) -> None:
         self._ring = ring

@@ -16,10 +16,10 @@ from pathlib import Path
 from mapreduce.engines.kept import uses
 from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.protocol.record import JobRecord, StageRecord, StageUses, Tape, TapeRows
-from mapreduce.interfaces.each_and_launch.partial_output import replace_files
+from mapreduce.records.outputs.partial_output import replace_files
 from membership.features import LEVEL
-from p2p.client.launches.changes import Change
-from p2p.client.launches.elsewhere import files_for_output
+from p2p.extensions.each_and_launch.client.changes import Change
+from p2p.extensions.each_and_launch.client.elsewhere import files_for_output
 from p2p.messages.leader_worker import pack_record
 
 ARCHIVE = "singles.tar.gz"

@@ -17,15 +17,11 @@ from pathlib import Path
 from unittest.mock import patch
 
 from mapreduce.system.sharing.copying import digest_of
-from p2p.client.shares.trash import Trash
-from p2p.client.shares.trash.journal import ItemKind
-from p2p.client.shares.trash.runs import end_runs
+from p2p.client.trash import Trash
+from p2p.client.trash.journal import ItemKind
+from p2p.client.trash.runs import end_runs
+from p2p.client.user_files.named_paths import AnchoredPath
 from p2p.messages.shares import Link
-
-try:
-    from p2p.client.shares.named_paths import AnchoredPath
-except ImportError:  # this also records the samples of releases up to 0.9.0
-    from p2p.client.shares.named_paths import Place as AnchoredPath  # type: ignore[attr-defined,no-redef]
 
 ARCHIVE = "trash.tar.gz"
 PLACEHOLDER = "/SAMPLE"
@@ -44,7 +40,7 @@ def write(directory: Path) -> None:
         os.environ["XDG_STATE_HOME"] = str(top / "state")
         _displace(top / "project")
         if hasattr(ItemKind, "DISK"):  # since 0.8.0
-            with patch("p2p.client.shares.disks.TABLE", table_of_mounts(top)):
+            with patch("p2p.client.user_files.disks.TABLE", table_of_mounts(top)):
                 _replace_on_disk(top / "project")
             end_runs()
         _rewrite_paths(top, str(top), PLACEHOLDER)

@@ -23,7 +23,7 @@ from mapreduce.tasks.call_marks import Marked, mark_path, read_mark
 from mapreduce.tasks.child_process import Child
 from mapreduce.tasks.division import divider, inner_calls, own_time, taped_run, taping, witnesses
 from mapreduce.tasks.task_files import SharedRuns
-from p2p.shares.readonly import relay
+from p2p.extensions.shares.peer.readonly import relay
 from p2p.tasks import preloading
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.kernel import Kernel, Process

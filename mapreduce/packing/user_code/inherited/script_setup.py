@@ -21,7 +21,7 @@ from mapreduce.packing.user_code.inherited.warning_filters import Filter, presen
 
 __all__ = ["ScriptSetup", "adopt", "present_setup"]
 
-_COMMANDS = ("mapreduce.interfaces.cli.", "mapreduce.interfaces.mrjobs.", "p2p.cli.")
+_COMMANDS = ("mapreduce.interfaces.cli.", "mapreduce.extensions.mrjobs.", "p2p.cli.")
 
 
 class ScriptSetup(NamedTuple):

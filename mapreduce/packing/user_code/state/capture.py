@@ -132,7 +132,7 @@ class JobWalk:
                 (
                     "mapreduce.interfaces.datasets",
                     "mapreduce.interfaces.sessions",
-                    "mapreduce.interfaces.calls",
+                    "mapreduce.extensions.calls",
                 )
             )
             for name in found.libraries

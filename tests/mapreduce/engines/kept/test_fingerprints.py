@@ -193,8 +193,8 @@ def test_one_of_many_objects_counts() -> None:
 @pytest.mark.parametrize(
     ("source", "package"),
     [
-        ("from mapreduce.interfaces.mrjobs.job import MRJob as f", "mrjobs"),
-        ("from mapreduce.interfaces.streaming.tasks import TaskSetup as f", "streaming"),
+        ("from mapreduce.extensions.mrjobs.job import MRJob as f", "mrjobs"),
+        ("from mapreduce.extensions.streaming.tasks import TaskSetup as f", "streaming"),
         ("def f():\n    import mapreduce.streaming.tasks", "streaming"),
     ],
 )

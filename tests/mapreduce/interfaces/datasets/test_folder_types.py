@@ -14,7 +14,7 @@ import ringreduce as rr
 
 from mapreduce.errors import JobError
 from mapreduce.system.warning_lines import forget_warnings
-from tests.mapreduce.engines.backends.test_direct_parts import files_at
+from tests.mapreduce.extensions.backends.test_direct_parts import files_at
 
 pq = pytest.importorskip("pyarrow.parquet")
 pytestmark = pytest.mark.usefixtures("inline")

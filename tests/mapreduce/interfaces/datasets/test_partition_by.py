@@ -19,7 +19,7 @@ from mapreduce.errors import JobError, OutputError
 from mapreduce.interfaces.datasets import partition_by
 from mapreduce.records.columns import partitioned
 from mapreduce.records.outputs import file_plans, sections
-from tests.mapreduce.engines.backends.test_direct_parts import files_at
+from tests.mapreduce.extensions.backends.test_direct_parts import files_at
 
 pa = pytest.importorskip("pyarrow")
 pytestmark = pytest.mark.usefixtures("inline")

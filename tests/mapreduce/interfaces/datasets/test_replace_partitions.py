@@ -22,7 +22,7 @@ from mapreduce.records.outputs.local_tables import LocalTable
 from mapreduce.records.outputs.table_runs import Run
 from mapreduce.records.outputs.url_outputs import UrlDirectory
 from mapreduce.records.outputs.url_tables import UrlTable
-from tests.mapreduce.engines.backends.test_direct_parts import files_at
+from tests.mapreduce.extensions.backends.test_direct_parts import files_at
 from tests.mapreduce.interfaces.datasets.nights import (
     BEGINNINGS,
     Interrupted,

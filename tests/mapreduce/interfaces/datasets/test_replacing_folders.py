@@ -12,7 +12,7 @@ import ringreduce as rr
 
 from mapreduce.errors import InputError, OutputError
 from mapreduce.records.outputs.url_outputs import UrlDirectory, UrlStorage
-from tests.mapreduce.engines.backends.test_direct_parts import files_at
+from tests.mapreduce.extensions.backends.test_direct_parts import files_at
 from tests.mapreduce.interfaces.datasets.test_partition_by import days, write
 from tests.mapreduce.interfaces.datasets.test_partition_by import out as out  # noqa: PLC0414 - a fixture
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import ringreduce as rr
 
-from tests.mapreduce.engines.backends.test_direct_parts import files_at
+from tests.mapreduce.extensions.backends.test_direct_parts import files_at
 from tests.mapreduce.interfaces.datasets.nights import replace, rows_of
 from tests.mapreduce.interfaces.datasets.test_partition_by import out as out  # noqa: PLC0414 - a fixture
 

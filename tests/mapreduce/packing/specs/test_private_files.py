@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from mapreduce.errors import JobDefinitionError, UsageError
-from mapreduce.interfaces.each_and_launch.mentions import mentions_of
-from mapreduce.interfaces.streaming.shipping import JobFiles
+from mapreduce.extensions.each_and_launch.mentions import mentions_of
+from mapreduce.extensions.streaming.shipping import JobFiles
 from mapreduce.packing.specs.bundling import bundle, unbundle
 from mapreduce.packing.specs.ignored_files import WORTH_LISTING
 from mapreduce.packing.specs.shipments import Shipment

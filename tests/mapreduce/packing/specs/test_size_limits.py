@@ -9,7 +9,7 @@ import pytest
 
 from mapreduce import Job, identity
 from mapreduce.errors import JobDefinitionError
-from mapreduce.interfaces.calls.call_mapper import Runner
+from mapreduce.extensions.calls.call_mapper import Runner
 from mapreduce.packing.specs import size_limits
 from mapreduce.packing.specs.size_limits import check_job, check_whole
 from mapreduce.packing.specs.spec import JobCode, JobPlan, JobSpec, StepPlan

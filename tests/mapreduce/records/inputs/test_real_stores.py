@@ -18,8 +18,8 @@ import fsspec
 import pytest
 
 from mapreduce import Job, Parquet, WholeFile, task
-from mapreduce.engines.backends.store import open_store
 from mapreduce.errors import JobError, OutputError
+from mapreduce.extensions.backends.store import open_store
 from mapreduce.records.inputs.remote_encoded import decoded_copy
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.inputs.store_connection import file_system

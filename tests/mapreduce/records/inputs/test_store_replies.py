@@ -14,8 +14,8 @@ from fsspec.asyn import get_loop
 from fsspec.registry import _registry
 from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 
-from mapreduce.engines.backends.store import open_store
 from mapreduce.errors import EnvironmentFailed, InputError
+from mapreduce.extensions.backends.store import open_store
 from mapreduce.records.inputs import remote_azure, retries
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.inputs.store_connection import file_system

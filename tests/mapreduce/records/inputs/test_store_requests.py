@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from mapreduce.context import task
-from mapreduce.engines.backends.store import UrlStore
 from mapreduce.errors import EnvironmentFailed, InputError
+from mapreduce.extensions.backends.store import UrlStore
 from mapreduce.records.inputs import retries, store_connection
 from mapreduce.records.inputs.remarks import Remarks
 from mapreduce.records.inputs.split_planning import expand

@@ -20,7 +20,7 @@ from mapreduce.records.outputs.sections import frames_in
 from mapreduce.records.outputs.staging import stage
 from mapreduce.records.outputs.styles import Style, style_of
 from mapreduce.records.outputs.url_outputs import UrlStorage
-from tests.mapreduce.engines.backends.test_direct_parts import files_at
+from tests.mapreduce.extensions.backends.test_direct_parts import files_at
 from tests.mapreduce.records.outputs.test_finishing import inline
 from tests.mapreduce.records.outputs.test_remote_outputs import URL, Dying, Killed
 from tests.mapreduce.records.outputs.test_remote_outputs import store as store  # noqa: PLC0414 - a fixture

@@ -20,7 +20,7 @@ from mapreduce.records.outputs.remote_outputs import RemoteOutput
 from mapreduce.records.outputs.staging import stage
 from mapreduce.records.outputs.styles import Dialect, Style
 from mapreduce.records.outputs.url_outputs import UrlStorage
-from tests.mapreduce.engines.backends.test_direct_parts import files_at
+from tests.mapreduce.extensions.backends.test_direct_parts import files_at
 
 URL = "memory://finished"
 PARQUET = Style("parquet")

@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 import pytest
 
-from mapreduce.interfaces.calls.direct import call_progress
+from mapreduce.extensions.calls.direct import call_progress
 from mapreduce.reports.report import idle_line, waits
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.terminal import ERASE_REST

@@ -14,9 +14,9 @@ import pytest
 
 from mapreduce.engines.kept import uses as u
 from mapreduce.engines.kept.shared_writes import SharedWrites
-from mapreduce.interfaces.calls.call_endings import settle
-from mapreduce.interfaces.calls.call_mapper import _run
-from mapreduce.interfaces.calls.unread import UnreadFailures
+from mapreduce.extensions.calls.call_endings import settle
+from mapreduce.extensions.calls.call_mapper import _run
+from mapreduce.extensions.calls.unread import UnreadFailures
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.packing.user_code.whose_code import source_file
 from mapreduce.records.values.key_bytes import equality_bytes

@@ -204,7 +204,7 @@ def test_so_is_a_command_that_a_pool_runs_with_none_of_the_users_code(warned, ca
     said = warned(f"""
         import _thread, operator, queue
         from functools import partial
-        from mapreduce.interfaces.calls.pickling import run_chunk
+        from mapreduce.extensions.calls.pickling import run_chunk
         commands = ["cat data/a.txt"]
         done = queue.SimpleQueue()
         results = map(operator.call, [partial({call})])
@@ -359,7 +359,7 @@ def test_the_search_of_urllib_for_proxies_is_not_named(warned):
 @pytest.mark.slow
 def test_local_work_starts_without_the_observer_and_the_judge():
     modules = (
-        "mapreduce.tasks.child, mapreduce.engines.local.job_run, mapreduce.interfaces.calls.direct.codec"
+        "mapreduce.tasks.child, mapreduce.engines.local.job_run, mapreduce.extensions.calls.direct.codec"
     )
     command = [sys.executable, "-c", f"import sys, {modules}; print(*sys.modules)"]
     imported = subprocess.check_output(command, text=True).split()

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from mapreduce.interfaces.calls import call_mapper
+from mapreduce.extensions.calls import call_mapper
 from mapreduce.system.sharing.paths import shared_paths
 from mapreduce.system.sharing.readonly_paths import readonly_paths, with_readonly
 from mapreduce.system.sharing.working_folder import WorkingFolder

@@ -11,12 +11,12 @@ from importlib import import_module
 from typing import Any
 
 ORDERS = "READONLY_CHECK_ORDERS"
-SERVER = "p2p.shares.readonly.server"
+SERVER = "p2p.extensions.shares.peer.readonly.server"
 
 
 def _module(name: str) -> Any:
     """`unittest.mock` would double the time that a server takes to start."""
-    return import_module(f"p2p.shares.readonly.{name}")
+    return import_module(f"p2p.extensions.shares.peer.readonly.{name}")
 
 
 def _ignore_stale() -> None:

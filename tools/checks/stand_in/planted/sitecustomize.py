@@ -10,7 +10,7 @@ VARIABLE = "PLANTED_MISTAKE"
 
 def _initialize_again() -> None:
     """Workers take each program of a pool for that of another."""
-    from mapreduce.interfaces.calls.variable_versions import VariableVersions
+    from mapreduce.extensions.calls.variable_versions import VariableVersions
 
     revised = VariableVersions.revised
 
@@ -26,7 +26,7 @@ def _only_warn() -> None:
 
 
 def _keep_trash_in_project() -> None:
-    patch("p2p.client.shares.trash.stores.state_directory", lambda: os.path.abspath(".state")).start()
+    patch("p2p.client.trash.stores.state_directory", lambda: os.path.abspath(".state")).start()
 
 
 PLANTS: dict[str, Callable[[], None]] = {

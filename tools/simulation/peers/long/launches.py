@@ -17,15 +17,15 @@ from typing import Any
 import ringreduce as rr
 
 from mapreduce.engines.ring.worker import extra_slots
-from mapreduce.interfaces.each_and_launch import launch
+from mapreduce.extensions.each_and_launch import launch
 from mapreduce.packing.specs import configuring
 from mapreduce.packing.specs.given_records import Records
 from mapreduce.packing.specs.step_inputs import Items, OwnInputs
 from mapreduce.plan import LAUNCH_STEP, LAUNCH_VARIABLE
-from p2p.cli.jobs.launch import MAX_LAUNCH_ATTEMPTS
 from p2p.client import swarm as swarms
 from p2p.client.sending import launched
 from p2p.errors import NoPeerReached
+from p2p.extensions.each_and_launch.cli.launch import MAX_LAUNCH_ATTEMPTS
 from tools.simulation.peers.kernel import Process
 from tools.simulation.peers.long.loops import packed
 from tools.simulation.peers.long.ring import Ring

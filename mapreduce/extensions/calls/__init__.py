@@ -1,0 +1,7 @@
+"""Function calls on workers: `Executor`, and the backend for joblib.
+
+Begin with `mapreduce.extensions.calls.choice`.
+
+`unread` and `failure_watch` report a failed call that the script has not read, or waits for in vain.
+`task_exit` ends the workers of calls that run as jobs.
+"""

@@ -1,0 +1,78 @@
+"""Which site has room for a batch, and which of several gets it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from math import inf
+
+from mapreduce.extensions.calls.direct.headcount import with_free_worker
+from mapreduce.extensions.calls.direct.site_speeds import SpeedVerdict
+
+__all__ = ["SiteRoom", "best_site", "unless_passed_over"]
+
+
+@dataclass(slots=True, eq=False)
+class SiteRoom:
+    """The slots of one site, and what the owner has put into them."""
+
+    number: int
+    slots: int
+    limit: int | None = None  # `Owner.limit_sites`
+    batches: int = 0
+    workers: int = 0  # see `mapreduce.extensions.calls.direct.headcount`
+    stalled_at: float = -inf  # when it gave a batch back, unless it has run one since
+    is_reported: bool = False
+    verdict: SpeedVerdict | None = None  # None: its speed does not matter now
+
+    @property
+    def is_passed_over(self) -> bool:
+        """Whether it is too slow for the last calls."""
+        return self.verdict is not None and self.verdict.depth == 0
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether its speed puts it behind other sites."""
+        return self.verdict is not None and self.verdict.is_slow
+
+    @property
+    def is_full(self) -> bool:
+        """Whether a further batch would wait for a slot."""
+        return self.batches >= self.usable_slots
+
+    @property
+    def usable_slots(self) -> int:
+        """Its slots within the limit."""
+        return min(self.slots, self.limit or self.slots)
+
+    def has_room(self, batches_per_slot: int) -> bool:
+        """Under a limit no batch is sent ahead, since it would begin in one of the other slots."""
+        if self.usable_slots < self.slots:
+            return self.batches < self.usable_slots
+        depth = batches_per_slot if self.verdict is None else max(1, self.verdict.depth)
+        return self.batches < depth * self.slots
+
+
+def best_site(
+    candidates: Iterable[SiteRoom], batches_per_slot: int, max_processes: int | None, *, is_urgent: bool
+) -> SiteRoom | None:
+    """Return the candidate that gets a call, or None if the call must wait. An urgent call needs no room.
+
+    A site that has stalled comes late: its slots look free, but other jobs may hold them.
+    """
+    with_slots = [site for site in candidates if site.slots]
+    welcome = with_slots if is_urgent else unless_passed_over(with_slots)
+    with_room = [site for site in welcome if is_urgent or site.has_room(batches_per_slot)]
+    if max_processes:
+        with_worker = with_free_worker(with_slots, max_processes)
+        with_room = with_worker or (with_room if is_urgent else [])
+    return min(
+        with_room,
+        key=lambda site: (site.is_full, site.stalled_at, site.is_slow, site.batches / site.slots),
+        default=None,
+    )
+
+
+def unless_passed_over(sites: Collection[SiteRoom]) -> Collection[SiteRoom]:
+    """Leave out the sites that are too slow for the last calls, if there are others."""
+    return [site for site in sites if not site.is_passed_over] or sites

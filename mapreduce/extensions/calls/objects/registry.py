@@ -1,0 +1,204 @@
+"""The objects that an executor shares, and how each is pickled.
+
+=========================  ===================  ===================  =======================================
+object                     on this machine      on a ring            if calls run as jobs
+=========================  ===================  ===================  =======================================
+lock, queue, event, value  a handle             a handle             refused
+a Manager's proxy          itself, with a key   a handle             itself, if workers can reach its Manager
+named shared memory        itself               refused              itself, on this machine
+=========================  ===================  ===================  =======================================
+
+A worker may keep a handle for its later calls, so an object is held until the executor or its Manager ends.
+
+Shell: looks at the objects of this process.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from types import FunctionType, ModuleType
+from typing import Any
+from weakref import WeakValueDictionary
+
+from mapreduce.extensions.calls.objects.baselines import Baselines
+from mapreduce.extensions.calls.objects.object_kinds import PACKAGES, Kind, behaviour_of, kind_of, name_of
+from mapreduce.system.compatibility import keeps_module_objects_apart
+
+__all__ = ["NotShareable", "Registry", "Shared"]
+
+MAX_SEARCHED = 256  # objects within a module's global
+_NEVER_SHARED = (None, Kind.MEMORY, Kind.PIPE, Kind.PROGRESS_LOCK)
+
+
+class NotShareable(TypeError):
+    """Workers cannot use an object. The message has the remedy."""
+
+
+@dataclass(slots=True, eq=False)
+class Shared:
+    """An object of the script. `holders` are the agents that have acquired it, once for each time."""
+
+    number: int
+    value: Any
+    behaviour: Kind
+    is_proxy: bool
+    holders: list[object] = field(default_factory=list)
+
+
+class Registry:
+    """The objects that one executor shares with its calls. Any thread may use it.
+
+    Args:
+        is_local: workers run on this machine.
+        is_direct: calls do not run as jobs, so they have a channel to the script.
+
+    Attributes:
+        objects: by their numbers.
+        is_used: a call has got an object, perhaps one that it reaches by itself.
+        is_on_trial: one worker runs the initializer ahead of the others. If that asks a queue for an item, or
+            waits long for an object, all calls fail.
+        changed_by_initializers, changed_by_calls: the numbers of those objects.
+        on_initializers_change: is called when an initializer has changed an object, before it goes on.
+    """
+
+    def __init__(self, *, is_local: bool, is_direct: bool) -> None:
+        self.objects: dict[int, Shared] = {}
+        self.baselines = Baselines()
+        self.is_used = False
+        self.is_on_trial = False
+        self.changed_by_initializers: set[int] = set()
+        self.changed_by_calls: set[int] = set()
+        self.on_initializers_change: Callable[[], None] = lambda: None
+        self._by_identity: dict[object, Shared] = {}
+        self._proxies: dict[object, Any] = {}  # one of each Manager that this process runs, by its address
+        self._of_modules = WeakValueDictionary[int, Any]()  # what `is_within` has found, by id
+        self._is_local = is_local
+        self._is_direct = is_direct
+
+    def reduction(self, value: Any) -> tuple[Any, ...] | None:
+        """Return how to pickle a shared object; None for all else.
+
+        Raises:
+            NotShareable: these workers cannot use it.
+        """
+        cls: type = type(value)
+        kind = kind_of(cls)
+        if kind is None or (kind is Kind.MEMORY and self._is_local):
+            return None
+        if kind is Kind.PROGRESS_LOCK:  # it guards the terminal, to which only the script writes
+            return cls, ()
+        if kind is Kind.PROXY and "_token" not in vars(value):  # a handle, in a pool within a call
+            return None
+        from mapreduce.extensions.calls.objects.handles import handle_reduction, proxy_reduction
+
+        self.is_used = True
+        if kind is Kind.PROXY and self._connects_itself(value):
+            return proxy_reduction(value)
+        self._check(value, kind)
+        is_of_module = id(value) in self._of_modules
+        return handle_reduction(self._add(value, kind).number, value, kind, is_of_module=is_of_module)
+
+    def is_within(self, value: object) -> bool:
+        """Whether a module's global is an object that calls can share, or a small holder of one."""
+        modules = (f"{package}.{name}" for package in PACKAGES for name in ("synchronize", "managers"))
+        if not self._is_direct or not any(module in sys.modules for module in modules):
+            return False
+        if keeps_module_objects_apart():
+            return False
+        found = [value]
+        for member in found:  # which grows
+            cls: type = type(member)
+            if kind_of(cls) not in _NEVER_SHARED:
+                self._of_modules[id(member)] = member
+            is_code = issubclass(cls, type | FunctionType | ModuleType)
+            if not is_code and kind_of(cls) is None and cls.__module__ != "logging":
+                found += gc.get_referents(member)[: MAX_SEARCHED - len(found)]
+        return any(id(member) in self._of_modules for member in found)
+
+    def close(self) -> None:
+        """Let go of all objects."""
+        self.objects.clear()
+        self.baselines = Baselines()
+        self._by_identity.clear()
+        self._proxies.clear()
+
+    def _connects_itself(self, proxy: Any) -> bool:
+        has_network_address = isinstance(proxy._token.address, tuple)
+        return self._is_local or (has_network_address and not self._is_direct)
+
+    def _check(self, value: Any, kind: Kind) -> None:
+        name = name_of(value, kind)
+        if kind is Kind.MEMORY:
+            raise NotShareable(f"a {name} is shared memory, which other machines lack: pass its content")
+        if kind is Kind.PIPE:
+            raise NotShareable("workers cannot use the end of a Pipe: use a Queue")
+        if kind in (Kind.VALUE, Kind.ARRAY) and not _is_flat(type(value.get_obj()), kind):
+            raise NotShareable(f"this {name} holds structures in shared memory: use one for each field")
+        if kind is not Kind.PROXY and type(value).__module__.partition(".")[0] not in PACKAGES:
+            # An agent waits in turns, so it would run the subclass's method many times.
+            raise NotShareable(f"workers cannot use the subclass {name}: hold the standard object instead")
+        if not self._is_direct:
+            remedy = "take it from a multiprocessing.Manager()" if self._is_local else "return values instead"
+            raise NotShareable(
+                f"calls that run as jobs, as with `keep` or on Dask, Ray or Spark, share no {name}: {remedy}"
+            )
+
+    def _add(self, value: Any, kind: Kind) -> Shared:
+        is_proxy = kind is Kind.PROXY
+        # Each read of a nested object gives a new proxy.
+        identity = (value._token.address, value._token.id) if is_proxy else id(value)
+        shared = self._by_identity.get(identity)
+        if shared is None:
+            if is_proxy:
+                self._note_manager(value)
+            elif kind is Kind.QUEUE:
+                value = _second_end(value)
+            number = int.from_bytes(os.urandom(8))  # a handle of another executor must find nothing
+            new = Shared(number, value, behaviour_of(value, kind), is_proxy)
+            shared = self._by_identity.setdefault(identity, new)
+        self.objects[shared.number] = shared
+        return shared
+
+    def _note_manager(self, proxy: Any) -> None:
+        """Forget ended Managers when another comes. Each agent has a socket to each, and joblib's stay."""
+        if proxy._manager is None or proxy._token.address in self._proxies:
+            return
+        for address, other in self._proxies.copy().items():
+            state = other._manager._state
+            if state.value != state.SHUTDOWN:
+                continue
+            self._proxies.pop(address, None)
+            other._address_to_local.pop(address, None)  # where multiprocessing keeps those sockets
+            for identity, shared in self._by_identity.copy().items():
+                if shared.is_proxy and shared.value._token.address == address:
+                    self._by_identity.pop(identity, None)
+                    self.objects.pop(shared.number, None)
+        self._proxies[proxy._token.address] = proxy
+
+
+def _second_end(queue: Any) -> Any:
+    """Return an end of a queue for the calls, which stays open if the script closes its own.
+
+    Both ends have one buffer and one thread that writes it to the pipe. So a sentinel that the script puts
+    cannot overtake the items of finished calls.
+    """
+    with queue._notempty:
+        if queue._closed:
+            raise NotShareable("the script has closed this Queue: close it after the calls are submitted")
+        if queue._thread is None:
+            queue._start_thread()
+        queue._close = None  # the thread and the pipe now end when the queue is collected
+    queue.cancel_join_thread()  # or items that nobody reads would keep the script from exiting
+    end = object.__new__(type(queue))
+    vars(end).update(vars(queue), _closed=False, _first_end=queue)
+    return end
+
+
+def _is_flat(ctype: Any, kind: Kind) -> bool:
+    """Whether reading gives plain values. A write to the copy of a structure would be lost."""
+    item = ctype._type_ if kind is Kind.ARRAY else ctype
+    return isinstance(getattr(item, "_type_", None), str)

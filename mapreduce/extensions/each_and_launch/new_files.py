@@ -1,0 +1,121 @@
+"""Puts the files that commands of `each` create without `{out}` among the user's own.
+
+A file is written under a hidden name, and then linked to its own. So it appears whole, and never replaces
+another, even one that is created at the same moment. The hidden name tells the host and the process, so that
+a later run can remove what a killed one has left.
+
+Shell: writes files.
+"""
+
+from __future__ import annotations
+
+import errno
+import filecmp
+import os
+import re
+import socket
+import zlib
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from functools import partial
+
+from mapreduce.extensions.each_and_launch.command_rows import is_below
+from mapreduce.extensions.each_and_launch.templates import own_path
+from mapreduce.records.inputs.names import shown
+from mapreduce.records.outputs.part_writing import writing
+from mapreduce.system.whole_files import link_or_move
+
+__all__ = ["NewFiles", "NotStored"]
+
+# The destination takes no such file. That fails no command, as the file may be scratch.
+# A full disk ends the run.
+_REFUSALS = (errno.EEXIST, errno.ENOTDIR, errno.EACCES, errno.EPERM, errno.EROFS, errno.ENAMETOOLONG)
+
+
+class NotStored(Exception):
+    """A file could not arrive. The text is a warning for the user."""
+
+
+class NewFiles:
+    """The new files of one run.
+
+    Args:
+        local_inputs: The inputs of these names are on this machine.
+
+    Attributes:
+        count: This many files have arrived.
+    """
+
+    def __init__(self, local_inputs: Collection[str]) -> None:
+        self.count = 0
+        self._local_inputs = local_inputs
+        self._prefix = f".each-{zlib.crc32(os.fsencode(socket.gethostname())):08x}-"
+        self._swept_folders: set[str] = set()
+
+    def store(self, owner: str, name: str, pieces: Iterable[bytes], mode: int, time_ns: int) -> None:
+        """Write the file `name` of the command for the input `owner`, unless an equal one is there.
+
+        Raises:
+            NotStored: another file has its name, or its location is not allowed.
+            OutputError: the disk has failed.
+        """
+        target = self._target(owner, os.path.normpath(name))
+        with writing(target):
+            try:
+                self._write(target, pieces, mode, time_ns)
+            except OSError as error:
+                if error.errno not in _REFUSALS:
+                    raise
+                raise _not_stored(target, os.strerror(error.errno).lower()) from None
+
+    def _target(self, owner: str, name: str) -> str:
+        beside_copy = os.path.dirname(os.path.normpath(own_path(owner))) + "/"
+        rest = name.removeprefix(beside_copy)
+        if not is_below(name) and not (owner in self._local_inputs and is_below(rest)):
+            raise _not_stored(name, "it is below neither the current folder nor that of its input")
+        if owner in self._local_inputs and rest != name:
+            return os.path.join(os.path.dirname(owner), rest)
+        return name
+
+    def _write(self, target: str, pieces: Iterable[bytes], mode: int, time_ns: int) -> None:
+        folder = os.path.dirname(target) or "."
+        os.makedirs(folder, exist_ok=True)
+        if folder not in self._swept_folders:
+            self._swept_folders.add(folder)
+            _remove_leftovers(folder, self._prefix)
+        hidden = os.path.join(folder, f"{self._prefix}{os.getpid()}-{os.urandom(8).hex()}")
+        try:
+            with open(hidden, "xb", opener=partial(os.open, mode=mode & 0o777)) as file:
+                file.writelines(pieces)
+            with suppress(OSError):  # some mounted disks keep their own times
+                os.utime(hidden, ns=(time_ns, time_ns))
+            link_or_move(hidden, target)
+            self.count += 1
+        except FileExistsError:
+            if not (os.path.isfile(target) and filecmp.cmp(hidden, target, shallow=False)):
+                raise _not_stored(target, "a different file has that name, and is never replaced") from None
+        finally:
+            with suppress(FileNotFoundError):
+                os.unlink(hidden)
+
+
+def _remove_leftovers(folder: str, prefix: str) -> None:
+    """Remove the hidden files of this host's dead processes, as far as the folder allows."""
+    hidden_name = re.compile(re.escape(prefix) + r"(?P<pid>[0-9]{1,9})-[0-9a-f]{16}")
+    with suppress(OSError):
+        for name in os.listdir(folder):
+            found = hidden_name.fullmatch(name)
+            if found and not _is_running(int(found["pid"])):
+                os.unlink(os.path.join(folder, name))
+
+
+def _is_running(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except OSError as error:
+        return error.errno != errno.ESRCH
+    return True
+
+
+def _not_stored(name: str, reason: str) -> NotStored:
+    return NotStored(f"the command's {shown(name)} is lost: {reason}; with {{out}} and -o it would arrive")

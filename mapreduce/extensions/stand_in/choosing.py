@@ -1,0 +1,225 @@
+"""Decides at a pool's first call whether it runs on the ring, and with how many workers.
+
+Shell: opens an executor, and waits for a worker.
+"""
+
+from __future__ import annotations
+
+import concurrent.futures.thread
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import Any, TypeVar
+from weakref import WeakKeyDictionary, WeakSet, ref
+
+from mapreduce.errors import RingreduceError, ShareFailed
+from mapreduce.extensions.calls.executor import Executor
+from mapreduce.extensions.calls.intake import Calls
+from mapreduce.extensions.calls.pool import Pool
+from mapreduce.extensions.stand_in import (
+    asking,
+    import_variables,
+    inherited_state,
+    worker_identity,
+    worker_variables,
+)
+from mapreduce.extensions.stand_in.fallback import open_fallback
+from mapreduce.extensions.stand_in.fallback_workers import FallbackWorkers
+from mapreduce.extensions.stand_in.first_call import Rehearsal, rehearse
+from mapreduce.extensions.stand_in.installation import current_installation
+from mapreduce.extensions.stand_in.wrapping import FirstCall, PoolRequest, RunsHere, say_runs_here
+from mapreduce.interfaces.sessions.session import Session, current_session
+from mapreduce.packing.user_code.environment import variables_of
+from mapreduce.packing.user_code.state.reach import reach
+from mapreduce.packing.user_code.state.shared_memory import is_shared_array
+from mapreduce.packing.user_code.whose_code import is_users_module
+from mapreduce.reports.report.waits import Wait
+from mapreduce.system.machine import current_directory, usable_cores
+from mapreduce.system.warning_lines import warn
+
+__all__ = ["check_first_call", "check_ring", "limit_workers", "open_on_ring", "or_here", "with_sharing"]
+
+Opened = TypeVar("Opened", Pool, Executor)
+Result = TypeVar("Result")
+
+ASK_AGAIN_S = 60.0  # a loop of pools must not wait for an absent ring in each round
+
+_absences: WeakKeyDictionary[Session, tuple[float, str]] = WeakKeyDictionary()  # until when, and why
+_users: WeakSet[threading.Thread] = WeakSet()
+
+
+def open_on_ring(
+    kind: Callable[..., Opened],
+    request: PoolRequest,
+    call: FirstCall,
+    directory: str = "",
+    workers: FallbackWorkers | None = None,
+) -> Opened | None:
+    """Return a pool or executor that can run this call; or say why there is none.
+
+    Args:
+        directory: where the standard workers have started, if they have.
+        workers: take over if the pool falls back to this machine. Unless this returns None, the pool closes
+            them.
+    """
+    if current_installation() is None:  # the process has forked since the pool was made
+        return None
+    with or_here():
+        return with_sharing(partial(_opened, kind, request, call, directory, workers))
+    return None
+
+
+def _opened(
+    kind: Callable[..., Opened],
+    request: PoolRequest,
+    call: FirstCall,
+    directory: str,
+    workers: FallbackWorkers | None,
+) -> Opened:
+    with Wait("preparing the pool", is_span=True), ExitStack() as undo:
+        check_ring()
+        opened = kind(**_worker_setup(request, call))
+        executor = opened._executor if isinstance(opened, Pool) else opened
+        undo.callback(executor._calls.shutdown, wait=True, stops=True)
+        undo.callback(executor._calls.unread.ignore)
+        limit_workers(executor._calls, request.workers)
+        _match_standard_workers(executor._calls, request, call)
+        rehearsal = check_first_call(executor._calls, request, call, directory)
+        if workers is not None and not open_fallback(executor._calls, request, rehearsal, workers):
+            workers.close(kills=True)
+        undo.pop_all()
+        return opened
+
+
+def with_sharing(attempt: Callable[[], Result], renew: Callable[[], object] = lambda: None) -> Result:
+    """Repeat a first look, after `renew`, whenever the user has agreed to share what it has missed."""
+    while True:  # `asking` has the bound
+        try:
+            return attempt()
+        except RunsHere as error:
+            refusal = error
+        if not asking.is_shared_now(refusal.differences):
+            raise refusal
+        renew()
+
+
+@contextmanager
+def or_here() -> Iterator[None]:
+    """End the block at an error, and give that as the reason why the pool runs here."""
+    try:
+        yield
+    except ShareFailed:  # it fails the script in any case
+        raise
+    except (RunsHere, RingreduceError) as error:
+        differences = error.differences if isinstance(error, RunsHere) else ()
+        say_runs_here(str(error).partition("\nTraceback")[0], differences)
+    except Exception as error:  # pickling runs any code
+        cause = error.__cause__ if isinstance(error, concurrent.futures.BrokenExecutor) else error
+        say_runs_here("; ".join([f"{type(cause).__name__}: {cause}", *getattr(cause, "__notes__", ())]))
+
+
+def check_ring() -> None:
+    """Raise if the ring is absent or was a moment ago."""
+    session = current_session()
+    absent_until, reason = _absences.get(session, (0.0, ""))
+    if time.monotonic() < absent_until:
+        raise RunsHere(reason)
+    try:
+        with Wait("reaching the ring"):
+            session.slots()
+    except RingreduceError as error:
+        _absences[session] = time.monotonic() + ASK_AGAIN_S, str(error)
+        raise
+
+
+def limit_workers(calls: Calls, asked: int | None) -> None:
+    """Apply a number of workers whose author had one machine in mind."""
+    session = current_session()
+    calls.backlog.on_lasting = None  # joblib keeps an executor for the next number
+    if asked is None or session.options.get("workers"):
+        calls.resize(None)
+        return
+    if asked == 1 or session.engine.is_local:
+        calls.resize(asked)
+    else:
+        calls.resize(None, per_site=asked if asked < usable_cores() else None)
+    if not session.engine.is_local:
+        calls.backlog.on_lasting = partial(_explain_backlog, ref(calls), session.tell, asked)
+
+
+def _explain_backlog(*arguments: Any) -> bool:
+    from mapreduce.extensions.stand_in.backlog_advice import explain_backlog  # few pools need it
+
+    return explain_backlog(*arguments)
+
+
+def _match_standard_workers(calls: Calls, request: PoolRequest, call: FirstCall) -> None:
+    found = reach(filter(callable, [*call.values, request.initializer]))
+    if request.marks is not None and worker_identity.needs_unknown_hashes(found):
+        raise RunsHere(
+            "its code calls hash(), and workers have other hashes; start Python with PYTHONHASHSEED=0"
+        )
+    session = current_session()
+    if request.workers is not None and not session.options.get("workers") and not session.engine.is_local:
+        worker_identity.count_workers_if_told_apart(calls, request.workers, found)
+    calls.packer.has_one_worker = request.workers == 1
+    calls.packer.names_workers = "current_process" in found.names
+    if request.initializer is not None:  # a program with further files would need new workers
+        calls.packer.extra_modules = tuple(filter(is_users_module, list(sys.modules)))
+
+
+def check_first_call(calls: Calls, request: PoolRequest, call: FirstCall, directory: str = "") -> Rehearsal:
+    """Raise unless workers can run a call as those of the standard pool would. It does not run."""
+    if any(map(is_shared_array, [*call.values, *call.keywords.values(), *request.initargs])):
+        raise RunsHere("an argument is a writable array in shared memory; open it read-only")
+    lazy_share = calls._session.lazy_share
+    if request.marks is not None or not lazy_share.fixed_directory:  # joblib keeps workers that are no forks
+        lazy_share.fixed_directory = directory or current_directory()
+    calls.packer.stands_in = True
+    rehearsal = rehearse(calls, request, call)
+    _warn_of_import_variables(calls._session, call)
+    _users.add(threading.current_thread())
+    return rehearsal
+
+
+def _warn_of_import_variables(session: Session, call: FirstCall) -> None:
+    if session.engine.is_local:  # its workers inherit all variables
+        return
+    if names := import_variables.withheld(variables_of(session.options.get("env") or {}), call.values):
+        options = " ".join(f"--env {name}" for name in names)
+        warn(
+            f"a library's import has read {', '.join(names)}, which your program has set and workers may "
+            f"lack: if calls use that library, add {options}"
+        )
+
+
+def _worker_setup(request: PoolRequest, call: FirstCall) -> dict[str, Any]:
+    """Return the arguments that give workers the initializer, and the script's variables."""
+    installation = current_installation()
+    assert installation is not None
+    # Libraries read these when they are imported, which is before an initializer runs.
+    threads = {name: value for name, value in os.environ.items() if name.endswith("_NUM_THREADS")}
+    env = threads | variables_of(current_session().options.get("env") or {})
+    # These go as an argument, because `env` would mask their values in the script's output.
+    variables = inherited_state.variables_to_send([*call.values, request.initializer], installation.variables)
+    withheld = sorted(inherited_state.new_variables(installation.variables) - variables.keys() - env.keys())
+    if not variables and not withheld:
+        return {"env": env, "initializer": request.initializer, "initargs": request.initargs}
+    initargs = variables, withheld, request.initializer, request.initargs
+    return {"env": env, "initializer": worker_variables.initialize, "initargs": initargs}
+
+
+def _join_users() -> None:
+    """A standard pool serves a thread that outlives the main one, so ours must not end before it."""
+    for thread in list(_users):
+        ends_later = thread.daemon or thread in concurrent.futures.thread._threads_queues
+        if not ends_later and thread is not threading.current_thread():
+            thread.join()
+
+
+# The hook that is added last runs first, so this precedes the one that terminates the pools.
+threading._register_atexit(_join_users)  # type: ignore[attr-defined]

@@ -1,7 +1,0 @@
-"""Function calls on workers: `Executor`, and the backend for joblib.
-
-Begin with `mapreduce.interfaces.calls.choice`.
-
-`unread` and `failure_watch` report a failed call that the script has not read, or waits for in vain.
-`task_exit` ends the workers of calls that run as jobs.
-"""

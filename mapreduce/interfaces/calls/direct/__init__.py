@@ -1,4 +1,0 @@
-"""Calls that go straight to workers, without a job for each batch.
-
-Begin with `mapreduce.interfaces.calls.direct.owner`.
-"""

@@ -1,0 +1,1 @@
+"""Pools and executors on a ring: a `client` sends calls straight to each `peer`."""

@@ -1,0 +1,1 @@
+"""The commands `each` and `launch`, and `python --detach`."""

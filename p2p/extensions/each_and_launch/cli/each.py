@@ -1,0 +1,283 @@
+"""The command that runs a shell command for each file: a dataset of `each_and_launch.each`."""
+
+from __future__ import annotations
+
+import glob
+import os
+import re
+import tempfile
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack
+from itertools import product
+from typing import Any
+
+import click
+
+from mapreduce.errors import UsageError
+from mapreduce.extensions.each_and_launch.arrivals import Arrivals, TooManyFailures
+from mapreduce.extensions.each_and_launch.command_rows import path_for
+from mapreduce.extensions.each_and_launch.destination import FileDestination, without_leftovers
+from mapreduce.extensions.each_and_launch.new_files import NewFiles
+from mapreduce.extensions.each_and_launch.receiving import Receiver
+from mapreduce.extensions.each_and_launch.templates import completed, own_path, shown_command, variables_for
+from mapreduce.interfaces.cli.console import FAILED, Command, Seconds, interruptible
+from mapreduce.interfaces.cli.job_flags import options_from
+from mapreduce.interfaces.cli.run_command import run
+from mapreduce.needs import CPU, parse_amounts
+from mapreduce.records.inputs.names import is_on_peers, is_ring, is_url, shown
+from mapreduce.records.inputs.split_planning import InputSource, expand
+from mapreduce.records.outputs.publishing import folders_of
+from mapreduce.system.plain_text import counted, plain_lines
+from mapreduce.system.warning_lines import warn
+from mapreduce.system.whole_files import entries_below
+from p2p.cli.jobs.submit import submit
+from p2p.cli.options import ring_of_up
+
+__all__ = ["each"]
+
+_OF_THE_SESSION = (
+    *("workers", "memory_bytes", "temp_dir", "hidden", "max_runtime_s", "keep_bytes", "report"),
+    *("replicas", "priority", "resubmit"),
+)
+_BORROWED = (
+    *("overwrite", "keep", "keep_in", "keep_size", "env", "quiet", "workers", "memory", "temp_dir", "hidden"),
+    *("max_runtime", "report", "replicas", "priority", "resubmit", "via", "keys", "cluster", "token"),
+)
+MAX_LOOKED_AT = 1_000
+
+
+@click.command(cls=Command)
+@click.argument("command")
+@click.argument("inputs", metavar="INPUT…", nargs=-1, required=True)
+@click.option("-o", "--output", metavar="DIR", help="Where the files of {out} arrive.")
+@click.option("--append", is_flag=True, help="Add to the files that DIR already has.")
+@click.option(
+    "--max-failures",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Stop all commands once this many have failed.",
+)
+@click.option(
+    "--side-file",
+    multiple=True,
+    type=click.Path(exists=True),
+    help="A file or folder for every command; may be repeated.",
+)
+@click.option(
+    "--needs", multiple=True, metavar="NAME=N", help="What each command needs, such as gpu=1 or cpu=4."
+)
+@click.option(
+    "--task-timeout",
+    "--timeout",
+    type=Seconds(min=0.001),
+    metavar="S",
+    help="Fail a file whose command runs longer than this.",
+)
+@click.option("--dry-run", is_flag=True, help="Print the commands, and run nothing.")
+@click.option("--local", is_flag=True, help="Run on this machine, even if there is a ring.")
+@click.option(
+    "--peer",
+    metavar="ADDR[,ADDR…]",
+    help="Run on this peer's ring [default: the ring of 'up', else this machine].",
+)
+def each(command: str, inputs: Sequence[str], output: str | None, **given: Any) -> int:
+    """Run a shell command for each file, here or on a ring.
+
+    \b
+    ringreduce each 'ffmpeg -i {} {out}/{/.}.mp3' videos/ -o sound
+    ringreduce each 'gzip -k {}' logs/
+
+    {} is the file, {.} lacks its ending, {/} its folder, and {/.} both; {//} is the folder. Files written
+    into the directory {out} arrive in DIR when their command succeeds, and stay after Ctrl-C. Without -o,
+    new files arrive where the command has put them, and replace none of yours. Standard output comes in the
+    order of the inputs. A failed file stops no other: the end lists the failures, and the exit code is 1.
+    """
+    command = completed(command)
+    if any(re.fullmatch(r"::::?\+?", word) and not os.path.exists(word) for word in inputs):
+        raise UsageError("each takes files, without ':::'; for other values, write each into a file")
+    if given["append"] and output is None:
+        raise UsageError("--append needs a directory to add to: name one with -o")
+    if "-" in inputs:
+        raise UsageError("each takes files, not standard input; for a list of names, use xargs")
+    if output is None and re.search(r"(?<!\$)\{out\}|EACH_OUT", command):
+        raise UsageError("{out} needs a directory for the files: name one with -o")
+    if output is not None and not given["append"]:
+        inputs = without_leftovers(inputs, output, hidden=given["hidden"])
+    if given["dry_run"]:
+        for file in expand(inputs, hidden=given["hidden"]):
+            click.echo(os.fsencode(shown_command(command, variables_for(own_path(file.name), output or ""))))
+        return 0
+    peers = None if given["local"] else given["peer"] or ring_of_up(given)
+    files = expand(
+        [path for path in inputs if not (is_ring(path) or is_on_peers(path))], hidden=given["hidden"]
+    )
+    receiver = Receiver()
+    destination = None
+    new_files = NewFiles({file.name for file in files if not is_url(file.path)}) if output is None else None
+    try:
+        with interruptible(), ExitStack() as stack:
+            if output is not None:
+                destination = stack.enter_context(_destination(output, command, files, given))
+            spool = stack.enter_context(tempfile.TemporaryFile())
+            directory = destination.directory if destination else None
+            arrivals = Arrivals(receiver, directory, spool, given["max_failures"], new_files)
+            stack.callback(arrivals.flush)
+            _run(command, inputs, files, peers, given, arrivals, sends_new_files=output is None)
+            if destination is not None:
+                destination.finish()
+    except BaseException as error:
+        if receiver.done or receiver.failures:
+            _sum_up(receiver, destination or new_files, peers, prefix="each: stopped with")
+        if not isinstance(error, TooManyFailures):
+            raise
+    else:
+        _sum_up(receiver, destination or new_files, peers, quiet=given["quiet"])
+    return FAILED if receiver.failures else 0
+
+
+def _destination(
+    output: str, command: str, files: Iterable[InputSource], given: Mapping[str, Any]
+) -> FileDestination:
+    from mapreduce.extensions.each_and_launch.mentions import mentions_of
+
+    side_files = _side_files([*mentions_of(command).files, *given["side_file"]])
+    paths = [*side_files.values(), *(file.path for file in files)]
+    return FileDestination(
+        output,
+        set(map(os.path.realpath, paths)),
+        overwrite=given["overwrite"],
+        append=given["append"],
+        keep=given["keep"] is not None,
+    )
+
+
+def _sum_up(
+    receiver: Receiver,
+    destination: FileDestination | NewFiles | None,
+    peers: str | None,
+    *,
+    prefix: str = "each:",
+    quiet: bool = False,
+) -> None:
+    if receiver.has_missed_files:
+        warn("a command has missed a file; it runs in a private directory, to which --side-file adds others")
+    for failure in receiver.failures:
+        click.echo(f"failed: {failure}", err=True)
+    if receiver.failures or not quiet:
+        where = f"on the ring of {peers}" if peers else "on this machine"
+        summary = f"{prefix} {receiver.done:,} done and {len(receiver.failures):,} failed {where}"
+        if isinstance(destination, FileDestination):
+            summary += f"; {counted(len(receiver.owners), 'file')} in {destination.location}"
+        elif destination is not None and destination.count:
+            summary += f"; {counted(destination.count, 'new file')}"
+        click.echo(plain_lines(summary), err=True)
+
+
+def _run(
+    command: str,
+    inputs: Sequence[str],
+    files: Sequence[InputSource],
+    peers: str | None,
+    given: Mapping[str, Any],
+    arrivals: Arrivals,
+    *,
+    sends_new_files: bool,
+) -> None:
+    """Run the job. `files` are those of the inputs that this machine can list."""
+    from mapreduce.engines.kept.parts import digest
+    from mapreduce.extensions.each_and_launch.each import FileCommand, FilePlaces, locale_of
+    from mapreduce.extensions.each_and_launch.mentions import mentions_of, version_of
+    from mapreduce.extensions.each_and_launch.originals import SIDE_FILE, Originals, stamps_of, target_folders
+    from mapreduce.interfaces.datasets.api.dataset import Dataset, read
+    from mapreduce.interfaces.datasets.api.verbs import relabelled
+    from mapreduce.interfaces.datasets.running.actions import for_each_part
+    from mapreduce.interfaces.sessions.session import session
+    from mapreduce.packing.specs.ignored_files import announce_ignored
+    from mapreduce.packing.user_code.environment import own_zone, variables_of
+    from mapreduce.reports.report.progress import Reporter
+    from mapreduce.system.exclusions import without_excluded
+
+    try:
+        needs = parse_amounts(given["needs"])
+    except ValueError as error:
+        raise UsageError(f"--needs: {error}") from None
+    options: Mapping[str, Any] = options_from(given)
+    named = mentions_of(command)
+    side_files = _side_files([*named.files, *given["side_file"]])  # the option wins if names clash
+    on: object = "local"
+    if peers:
+        from p2p.client.swarm import Swarm
+
+        on = Swarm(peers, keys=given["keys"], cluster=given["cluster"], token=given["token"])
+    name, _, version = (given["keep"] or "").partition("@")
+    locale = locale_of(variables_of(given["env"]))
+    originals = Originals(stamps_of(files), target_folders(command) if sends_new_files else [])
+    for file, word in product(files[:MAX_LOOKED_AT], named.beside):
+        for path in glob.glob(shown_command(word, variables_for(file.name, os.devnull), glob.escape)):
+            if os.path.isfile(path) and os.path.abspath(path) != file.path and path not in side_files:
+                warn(f"{word} names files beside the inputs, which commands see only with --side-file")
+    there = {*side_files, *(os.path.normpath(file.name) for file in files)}
+    if unsent := sorted(
+        {*map(os.path.normpath, named.unsent)} - {*side_files, *originals.folders} - folders_of(there)
+    ):
+        warn(f"{unsent[0]} is named, but commands see it only with --side-file")
+    if peers:
+        sendable = set(without_excluded(side_files.values()))
+        side_files = {name: path for name, path in side_files.items() if path in sendable}
+        announce_ignored(sendable.intersection(named.imported))
+        variables = sorted({*named.variables, *variables_of(given["env"])})
+        if variables and not given["quiet"]:
+            click.echo(
+                plain_lines(f"sending {counted(len(variables), 'variable')}: {', '.join(variables)}"),
+                err=True,
+            )
+    programs = tuple(os.path.basename(path) for path in named.elsewhere if os.access(path, os.X_OK))
+    rows = read(inputs, FilePlaces()).map_batches(
+        FileCommand(
+            command,
+            named.functions,
+            tuple(side_files),
+            given["task_timeout"],
+            locale,
+            programs,
+            sends_new_files,
+        ),
+        size=1,
+        needs={CPU: 1} | needs,  # a task with needs is never queued in a process behind one that hangs
+        backups=False,
+    )
+    rows = Dataset(relabelled(rows._node, "each"))
+    if given["keep"] is not None:  # what another program reads cannot be recorded
+        versions = list(map(version_of, named.elsewhere))
+        rows = rows.keep(name, version=digest(version, versions, own_zone()[0], sends_new_files))
+    reporter = Reporter(quiet=given["quiet"])
+    with (
+        tempfile.NamedTemporaryFile(prefix="each-") as originals_file,
+        session(
+            on,
+            name=f"each {shown(command)}",
+            side_files=side_files | {SIDE_FILE: originals_file.name},
+            keep_in=options["keep_in"] or ".ringreduce",
+            env=[*named.variables, *given["env"]],
+            on_progress=reporter.update,
+            on_message=reporter.message,
+            **{name: value for name, value in options.items() if name in _OF_THE_SESSION},
+        ) as opened,
+        reporter,
+    ):
+        originals_file.write(originals.encoded())
+        originals_file.flush()
+        for_each_part(opened, rows._node, arrivals.take)
+
+
+def _side_files(paths: Iterable[str]) -> dict[str, str]:
+    """Return {name: path} of files, and of those in folders."""
+    return {
+        os.path.normpath(path_for(path) + rest): path + rest
+        for path in paths
+        for rest in ([f"/{one}" for one in entries_below(path)] if os.path.isdir(path) else [""])
+    }
+
+
+_OF_OTHERS = {one.name: one for one in (*submit.params, *run.params)}
+each.params[-1:-1] = (_OF_OTHERS[name] for name in _BORROWED)  # before --traceback

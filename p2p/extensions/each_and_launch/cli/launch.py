@@ -1,0 +1,310 @@
+"""The command that runs a whole script on the ring, and what `attach` and `cancel` do for such a job."""
+
+from __future__ import annotations
+
+import glob
+import os
+import pickle
+import re
+import stat
+import time
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import click
+
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.errors import UsageError
+from mapreduce.extensions.each_and_launch.command_rows import is_below, path_for
+from mapreduce.extensions.each_and_launch.launch import Script
+from mapreduce.extensions.each_and_launch.mentions import module_folders, paths_in
+from mapreduce.extensions.each_and_launch.receiving import Receiver
+from mapreduce.interfaces.cli.console import FAILED, Command, Seconds
+from mapreduce.interfaces.cli.job_flags import options_from
+from mapreduce.job import Job, Step
+from mapreduce.packing.specs.bundling import bundle
+from mapreduce.packing.specs.given_records import Records
+from mapreduce.packing.specs.spec import MAX_TTL_S
+from mapreduce.packing.specs.step_inputs import Items, OwnInputs
+from mapreduce.packing.user_code.code import Code
+from mapreduce.packing.user_code.code_packing import pack
+from mapreduce.packing.user_code.environment import of_file, variables_of
+from mapreduce.packing.user_code.imported_names import in_source
+from mapreduce.plan import DEFAULT_KEEP_TTL_S, DEFAULT_REPLICAS, LAUNCH_KEEP, LAUNCH_STEP
+from mapreduce.reports.report.script_output import ScriptOutput
+from mapreduce.system.changes.stamps import stamp_of
+from mapreduce.system.exclusions import Exclusions, without_excluded
+from mapreduce.system.plain_text import plain, some_of
+from mapreduce.system.sharing.paths import SharedPaths, configured_names, configured_paths, shared_paths
+from mapreduce.system.warning_lines import warn
+from p2p.cli.jobs.following import FollowOptions
+from p2p.cli.jobs.submit import follow_options, run_on_swarm, submit
+from p2p.cli.options import key_source
+from p2p.client.files import FileClient
+from p2p.client.job_client import JobClient
+from p2p.client.jobs import JobHandle
+from p2p.client.progress import is_detached
+from p2p.client.sending.kept import SwarmStore
+from p2p.client.sending.kept_client import KeptClient
+from p2p.client.sending.launched import mark_of
+from p2p.errors import PeerError
+from p2p.extensions.each_and_launch.cli.detached_result import deliver_detached
+from p2p.extensions.each_and_launch.cli.launch_files import deliver_partial, write_files
+from p2p.extensions.each_and_launch.client.fetching import remove_saved
+from p2p.extensions.each_and_launch.client.matching import matches_of
+from p2p.extensions.each_and_launch.client.saver import Saver
+from p2p.messages.roles import Role
+from p2p.transport.keys import Token
+
+__all__ = ["deliver", "end_jobs", "launch", "remove_leftovers"]
+
+_BORROWED = (
+    *("peer", "via", "overwrite", "env", "max_runtime", "replicas"),
+    *("quiet", "detach", "timeout", "keys", "cluster", "token"),
+)
+MAX_LAUNCH_ATTEMPTS = 31  # the most crashes that a leader counts
+_POOL = re.compile(rb"\b(Pool|ProcessPoolExecutor|Parallel|process_map)\(|\bn_jobs *=")
+_POOL_LIBRARY = re.compile(rb"\b(multiprocess(ing)?|ProcessPoolExecutor|joblib|process_map|n_jobs)\b")
+_RING_POOL = re.compile(
+    rb"(\b(ringreduce|rr)\.|from ringreduce import .*)\b(install|Executor|Pool|register_joblib)\b"
+)
+
+
+@click.command(cls=Command, context_settings={"allow_interspersed_args": False})
+@click.argument("script", type=click.Path(exists=True, dir_okay=False))
+@click.argument("arguments", metavar="[ARGUMENT]…", nargs=-1)
+@click.option(
+    "--input",
+    multiple=True,
+    type=click.Path(exists=True),
+    help="A file or folder that the script reads; may be repeated.",
+)
+@click.option(
+    "--share",
+    multiple=True,
+    metavar="PATH",
+    help="A file, folder or pattern, such as checkpoints or ., that a restarted script finds again; may be "
+    "repeated.",
+)
+@click.option("-o", "--output", metavar="DIR", help="Where the files that it writes arrive.")
+@click.option(
+    "--ttl",
+    type=Seconds(1, MAX_TTL_S),
+    default=DEFAULT_KEEP_TTL_S,
+    metavar="S",
+    help="How long the ring keeps the result.  [default: 7 days]",
+)
+def launch(script: str, arguments: Sequence[str], **given: Any) -> int:
+    """Run a Python script on a peer, with its modules and packages, so that this machine can go offline.
+
+    If that peer is lost, the script starts again on another, and reuses its finished actions. Its lines
+    appear as it prints them. Redirected output, files and its exit code are delivered when it ends: here, or
+    to 'ringreduce attach'. 'ringreduce result' fetches its files earlier. Options come before SCRIPT.
+    """
+    job_id = os.urandom(16).hex()
+    following = follow_options(given | {"by_key": False, "job_id": job_id}, [script])
+    shared = _shared(given.pop("share"))
+    matches = matches_of(shared)
+    paths = paths_in(arguments)
+    named = list(filter(os.path.exists, paths))
+    folders = sorted(filter(os.path.isdir, {os.path.dirname(path) for path in (*paths, *shared.paths)}))
+    exclusions = Exclusions()
+    if exclusions.covers(script):
+        raise UsageError(f"the setting exclude matches {script}, so it cannot be launched")
+    shared_inputs = [*filter(os.path.exists, shared.paths), *matches.inputs]
+    sendable = without_excluded([*given["input"], *filter(is_below, named), *shared_inputs])
+    side_files = {path_for(path): path for path in (*sendable, script)}
+    if "." in side_files:
+        raise UsageError("--input takes files and folders below this one, such as data/")
+    variables = variables_of(given["env"])
+    source = Path(script).read_bytes()
+    words = (path_for(script), *arguments)
+    imports = in_source(source, as_program=True)
+    texts = [*named, *(folder for folder in folders if not is_below(folder))]
+    modules = module_folders(script, imports, texts + _texts_in(source))
+    sources = _with_own_modules(script, source)
+    texts += _texts_in(sources)
+    _warn_of_pools(sources)
+    if b"sys.stdin" in source and not os.isatty(0):
+        warn("a launched script cannot read standard input: send a file with --input")
+    sent = {
+        *variables,
+        *(name.split("/")[0] for name in (*side_files, *matches.folders)),
+        *(module.split(".")[0] for module in imports),
+    }
+    sent |= {folder.split("/")[0] for _, folder in modules}
+    unsent = {name for text in set(texts) for name in _local_things(text, script, sent, side_files)}
+    if os.curdir not in shared.patterns:
+        unsent |= {one for one in arguments if re.fullmatch(r"(.*=)?[.*][./*]*", one)}  # whole folders
+    _warn_of_unsent(sorted(name for name in unsent if not exclusions.covers(name)))
+    below = (*filter(is_below, folders), *matches.folders)
+    originals = _originals(side_files)
+    times_ns = tuple((name, stamp_of(path).modified_ns) for name, path in originals.items())
+    private = tuple(name for name, path in originals.items() if _is_private(path))
+    _warn_of_links(originals)
+    replicas = given["replicas"] or DEFAULT_REPLICAS
+    saver = partial(Saver, replicas=replicas, ttl_s=max(given["ttl"], DEFAULT_KEEP_TTL_S))
+    step = Step(
+        mapper=Script(
+            job=job_id,
+            words=words,
+            inputs=tuple(side_files),
+            imports=tuple(imports),
+            variables=tuple(variables),
+            modules=modules,
+            folders=below,
+            times_ns=times_ns,
+            private=private,
+            share=shared.given,
+            saver=pickle.dumps(saver),
+        ),
+        inputs=OwnInputs(items=Items([0], 1)),
+        reader=Records(),
+        max_attempts=MAX_LAUNCH_ATTEMPTS,
+        backups=False,
+    )
+    job = Job(steps={LAUNCH_STEP: step}, name=f"launch {os.path.basename(script)}", side_files=side_files)
+    code = pack(job, directory=os.path.dirname(os.path.realpath(script)))
+    keys = key_source(given["keys"], given["cluster"], given["token"]).load().keys
+    options = options_from(given | {"output": None})
+    options["env"] = variables | {"RINGREDUCE_TOKEN": Token(keys.restricted_to(Role.SUBMIT)).to_text()}
+    options["job_id"] = job_id
+    options["code"] = replace(code, environment=of_file(script))
+    return run_on_swarm(job, [], options, following, label=job.name, detach=given["detach"])
+
+
+def _with_own_modules(script: str, source: bytes) -> bytes:
+    """Return a script's source, followed by those of the modules that travel with it."""
+    beside = bundle(Code(job=b"", file=script, sys_path=(os.path.dirname(script),))).files
+    return b"\n".join([source, *(beside[file] for file in beside if file.endswith(".py"))])
+
+
+def _originals(side_files: dict[str, str]) -> dict[str, str]:
+    """Return {name on the peer: path here} for the side files, and for everything in them."""
+    return {
+        os.path.normpath(f"{name}/{below}"): os.path.normpath(f"{path}/{below}")
+        for name, path in side_files.items()
+        for below in ("", *glob.glob("**", root_dir=path, recursive=True, include_hidden=True))
+    }
+
+
+def _warn_of_unsent(names: Sequence[str]) -> None:
+    if names:
+        warn(
+            f"the script names {plain(some_of(names, 5))}, which its peer may lack; send what it reads "
+            "with --input or --env, and name files by paths below this folder"
+        )
+
+
+def _warn_of_links(names: Iterable[str]) -> None:
+    if links := [name for name in names if os.path.islink(name) and _leads_to_inputs(name)]:
+        warn(f"links arrive as copies, so files may be read twice: {plain(some_of(links, 5))}")
+
+
+def _shared(given: Sequence[str]) -> SharedPaths:
+    """Return the paths of `--share`, or else of the settings. Commas separate, as in `RINGREDUCE_SHARE`."""
+    source = click.get_current_context().get_parameter_source("share")
+    if not given or source is click.core.ParameterSource.ENVIRONMENT:  # click splits a variable at spaces
+        given = configured_paths().given
+    shared = shared_paths([path.strip() for text in given for path in text.split(",")], "--share")
+    if outside := [path for path in shared.given if os.path.isabs(path)]:
+        raise UsageError(
+            f"launch cannot share {outside[0]!r}: it is not below the current directory; "
+            "ringreduce python --detach can"
+        )
+    readonly, setting = configured_names("readonly")
+    if readonly:
+        warn(f"launch ignores {setting}; send what the script reads with --input")
+    return shared
+
+
+def _warn_of_pools(sources: bytes) -> None:
+    """The user may have left when the script opens its first pool, so this goes by its text."""
+    if _POOL.search(sources) and _POOL_LIBRARY.search(sources) and not _RING_POOL.search(sources):
+        warn(
+            "a standard process pool of a launched script uses only one machine; to run it on all peers, "
+            "start the script with  ringreduce python --detach"
+        )
+
+
+def _texts_in(source: bytes) -> list[str]:
+    source = re.sub(rb"""rglob\(f?["']""", rb"\g<0>**/", source)
+    return [*map(os.fsdecode, re.findall(rb"""(?<=["'])[^"'\\\n\0]+(?=["'])""", source))]
+
+
+def _is_private(path: str) -> bool:
+    return os.path.exists(path) and not os.stat(path).st_mode & (stat.S_IRGRP | stat.S_IROTH)
+
+
+def _leads_to_inputs(link: str) -> bool:
+    return os.path.isdir(link) or is_below(os.path.relpath(os.path.realpath(link)))
+
+
+def _local_things(text: str, script: str, sent: Collection[str], inputs: Collection[str]) -> list[str]:
+    """Return the unsent variable, file or folder with which a text begins, or else the files it matches."""
+    first = os.path.normpath(text).split("/")[0] if is_below(text) else re.split(r"[*?{]", text)[0]
+    places = (os.path.join(folder, first) for folder in ("", os.path.dirname(script)))
+    is_file = first.strip("./") and first not in ("/dev/null", "/tmp") and any(map(os.path.exists, places))
+    if first not in sent and (is_file or (text in os.environ and not text.startswith("RINGREDUCE_"))):
+        return [first]
+    pattern = os.path.normpath(re.sub(r"\{.*?\}", "*", text))
+    is_pattern = is_below(text) and re.search(r"\w/|\.(?!py$)\w+$", pattern)
+    found = glob.glob(pattern, recursive=True) if is_pattern else []
+    return [one for one in found if not any(map(Path(one).is_relative_to, inputs))]
+
+
+def deliver(handle: JobHandle, options: FollowOptions, shown: ScriptOutput) -> int:
+    """Print and write what a script has left, and return its exit code."""
+    state = handle.status().state
+    if state is JobStatus.FAILED:
+        with suppress(PeerError):
+            end_jobs(handle.client, handle.id)
+    if state in (JobStatus.FAILED, JobStatus.CANCELLED):
+        deliver_partial(handle, options, is_running=False)
+    rows = shown.unseen(row for _, row in handle.result())
+    deliver_rows = deliver_detached if is_detached(handle.status()) else _deliver_launched
+    exit_code = deliver_rows(handle.id, rows, options)
+    with suppress(PeerError):  # then they end with their time to live
+        remove_leftovers(handle.client, handle.id)
+    return exit_code
+
+
+def _deliver_launched(job: str, rows: Iterable[Any], options: FollowOptions) -> int:
+    receiver = Receiver()
+    files = receiver.files(rows)
+    if options.output is not None:
+        write_files(job, files, options)
+    elif names := [name for name, *_ in files]:
+        command = f"ringreduce attach {job} -o DIR {options.where.flags}"
+        warn(f"the script has written {plain(some_of(names, 3))}; fetch its files with  {command}")
+    for failure in receiver.failures:
+        click.echo(f"failed: {failure}", err=True)
+    return receiver.exit_code or (FAILED if receiver.failures else 0)
+
+
+def end_jobs(client: JobClient, job: str) -> None:
+    """Cancel the jobs of a launch that has failed or was cancelled."""
+    time.sleep(1.0)  # the script may be submitting one, until its peer has heard
+    for row in client.jobs().jobs:
+        if row.name.endswith(mark_of(job)) and not row.state.is_final:
+            client.cancel(row.job)
+    _remove_kept(client, job)
+
+
+def remove_leftovers(client: JobClient, job: str) -> None:
+    """Remove what a launch has stored for its next life."""
+    _remove_kept(client, job)
+    with FileClient.beside(client) as files:
+        remove_saved(files, job)
+
+
+def _remove_kept(client: JobClient, job: str) -> None:
+    with KeptClient(client.keys, client.addresses) as kept:
+        SwarmStore(kept, DEFAULT_KEEP_TTL_S).remove(LAUNCH_KEEP + job)
+
+
+launch.params[-1:-1] = (one for one in submit.params if one.name in _BORROWED)  # before --traceback

@@ -1,0 +1,495 @@
+"""Brings the peers on a list of hosts up and down.
+
+Theory
+------
+`up` compares each host with what it should run, so it can be repeated at any time. Its steps:
+
+1. Log in to all hosts, and take up what another computer has left there (`p2p.extensions.hosts.taking_up`).
+   Refuse an unwanted downgrade. Send a Python to those without ours, and choose each peer's address.
+2. Install what is missing, build the compiled core, and make a real call with it
+   (`p2p.extensions.hosts.proof`). A running peer keeps its own environment meanwhile.
+3. Probe both ports between all hosts, directly or through SSH (`p2p.extensions.hosts.ssh_access`). A peer
+   that no other host can reach would hang jobs, so it is not started.
+4. Stop the peers that change their network, and all if one is too old to share a ring with ours
+   (`membership.features`). Start the peers that do not run. If none runs, one starts first, so that all
+   others join one ring. Then choose the clients' route.
+5. Restart the outdated peers one at a time, each after all peers have seen the one before. The first failure
+   ends this step, and a peer that did not start is started as it was before.
+6. Wait until every peer sees all others.
+7. Have the hosts start their peers at boot, or no longer, and leave the list of hosts there.
+
+A ring switches to or from SSH only if all its running peers have passed step 3. That step proves only the new
+network. The old one may be closed already, although connections in it still work. So peers never run in both:
+all that change stop before any starts.
+
+A host that fails is left out of the later steps, and keeps the settings that it had. A host is saved before
+it gets the keys, and again before its peer starts, so `down` finds both even if `up` was interrupted.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+import time
+from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from mapreduce.system.plain_text import some_of
+from membership.features import is_too_old
+from membership.view import Status
+from p2p.client.connection import Client
+from p2p.errors import PeerError
+from p2p.extensions.hosts.disk_space import report_space
+from p2p.extensions.hosts.downgrades import check_downgrade
+from p2p.extensions.hosts.fleet import MAX_HOSTS, Fleet, Host
+from p2p.extensions.hosts.leaving import confirm_end_of_work, declare_lost, hand_over
+from p2p.extensions.hosts.login import HostFailed, is_local
+from p2p.extensions.hosts.network import choose_addresses, hold_ports, probe_links, probe_ports
+from p2p.extensions.hosts.packages import Packages
+from p2p.extensions.hosts.path_advice import report_paths
+from p2p.extensions.hosts.pythons import Pythons
+from p2p.extensions.hosts.retiring import DataWouldBeLost
+from p2p.extensions.hosts.ssh_access import SshAccess
+from p2p.extensions.hosts.taking_up import TakenUp, digest_of, follow_hosts, leave_copies, meet_hosts
+from p2p.extensions.hosts.trial_ring import leave_out_trial_ring, mark_trial_ring
+from p2p.extensions.hosts.undoing import Undoing
+from p2p.transport import keys as key_files
+from p2p.transport import saved_ring, tunnel
+from p2p.transport.keys import KEY_FILE, KeySet
+from p2p.transport.saved_ring import SavedHost
+
+__all__ = ["LockedRing", "Wishes"]
+
+JOIN_LIMIT_S = 30.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Wishes:
+    """What the command line of `up` says about the whole ring.
+
+    Attributes:
+        named: The command line names these hosts.
+        parent: New hosts get their directory below this one. "" means the user's state directory.
+        port: The peers listen on this port. It is None if the user gave none.
+        via: Clients reach the ring through this SSH host. If it is "", `up` finds out whether they need one.
+        over_ssh: Peers dial each other through SSH. None keeps the ring's setting.
+        prefers_new_ring: If this machine has no keys, `up` takes up an existing ring only if that holds the
+            wanted port.
+        downgrades: This release may replace a later one.
+    """
+
+    named: Collection[str]
+    parent: str
+    port: int | None
+    via: str
+    over_ssh: bool | None
+    prefers_new_ring: bool
+    downgrades: bool = False
+
+
+class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
+    """The saved ring of a directory of keys, locked against other commands. Use it as a context manager.
+
+    Args:
+        directory: It holds `keys.json` and `ring.json`.
+        keys: They come from `keys.json`. If that is missing, `up` writes them there for a new ring.
+        tell: It takes a line of progress.
+        warn: It takes a line about a failure.
+
+    Attributes:
+        left_out: Instead of failing, `up` has stopped the peers of these hosts.
+
+    Raises:
+        BadConfig: another command holds the lock, or `ring.json` cannot be read.
+    """
+
+    def __init__(
+        self, directory: Path, keys: KeySet, tell: Callable[[str], None], warn: Callable[[str], None]
+    ) -> None:
+        self._directory = directory
+        self._keys = keys
+        self._tell = tell
+        self._warn = warn
+        self.left_out: list[SavedHost] = []
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(saved_ring.locked(directory))
+            self.saved = saved_ring.load(directory)
+            tunnel.follow(directory, keys.ring.public)
+            stack.callback(tunnel.follow, directory, keys.ring.public)
+            self._fleet = Fleet(self.saved, keys, tell, warn)
+            stack.callback(self._fleet.close)
+            self._stack = stack.pop_all()
+        self._access = SshAccess(self._fleet, directory)
+        self._undoing = Undoing(self._fleet, self._access)
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    def up(self, hosts: Sequence[SavedHost], wishes: Wishes) -> list[SavedHost]:
+        """Have an up-to-date peer run on each of these saved or new hosts; return those where one does.
+
+        Raises:
+            TakenUp: The keys or `ring.json` were replaced, so the command must begin again.
+        """
+        scratch = Path(self._stack.enter_context(tempfile.TemporaryDirectory(prefix="ringreduce-up-")))
+        packages = Packages(self.saved.packages, scratch)
+        for name in packages.editable:
+            self._tell(
+                f"{name} is installed as editable, so each job that imports it sends its current files"
+            )
+        self._tell(f"logging in to {some_of([host.name for host in hosts])}")
+        self._fleet.log_in(hosts, wishes.parent, is_any_version=False)
+        if not self._settle_keys(wishes):
+            return []
+        check_downgrade(self._fleet, is_wanted=wishes.downgrades)
+        self._fleet.provide_pythons(Pythons(scratch))
+        mark_trial_ring(self._fleet, wishes.named)
+        choose_addresses(self._fleet)
+        self._fleet.each(hold_ports, self._fleet.working)
+        self._save_new_hosts()
+        self._fleet.each(lambda host: self._install(host, packages), self._fleet.working)
+        self._fleet.each(self._build_core, self._fleet.working)
+        self._fleet.each(self._prove, self._fleet.working)
+        is_too_old = self._has_too_old_peers()
+        self._connect(self.saved.over_ssh if wishes.over_ssh is None else wishes.over_ssh)
+        self.left_out = leave_out_trial_ring(self._fleet)
+        changing = [host for host in self._fleet.working if host.is_switching or host.is_moving]
+        if is_too_old:
+            self._stop(self._fleet.working, "their release is too old to be upgraded one peer at a time")
+        elif changing:
+            self._stop(changing, "the network changes; jobs continue when they are back")
+        untouched = [host for host in self._fleet.working if host.is_running and not host.has_started]
+        outdated = [host for host in untouched if host.facts["started"] != host.wanted]
+        for host in untouched:
+            if host not in outdated:
+                self._remember(host)
+                self._tell(f"{host.saved.name}: already running at {host.address}")
+        while self._fleet.stopped and self._fleet.stopped == self._fleet.working:
+            self._start(self._fleet.stopped[:1])
+        self._start(self._fleet.stopped)
+        for host in changing:
+            if host.failure and not host.is_running and not is_too_old:
+                self._undoing.roll_back(host)
+        self._choose_route(wishes.via)
+        self._upgrade(outdated)
+        for host, reason in self._await_ring().items():
+            self._fleet.fail(host, reason)
+        self._fleet.each(self._arrange_boot, self._fleet.working)
+        self._fleet.each(self._report_space, self._fleet.working)
+        self._fleet.each(lambda host: report_paths(host, self._warn), self._fleet.working)
+        self._undoing.undo_failures()
+        self._settle_access()
+        ready = [host.saved for host in self._fleet.working]
+        self.saved.hosts.sort(key=lambda saved: saved not in ready)  # clients try them in this order
+        if ready:
+            self.saved.keys_digest = digest_of(self._keys)
+        leave_copies(self._fleet, self._directory)
+        return ready
+
+    def down(self, hosts: Sequence[SavedHost], *, deletes_data: bool, is_forced: bool) -> list[SavedHost]:
+        """Stop the peers on these hosts, and return the hosts where that has succeeded.
+
+        Raises:
+            DataWouldBeLost: the hosts that stay lack something, or a person says no; unless `is_forced`.
+            TakenUp: The keys or `ring.json` were replaced, so the command must begin again.
+        """
+        others = [saved for saved in self.saved.hosts if saved not in hosts]
+        stop = partial(self._stop_host, others, deletes_data=deletes_data)
+        bare = [saved for saved in hosts if not saved.directory]  # nothing is there
+        if deletes_data:
+            self.saved.hosts = [saved for saved in self.saved.hosts if saved not in bare]
+        self._fleet.log_in([saved for saved in hosts if saved not in bare])
+        follow_hosts(self._fleet, self._directory)
+        staying = self._consult(others)
+        try:
+            if deletes_data:
+                self._prepare_deletion(others, is_forced=is_forced)
+            self._fleet.each(stop, self._fleet.working)
+        except DataWouldBeLost:
+            self._settle_access()
+            raise
+        else:
+            self._settle_access()
+            leave_copies(self._fleet, self._directory)
+            leave_copies(staying, self._directory)
+        finally:
+            self.store()
+        return [*bare, *(host.saved for host in self._fleet.working)]
+
+    def _prepare_deletion(self, others: Sequence[SavedHost], *, is_forced: bool) -> None:
+        """Confirm the end of the ring's work if no host takes it over, and hand over unless forced."""
+        is_any_up = any(saved.is_up for saved in others)
+        ends_all_work = not others or (is_forced and not is_any_up)
+        if ends_all_work:
+            confirm_end_of_work(self._fleet, may_ask=not is_forced)
+        if not is_forced:
+            hand_over(self._fleet, self._access, [saved for saved in others if saved.address])
+
+    def _stop_host(self, others: Sequence[SavedHost], host: Host, *, deletes_data: bool) -> None:
+        host.call("never_at_boot")
+        said = "stopped" if host.call("stop") or host.is_running else "no peer was running"
+        host.saved.is_up = False
+        self._access.revoke(host)
+        if deletes_data:
+            host.call("delete")
+            self.saved.hosts.remove(host.saved)
+        elif any(saved.is_up for saved in others) and (words := host.call("left_behind")):
+            self._warn(f"warning: {host.saved.name}: it {words}")
+        kept = "data deleted" if deletes_data else f"data stays in {host.saved.directory}"
+        self._tell(f"{host.saved.name}: {said}; {kept}")
+
+    def forget(self, hosts: Sequence[SavedHost]) -> None:
+        """Drop hosts that are gone from the list and from the ring, without logging in to them.
+
+        Raises:
+            TakenUp: The keys or `ring.json` were replaced, so the command must begin again.
+        """
+        others = [saved for saved in self.saved.hosts if saved not in hosts]
+        staying = self._consult(others)
+        self.saved.hosts = others
+        leave_copies(staying, self._directory)
+        declare_lost(self._fleet, [saved for saved in hosts if saved.address])
+        self._settle_access()
+        self.store()
+        for saved in hosts:
+            if saved.sshd:
+                line = f"the line with 'ringreduce-{self._fleet.ring_id}'"
+                self._tell(f"{saved.name}: if it returns, {line} is still in its ~/.ssh/authorized_keys")
+
+    def store(self) -> None:
+        """Write `ring.json`."""
+        saved_ring.store(self.saved, self._directory)
+
+    # ---- the steps -----------------------------------------------------------------------------------------
+
+    def _settle_keys(self, wishes: Wishes) -> bool:
+        """Return whether there are keys. New ones would hide the ring on a host that has not answered yet."""
+        has_keys = (self._directory / KEY_FILE).exists()
+        meet_hosts(
+            self._fleet,
+            self._directory,
+            has_keys=has_keys,
+            parent=wishes.parent,
+            port=wishes.port,
+            prefers_new_ring=wishes.prefers_new_ring,
+        )
+        if has_keys or not self._fleet.working:
+            return has_keys
+        if not key_files.store(self._keys, self._directory):  # a peer has just made some
+            raise TakenUp
+        return True
+
+    def _consult(self, others: Sequence[SavedHost]) -> Fleet:
+        """Log in to the running ones among these hosts: only they are sure to have the latest list."""
+        running = [saved for saved in others if saved.is_up]
+        staying = self._stack.enter_context(self._fleet.others(running, may_ask=False))
+        follow_hosts(staying, self._directory)
+        return staying
+
+    def _save_new_hosts(self) -> None:
+        """Leave the rest of the file as it is: the other settings of this command are not proven yet."""
+        for host in self._fleet.working:
+            self._fleet.enlist(host.saved)
+        ring = saved_ring.load(self._directory)
+        ring.hosts += [saved for saved in self.saved.hosts if saved.name not in self._undoing.before]
+        saved_ring.store(ring, self._directory)
+
+    def _install(self, host: Host, packages: Packages) -> None:
+        # A package that was compiled here may need libraries that the host lacks.
+        for copies_compiled in (True, False):
+            bundle = packages.bundle(host.facts["platform"], copies_compiled=copies_compiled)
+            host.digest = bundle.digest
+            problem = ""
+            if bundle.digest not in host.facts["installed"]:
+                archive = packages.archive(bundle)
+                size_bytes = archive.stat().st_size
+                self._tell(f"{host.saved.name}: installing ({size_bytes / 1e6:.0f} MB)")
+                problem = host.call("install", upload=archive, digest=bundle.digest, size_bytes=size_bytes)
+            if not problem:
+                host.call("store_keys", text=(self._directory / KEY_FILE).read_text())
+                return
+            self._tell(f"{host.saved.name}: the packages do not run there: {problem}")
+        raise HostFailed(f"the packages do not run there: {problem}")
+
+    def _build_core(self, host: Host) -> None:
+        if reason := host.call("build_core", digest=host.digest):
+            self._warn(
+                f"warning: {host.saved.name}: jobs run slower without the compiled core ({reason}); install "
+                "a C compiler and Python's headers there, then run 'ringreduce down' and 'ringreduce up'"
+            )
+
+    def _prove(self, host: Host) -> None:
+        is_proven = host.is_running and host.facts["started"].get("digest") == host.digest
+        if not is_proven and not host.call("prove", digest=host.digest):
+            self._warn(f"warning: {host.saved.name}: a trial call timed out there; it may be overloaded")
+
+    def _connect(self, over_ssh: bool) -> None:
+        """Prepare and probe the links between the hosts. The ring takes the new way only if that works."""
+        fleet = self._fleet
+        for host in fleet.hosts:
+            host.over_ssh = over_ssh
+        if over_ssh and fleet.working:
+            self._access.grant(fleet.working)
+            fleet.each(self._access.check_sshd, [host for host in fleet.working if host.is_new])
+        probe_links(fleet, self._access.probe if over_ssh else probe_ports)
+        failed = [host for host in fleet.hosts if host.failure and not host.is_expendable]
+        stuck = ", ".join(host.saved.name for host in failed if host.is_switching)
+        if stuck and over_ssh != self.saved.over_ssh:
+            for host in fleet.working:
+                fleet.fail(host, f"it stays as it was, because {stuck} cannot switch")
+        if not fleet.working:
+            return
+        is_switching = over_ssh != self.saved.over_ssh
+        self.saved.over_ssh = over_ssh
+        self.store()
+        if is_switching:  # the route of this command's clients is of the old network
+            tunnel.follow(self._directory, self._keys.ring.public)
+        if over_ssh:
+            self._access.publish(fleet.working)
+
+    def _start(self, hosts: Sequence[Host]) -> None:
+        def start(host: Host) -> None:
+            host.call("start", **host.wanted, join=[one for one in seeds if one != host.address])
+            host.is_running = host.has_started = True
+            self._tell(f"{host.saved.name}: started at {host.address}")
+
+        running = [host.address for host in self._fleet.working if host.is_running]
+        seeds = list(dict.fromkeys([*running, *self.saved.addresses]))[:MAX_HOSTS]
+        for host in hosts:
+            self._remember(host)
+        self.store()
+        self._fleet.each(start, hosts)
+
+    def _choose_route(self, via: str) -> None:
+        """Have clients use a tunnel if it reaches more peers than direct connections do."""
+        if not self._fleet.working:
+            return
+        if self.saved.over_ssh:  # each peer is reached through its own host
+            self.saved.via = ""
+            return
+        answers = self._try_routes(via)
+        self.saved.via = max(answers, key=answers.__getitem__)
+        tunnel.choose(self.saved.via, self._keys.ring.public)
+        self.store()
+        if self.saved.via and not via:
+            self._tell(f"peers cannot be reached directly: commands connect through {self.saved.via}")
+        if not via and not any(answers.values()):
+            self._warn(
+                "warning: no peer answers this machine, directly or through a host: open the peers' port"
+                " to it, or give one host's sshd 'AllowTcpForwarding yes'"
+            )
+
+    def _try_routes(self, via: str) -> dict[str, int]:
+        """Return how many peers answer through each gateway that was tried; "" is the direct route."""
+        hosts = [host.saved for host in self._fleet.working]
+        gateways = [saved.name for saved in hosts if not saved.jump and not is_local(saved)]
+        jumps = [saved.jump for saved in hosts if saved.jump]
+        answers: dict[str, int] = {}
+        for candidate in [via] if via else ["", *gateways, *jumps[:1]]:
+            # Hosts reach each other, so another one helps only if these forbid forwarding.
+            if candidate in gateways and candidate not in jumps and any(map(answers.get, gateways)):
+                continue
+            tunnel.choose(candidate, self._keys.ring.public)
+            answers[candidate] = sum(isinstance(view, set) for view in self._views().values())
+            if answers[candidate] == len(hosts):
+                break
+        return answers
+
+    def _has_too_old_peers(self) -> bool:
+        """Ask the ring, by the route that its clients have used so far."""
+        running = [
+            host.saved.address for host in self._fleet.working if host.is_running and host.saved.address
+        ]
+        if not running:
+            return False
+        try:
+            with Client(self._keys, running) as client:
+                return any(map(is_too_old, client.ask_members().members))
+        except PeerError:
+            return False  # step 6 reports peers that do not answer
+
+    def _stop(self, hosts: Sequence[Host], reason: str) -> None:
+        def stop(host: Host) -> None:
+            host.call("stop")
+            host.is_running = False
+
+        running = [host for host in hosts if host.is_running]
+        self._tell(f"stopping the peers of {', '.join(host.saved.name for host in running)}: {reason}")
+        self._fleet.each(stop, running)
+
+    def _upgrade(self, outdated: Sequence[Host]) -> None:
+        def stop(host: Host) -> None:
+            self._tell(f"{host.saved.name}: restarting, because its software or settings have changed")
+            host.call("stop")
+            host.is_running = False
+
+        for number, host in enumerate(outdated):
+            self._fleet.each(stop, [host])
+            if not host.failure:
+                self._start([host])
+                if host.failure:
+                    self._undoing.roll_back(host)
+            if not host.failure and (problems := self._await_ring()):
+                self._fleet.fail(host, problems.get(host) or "the ring is incomplete after its restart")
+            if host.failure:
+                for other in outdated[number + 1 :]:
+                    self._fleet.fail(
+                        other, f"it runs unchanged, because the restart of {host.saved.name} failed"
+                    )
+                return
+
+    def _arrange_boot(self, host: Host) -> None:
+        if host.saved.at_boot:
+            means = host.call("at_boot", **host.wanted, join=self.saved.seeds_for(host.address))
+            self._tell(f"{host.saved.name}: starts at boot, by {means}")
+        else:
+            host.call("never_at_boot")
+
+    def _report_space(self, host: Host) -> None:
+        report_space(host.saved, host.call("free_bytes"), self._tell, self._warn)
+
+    def _settle_access(self) -> None:
+        unswitched = [one for one in self._fleet.hosts if one.ran_over_ssh and not one.has_started]
+        self._access.settle(is_used=self.saved.over_ssh or bool(unswitched))
+
+    def _await_ring(self) -> dict[Host, str]:
+        """Wait until every peer sees all others alive; return what is wrong with those that do not."""
+        deadline = time.monotonic() + JOIN_LIMIT_S
+        while True:
+            views = self._views()
+            answering = [host for host, view in views.items() if isinstance(view, set)]
+            problems = {}
+            for host, view in views.items():
+                if isinstance(view, str):
+                    problems[host] = f"its peer runs, but {view}"
+                elif missing := [one.saved.name for one in answering if one.saved.address not in view]:
+                    log = f"{host.saved.directory}/peer.log"
+                    problems[host] = f"its peer runs, but does not see {', '.join(missing)} (see {log})"
+            if not problems or time.monotonic() > deadline:
+                return problems
+            time.sleep(0.2)
+
+    # ---- helpers -------------------------------------------------------------------------------------------
+
+    def _remember(self, host: Host) -> None:
+        host.saved.address = host.address
+        host.saved.target = host.target
+        host.saved.is_up = True
+
+    def _views(self) -> dict[Host, set[str] | str]:
+        """Return the addresses that each peer believes alive, or why it does not answer."""
+
+        def view(host: Host) -> set[str] | str:
+            try:
+                with Client(self._keys, [host.saved.address or host.address]) as client:
+                    answer = client.ask_members()
+            except PeerError as error:
+                return f"does not answer this machine: {error}"
+            return {member.address for member in answer.members if member.status is Status.ALIVE}
+
+        running = [host for host in self._fleet.working if host.is_running]
+        with ThreadPoolExecutor(MAX_HOSTS) as pool:
+            return dict(zip(running, pool.map(view, running), strict=True))

@@ -1,0 +1,1 @@
+"""The command `mrjob`; `mapreduce.extensions.mrjobs` runs its jobs."""

@@ -1,0 +1,13 @@
+"""The client of a shared folder: it sends its changes to the peers, and copies back what they write.
+
+Begin with `ring_share`. The peer's side is `p2p.extensions.shares.peer`.
+
+- Which version of a file wins: `ledger`. `storing` applies its verdicts.
+- Many calls that append to one file: `appends`. For locks, see `p2p.extensions.shares.peer.handovers`.
+- Moved files: `moves`. The hidden files that follow a folder: `hidden`; those that a ring has written:
+  `adoptions`.
+- Taking changes back: `rollback` for a lost call, `leaving` for a pool that falls back to this machine.
+- What was deleted or replaced: `trash`. Disks that come or go: `disks`.
+- Later pools of a process: `lasting_share`. Later runs: `kept_files`. Files that travel on demand:
+  `readonly`.
+"""

@@ -1,0 +1,299 @@
+"""Gives a peer's staged files and links their names. It is a step of `storing`."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+from mapreduce.system.changes.locks import descriptors_of, keeping_locks
+from mapreduce.system.next_command import Options, advised_by, advising
+from mapreduce.system.sharing.copying import Content, append_to, overwrite
+from mapreduce.system.sharing.paths import how_to_share, is_bytecode, with_parents
+from p2p.client.user_files import writing
+from p2p.client.user_files.named_paths import AnchoredPath
+from p2p.client.user_files.writing import Occupant, StagedFile, look_at
+from p2p.extensions.shares.client.appends import Appends, CannotAppend
+from p2p.extensions.shares.client.arrivals import Arrival, Destination, reason_of
+from p2p.extensions.shares.client.harvest_context import HarvestContext, PathBlocked
+from p2p.extensions.shares.client.ledger import Verdict, Version
+from p2p.messages.shares import ABSENT, EMPTY
+
+__all__ = ["ArrivingFiles"]
+
+
+class ArrivingFiles:
+    """The files and links of one peer's channel."""
+
+    def __init__(self, context: HarvestContext, destination: Destination) -> None:
+        self._context = context
+        self._destination = destination
+        self._ledger = destination.ledger
+        self._shown = destination.shared.shown
+        shared = destination.shared
+        self._chosen_paths = {*shared.paths, *shared.bases, *shared.ancestors, shared.project_name}
+        self._conflict_copies: dict[str, AnchoredPath] = {}
+        self._appends = Appends(destination)
+
+    def store(self, arrival: Arrival) -> None:
+        """Put a file or link at its path, or else beside it as a conflict."""
+        staged = arrival.staged
+        assert staged is not None, "it is a file or a link"
+        try:
+            self._publish(arrival, staged)
+            self._context.adopt(arrival)
+        except (OSError, PathBlocked, CannotAppend) as error:
+            reason = reason_of(error, arrival.path, self._context.named)
+            try:
+                kept = self._keep_conflicting(arrival, staged)
+                what = "lines are" if arrival.tail and arrival.tail.offset else "version is"
+                reason += f"; that peer's {what} kept as {self._context.named.shown(kept)}"
+            except OSError:
+                self._context.may_delete = False
+            self._context.fail_to("store", arrival.path, reason, advised_by(error))
+        finally:
+            staged.discard()
+
+    def _publish(self, arrival: Arrival, staged: StagedFile) -> None:
+        path = arrival.path
+        location, version, found = self._context.compare(arrival)
+        if is_bytecode(path) and arrival.header is not None and path.endswith(".pyc"):
+            if found.state != arrival.state:  # any interpreter may replace it at any time
+                self._put(arrival, staged, location, found)
+            return
+        if self._ledger.is_edited_without_lock(path, version):
+            self._context.fail(
+                f"a retry has edited {self._shown(path)} again under a lock that its lost attempt had "
+                "released, so it has raced with other calls: let the script write that file"
+            )
+        if arrival.tail is not None:
+            # What a worker writes at its exit has no author.
+            if version.authors and all(map(self._ledger.attempts.is_repeated, version.authors)):
+                return
+            is_left_out = found.status is not None and self._destination.is_left_out(path)
+            if version.base != ABSENT or (found.status is not None and not is_left_out):
+                self._append(arrival, location, version, found)
+                return
+        self._replace(arrival, staged, location, version, found)
+
+    def _replace(
+        self, arrival: Arrival, staged: StagedFile, location: AnchoredPath, version: Version, found: Occupant
+    ) -> None:
+        """Follow the ledger's verdict on a whole file or a link."""
+        path = arrival.path
+        verdict = self._context.judge(path, version, found)
+        if found.status is not None and self._destination.is_left_out(path):
+            is_written_again = verdict is Verdict.SAME and not version.uses_base
+            if not is_written_again:
+                raise self._never_sent(path)
+        # The peer may have written through another name, which would not bring a deleted one back.
+        revives_link = found.status is None and arrival.origin.is_edit and path in self._context.linked
+        if verdict is Verdict.CONFLICT or (verdict is Verdict.REPLACE and revives_link):
+            raise FileExistsError
+        if verdict is Verdict.OUTDATED:
+            is_linked = bool(arrival.moved_from)
+            self._destination.trash.keep(
+                staged.location,
+                arrival.state,
+                is_from_peer=True,
+                copies=is_linked,
+                meant_for=os.fspath(location),
+            )
+            return
+        if version.authors:  # a detached script has none, and its links may be older than the user's edits
+            self._check_other_name(arrival, verdict)
+        if verdict is Verdict.SAME:
+            if version.authors and self._is_moved_onto_own_link(arrival, found):  # a killed `attach` has none
+                raise FileExistsError
+            self._context.confirm(path, version)
+            if arrival.header is not None:
+                self._ledger.note_mode(path, version, arrival.mode)
+            if not self._changes_hard_links(arrival, found):
+                _copy_attributes(arrival, location)
+                return
+        elif verdict is Verdict.SUPERSEDE:
+            self._check_superseding(path, version)
+        else:
+            self._check_repetition(path, version, found)
+        if found.status is None:
+            self._context.check_folder(os.path.dirname(path), version)
+        self._put(arrival, staged, location, found)
+        if verdict is not Verdict.SAME:
+            self._ledger.record(path, version)
+        if found.state == ABSENT:
+            self._destination.trash.note_made(location, arrival.state)
+            self._note_new_file(path, version)
+
+    def _append(self, arrival: Arrival, location: AnchoredPath, version: Version, found: Occupant) -> None:
+        change = self._appends.merge(arrival, location, version, found)
+        if change is not None:
+            self._check_repetition(arrival.path, change, found)
+            self._ledger.record(arrival.path, change)
+
+    def _check_repetition(self, path: str, version: Version, found: Occupant) -> None:
+        if self._ledger.is_edited_again(path, version, found.state):
+            self._context.fail(
+                f"a retry has edited {self._shown(path)} after its lost attempt may have, so the edit "
+                "may be there twice: write the result to another file"
+            )
+
+    def _put(self, arrival: Arrival, staged: StagedFile, location: AnchoredPath, found: Occupant) -> None:
+        path = arrival.path
+        if arrival.header is None and path in self._chosen_paths:
+            self._refuse_link_out(staged, location)
+        other_name = self._other_name(arrival)
+        if arrival.origin.is_edit and _must_stay_same_file(location, found):
+            self._overwrite(arrival, staged, location, found)
+            if other_name is None or os.path.samefile(other_name, location):
+                return
+            found = look_at(
+                location, self._context.named
+            )  # one of its names was moved, and has come as a new file
+        if other_name is not None:
+            staged.become_hard_link(other_name)
+        elif found.status is not None and arrival.origin.is_edit and arrival.mode == arrival.origin.base_mode:
+            staged.set_mode(found.status.mode)  # this machine may have changed it meanwhile
+        with self._context.displacing(path, location, found):
+            staged.replace(location, found)
+        self._context.moves.note_stored(arrival, location)
+        if changes := self._ledger.mode_changes.get(arrival.moved_from):  # a lost call may have made them
+            self._ledger.mode_changes[path] = changes.copy()
+        self._context.follow_named_link(path, found)
+
+    def _overwrite(
+        self, arrival: Arrival, staged: StagedFile, location: AnchoredPath, found: Occupant
+    ) -> None:
+        """Change a file under all its names, and for its readers."""
+        assert found.status is not None, "it is a file"
+        if found.state != arrival.state:
+            with self._context.displacing(arrival.path, location, found, lives_on=True):
+                keeping_locks(overwrite, os.fspath(location), os.fspath(staged.location))
+            if found.has_other_names:
+                self._context.overwritten[found.status.device, found.status.inode] = (
+                    found.state,
+                    arrival.state,
+                )
+        _copy_attributes(arrival, location)
+
+    def _refuse_link_out(self, staged: StagedFile, location: AnchoredPath) -> None:
+        """A named link would share its target, and only the user may choose that."""
+        target = os.path.join(os.path.dirname(location), os.readlink(staged.location))
+        if self._context.named.leads_out(target):
+            raise PathBlocked("it is a link that leads out of the shared paths")
+
+    def _other_name(self, arrival: Arrival) -> AnchoredPath | None:
+        """Return where this machine has the file of which the arrival is a hard link."""
+        name = "" if arrival.header is None else os.fsdecode(arrival.header.other_name)
+        if not self._context.named.covers(name):
+            return None
+        location = self._context.named.anchored(name)
+        return location if look_at(location, self._context.named).state == arrival.state else None
+
+    def _check_other_name(self, arrival: Arrival, verdict: Verdict) -> None:
+        """On one machine, a hard link shows a change of its file, whichever of the two came first."""
+        name = "" if arrival.header is None else os.fsdecode(arrival.header.other_name)
+        named = self._context.named
+        if not name or not named.covers(name):
+            return
+        location = named.anchored(name)
+        found = look_at(location, named)
+        if found.status is not None and found.status.kind == "link":  # the peer has a copy of its target
+            return
+        if found.state == arrival.state:
+            brings_mode = name in self._context.linked
+            is_changed = not brings_mode and writing.has_other_mode(location, found, arrival.mode)
+        elif verdict is Verdict.SAME:  # the file may have been moved to the link's name
+            is_changed = True
+        else:
+            is_changed = not self._has_only_lost_name(name, found, arrival)
+        if is_changed:
+            self._context.fail(
+                f"{self._shown(arrival.path)} is a hard link of {self._shown(name)}, which the script or "
+                "another machine has changed meanwhile: link the file after that change, or copy it"
+            )
+
+    def _has_only_lost_name(self, path: str, found: Occupant, link: Arrival) -> bool:
+        """Return whether a link's file was replaced, moved or deleted. A moved one would miss a new mode."""
+        if change := self._ledger.first_change(path, link.state, found.state):
+            return not change.is_edit and change.base_mode in (0, link.mode)
+        inode = 0 if found.status is None else found.status.inode
+        return self._destination.sent_files.is_replaced(path, link.state, link.mode, inode)
+
+    def _is_moved_onto_own_link(self, arrival: Arrival, found: Occupant) -> bool:
+        """On one machine, that move would have done nothing, or the link would have failed."""
+        if not arrival.moved_from or not found.has_other_names:
+            return False
+        named = self._context.named
+        return look_at(named.anchored_name(arrival.moved_from), named).status == found.status
+
+    def _changes_hard_links(self, arrival: Arrival, found: Occupant) -> bool:
+        """Return whether an arrival with this machine's content joins or leaves the names of a file."""
+        if found.status is None:
+            return False
+        other_name = self._other_name(arrival)
+        if other_name is None:
+            return found.has_other_names and arrival.origin.base != ABSENT and not arrival.origin.is_edit
+        return os.lstat(other_name).st_ino != found.status.inode
+
+    def _check_superseding(self, path: str, version: Version) -> None:
+        if self._ledger.is_sure_retry(path, version):
+            return
+        path = self._shown(path)
+        if version.uses_base:
+            self._context.fail(
+                f"a retry has edited {path}, and it is unknown whether the other edit was its own"
+            )
+        else:
+            risk = "if several calls write that file, the other version is in the trash"
+            self._destination.warn("retry", f"a retry wrote {path} differently; {risk}")
+
+    def _note_new_file(self, path: str, version: Version) -> None:
+        earlier = self._ledger.file_of_earlier_attempt(version)
+        if earlier is not None:
+            self._destination.retries[version.authors] = version
+            risk = "if its file names are random or hold the time, some data may now be there twice"
+            text = f"work ran again after files such as {self._shown(earlier)} were copied back; {risk}"
+            self._destination.warn("duplicate", text)
+        self._ledger.note_new_file(path, version)
+
+    def _keep_conflicting(self, arrival: Arrival, staged: StagedFile) -> AnchoredPath:
+        """A version replaces the copy that it is based on, and a tail extends it, so a log leaves one."""
+        location = self._conflict_copies.get(arrival.path)
+        if location is not None:
+            with suppress(OSError):
+                found = look_at(location, self._context.named)
+                if arrival.tail is not None and arrival.tail.offset:
+                    keeping_locks(
+                        append_to, os.fspath(location), os.fspath(staged.location), Content(0, EMPTY)
+                    )
+                    return location
+                if found.state == arrival.origin.base:
+                    staged.replace(location, found)
+                    return location
+        beside = (
+            self._context.named.anchored_name(arrival.path) if not arrival.origin.is_edit else staged.target
+        )
+        location = beside.in_existing_folder().sibling(writing.sibling_name(beside.name, "conflict"))
+        staged.replace(location, Occupant(ABSENT, None))
+        self._conflict_copies[arrival.path] = location
+        return location
+
+    def _never_sent(self, path: str) -> PathBlocked:
+        """Advise a hidden folder as a whole, since its other files would be missed next."""
+        tops = [top for top in with_parents(path) if os.path.basename(top).startswith(".")]
+        top = next(filter(self._context.named.shared.leaves_out, reversed(tops)), path)
+        options = Options(share=(self._shown(top),))
+        reason = f"it exists on this machine, but was not sent: {how_to_share(options.share)}"
+        return advising(PathBlocked(reason), options)
+
+
+def _must_stay_same_file(location: AnchoredPath, found: Occupant) -> bool:
+    """Return whether a hard link, or the script's descriptor or memory map, would keep the old content."""
+    is_file = found.status is not None and found.status.kind == "file"
+    return found.has_other_names or (is_file and bool(descriptors_of(os.fspath(location))))
+
+
+def _copy_attributes(arrival: Arrival, location: AnchoredPath) -> None:
+    """Follow a `touch` or `chmod`."""
+    if arrival.header is not None:
+        is_mode_new = arrival.mode != arrival.origin.base_mode  # else this machine may have changed it
+        writing.set_attributes(location, arrival.mode if is_mode_new else None, arrival.header.mtime_ns)

@@ -1,0 +1,145 @@
+"""Links from the client's paths into a working folder, for a host that forbids mounts.
+
+Theory
+------
+A link is made only where the host has nothing: `symlink` never replaces. It serves one share, so for all
+others that path is taken.
+
+*Nothing stays behind.* A location enters a journal beside the working folder, on disk, before anything is
+made there. Whoever comes first removes what the journal names:
+
+=======================  ================================================================================
+after                    it is removed by
+=======================  ================================================================================
+the share's end          its peer
+the peer's death         a waiting shell, whose input ends then; it runs this module
+the host's crash         the next peer with that data directory, or `down --delete-data`
+=======================  ================================================================================
+
+*Safety.* A link is removed only while it leads into the journal's own share. The same journal names the
+folders of `p2p.extensions.shares.peer.mount_point`, which has its own rule.
+
+This module makes and removes links, and starts a process.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+from mapreduce.system.durable import sync
+from mapreduce.system.sharing.paths import is_below
+from p2p.extensions.shares.peer.mount_point import mount_point, remove_left_mount_point
+from p2p.storage.mounts import unmount_below
+
+__all__ = ["HostLinks", "remove_leftovers", "topmost_missing"]
+
+JOURNAL = "made-on-host"
+_SHARES = ("share-*", "*/attempts/*/*/share-*")  # of pools, and of detached scripts
+_WAIT_THEN_RUN = 'read -r _ || exec "$@"'
+
+
+class HostLinks:
+    """What one working folder adds to its host."""
+
+    def __init__(self, folder: str) -> None:
+        self._share = os.path.dirname(os.path.realpath(folder))
+        self._targets: dict[str, str] = {}
+        self._held = ExitStack()
+        self._guard: subprocess.Popen[bytes] | None = None
+
+    def provide_folder(self, location: str) -> None:
+        """Let a folder exist until `close`, if this user may make it."""
+        with suppress(OSError):
+            if not os.path.exists(location):
+                self._note(location)
+        self._held.enter_context(mount_point(location))
+
+    def add(self, location: str, target: str) -> bool:
+        """Make a link at a path that is free of links. Return whether that was possible."""
+        if not os.access(os.path.dirname(topmost_missing(location) or location), os.W_OK):
+            return False
+        try:
+            self._note(location)
+            self._held.enter_context(mount_point(os.path.dirname(location)))
+            os.symlink(target, location)
+        except OSError:
+            return False
+        self._targets[location] = target
+        return True
+
+    def repair(self) -> list[str]:
+        """Return the targets whose links are gone. Make those again whose path is free."""
+        broken = [location for location, target in self._targets.items() if _text_of(location) != target]
+        targets = [self._targets[location] for location in broken]
+        for location in broken:
+            with suppress(OSError):
+                os.symlink(self._targets[location], location)
+        return targets
+
+    def close(self) -> None:
+        """Remove all of it."""
+        for location in self._targets:
+            _remove_link(location, self._share)
+        self._targets.clear()
+        self._held.close()
+        if self._guard is not None:
+            self._guard.communicate(b"\n")
+            self._guard = None
+
+    def _note(self, location: str) -> None:
+        with open(os.path.join(self._share, JOURNAL), "ab", buffering=0) as journal:
+            journal.write(os.fsencode(location) + b"\0")
+            sync(journal.fileno())
+        if self._guard is None:
+            self._guard = subprocess.Popen(
+                ["/bin/sh", "-c", _WAIT_THEN_RUN, "ringreduce", sys.executable, "-m", __name__, self._share],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                cwd=os.sep,
+                start_new_session=True,
+            )
+
+
+def remove_leftovers(directory: str) -> None:
+    """Remove what the shares of a dead peer have added to its host; `directory` holds their folders."""
+    unmount_below(directory)
+    for pattern in _SHARES:
+        for journal in Path(os.path.realpath(directory)).glob(f"{pattern}/{JOURNAL}"):
+            _undo(str(journal.parent))
+
+
+def topmost_missing(location: str) -> str | None:
+    """Return the first part of an absolute path that does not exist; None if the path does."""
+    path = Path(location)
+    return next((str(part) for part in (*reversed(path.parents), path) if not os.path.exists(part)), None)
+
+
+def _undo(share: str) -> None:
+    with suppress(OSError):  # another process is at it
+        *locations, _unfinished = os.fsdecode(Path(share, JOURNAL).read_bytes()).split("\0")
+        for location in locations:
+            _remove_link(location, share)
+        for location in locations:
+            remove_left_mount_point(location)
+
+
+def _remove_link(location: str, share: str) -> None:
+    if is_below(_text_of(location), share):
+        with suppress(OSError):
+            os.unlink(location)
+
+
+def _text_of(link: str) -> str:
+    try:
+        return os.readlink(link)
+    except OSError:
+        return ""
+
+
+if __name__ == "__main__":
+    _undo(sys.argv[1])

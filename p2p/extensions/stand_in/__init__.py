@@ -1,0 +1,1 @@
+"""The command `python`, which installs `mapreduce.extensions.stand_in` in an unedited script."""

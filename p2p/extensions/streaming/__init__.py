@@ -1,0 +1,1 @@
+"""The command `streaming`; `mapreduce.extensions.streaming` runs its jobs."""
