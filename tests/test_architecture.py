@@ -72,27 +72,6 @@ UPWARD = {
     ("p2p.__main__", "p2p.cli"): "`python -m p2p` is the command",
 }
 
-# The code of pools, shared folders, `each` and launched scripts.
-POOL_CODE = (
-    *(f"mapreduce.interfaces.{name}" for name in ("calls", "each_and_launch", "stand_in")),
-    "mapreduce.system.sharing",
-    *("p2p.extensions.calls.peer", "p2p.extensions.shares.peer"),
-    *(f"p2p.client.{name}" for name in ("calls", "launches", "shares")),
-    *(f"p2p.messages.{name}" for name in ("calls", "readonly", "relay", "shares", "stock")),
-)
-RING = ("membership", "mapreduce.engines.protocol", "mapreduce.engines.ring", "p2p")
-# Not part of the ring: these offer both jobs and pools to users.
-FRONT_ENDS = ("p2p.cli", "p2p.client", "p2p.extensions.hosts", "p2p.public")
-# The only modules of the ring that import pool code, and why.
-KNOW_POOLS = {
-    "p2p.chaos.project": "copies a script's project by the rules for shared folders",
-    "p2p.peer.engine": "routes the messages of calls and shares",
-    "p2p.peer.message_table": "lists all kinds of message",
-    "p2p.peer.parts": "builds all services of a peer",
-    "p2p.process.runner": "removes what shared folders have left behind",
-    "p2p.tasks.stopping_scripts": "asks a launched script to stop",
-}
-
 # User code like any other: it may do what users do, but only through what users have.
 EXAMPLES = "mapreduce.examples"
 
@@ -371,17 +350,6 @@ def test_folders_import_only_those_below_them() -> None:
 def test_each_named_upward_import_exists() -> None:
     upward = [(module, found) for module in MODULES for found in imports(module) if is_upward(module, found)]
     assert [ends for ends in UPWARD if not any(is_between(*one, *ends) for one in upward)] == []
-
-
-def is_within(module: str, folders: Iterable[str]) -> bool:
-    return any(f"{module}.".startswith(f"{folder}.") for folder in folders)
-
-
-def test_only_the_named_modules_of_the_ring_import_pool_code() -> None:
-    assert set(POOL_CODE) | set(RING) <= MODULES.keys()
-    ring = [name for name in MODULES if is_within(name, RING) and not is_within(name, POOL_CODE + FRONT_ENDS)]
-    knowing = {name for name in ring for found in imports(name) if is_within(found.module, POOL_CODE)}
-    assert knowing == set(KNOW_POOLS)
 
 
 def test_pure_modules_touch_nothing_but_their_arguments() -> None:

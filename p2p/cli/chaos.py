@@ -64,11 +64,18 @@ def _begins_program(earlier: Sequence[str], word: str) -> bool:
 
 
 def _takes_value(word: str) -> bool:
-    from p2p.extensions.stand_in.cli import python
+    options = _command("python").params
+    return any(isinstance(one, click.Option) and not one.is_flag and word in one.opts for one in options)
 
-    return any(
-        isinstance(one, click.Option) and not one.is_flag and word in one.opts for one in python.params
-    )
+
+def _command(name: str) -> click.Command:
+    import importlib
+
+    from p2p.cli import COMMANDS
+
+    module, _, attribute = COMMANDS[name][0].partition(":")
+    command: click.Command = getattr(importlib.import_module(module), attribute)
+    return command
 
 
 def _patterns(_ctx: click.Context, _parameter: click.Parameter, texts: Sequence[str]) -> tuple[Any, ...]:
@@ -194,12 +201,8 @@ def _read(words: Sequence[str]) -> tuple[_Maker, int]:
 def _parsed(name: str, words: list[str]) -> click.Context:
     """Parse a command's words. Its options for the connection are left out, since they look for a ring."""
     import copy
-    import importlib
 
-    from p2p.cli import COMMANDS
-
-    module, _, attribute = COMMANDS[name][0].partition(":")
-    command: click.Command = copy.copy(getattr(importlib.import_module(module), attribute))
+    command = copy.copy(_command(name))
     command.params = [
         click.Option(one.opts, hidden=True) if one.name in _CONNECTION else one for one in command.params
     ]

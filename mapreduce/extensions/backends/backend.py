@@ -13,7 +13,7 @@ from importlib.util import find_spec
 from typing import Any, Protocol
 from urllib.parse import urlsplit
 
-from mapreduce.errors import ClusterUnavailable, UsageError
+from mapreduce.errors import ClusterUnavailable, UsageError  # noqa: F401 - programs import the first from here
 
 CONNECT_TIMEOUT_S = 10.0
 NO_SPARK_CONNECT = (

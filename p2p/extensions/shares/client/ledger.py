@@ -51,7 +51,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from p2p.extensions.shares.client.attempts import Attempts
-from p2p.messages.shares import ABSENT, FOLDER, SPECIAL, Author, Writer
+from p2p.messages.shares import ABSENT, FOLDER, Author, Writer
 
 __all__ = ["Ledger", "Verdict", "Version"]
 
