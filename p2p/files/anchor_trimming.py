@@ -28,7 +28,8 @@ from typing import Final
 
 from p2p.storage.linked_names import file_id_of, is_linked
 from p2p.storage.segments import FILE_STAGE, DamagedSegment
-from p2p.storage.store import SYNCING, Store
+from p2p.storage.store import Store
+from p2p.storage.syncing import SYNCING
 
 __all__ = ["AnchorTrimming"]
 

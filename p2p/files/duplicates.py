@@ -48,7 +48,7 @@ class Duplicates:
         store = self._store
         with suppress(OSError):  # out of descriptors: the file's next change brings it back
             while (first := store.find(file, FILE_STAGE, attempt)) and store.duplicates_of_block(first.path):
-                yield from store.verifying(first.path)
+                yield from store.checks.verifying(first.path)
                 # A damaged segment has left the store by now, so it has no duplicates.
                 for path in store.duplicates_of_block(first.path):
                     store.remove_segment(path, is_damaged=False)

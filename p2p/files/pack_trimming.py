@@ -28,7 +28,8 @@ from p2p.files.catalogue import Catalogue
 from p2p.packs import index_of, pack_of
 from p2p.storage.packed_blocks import PACK_ATTEMPT, sources_of
 from p2p.storage.segments import FILE_STAGE, WHOLE, DamagedSegment
-from p2p.storage.store import SYNCING, Store
+from p2p.storage.store import Store
+from p2p.storage.syncing import SYNCING
 
 __all__ = ["PackTrimming"]
 

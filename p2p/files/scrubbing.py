@@ -152,7 +152,7 @@ class Scrubber:
                 if not self._store.holds_path(path):
                     self._unread.pop()
                     continue
-                self._reading = self._store.verifying(path, self._store.threads)
+                self._reading = self._store.checks.verifying(path, self._store.threads)
                 self._left_bytes = _size_of(path)
             if not self._is_pending and not self._charge_step(now):
                 return

@@ -106,7 +106,7 @@ class SuspectReview:
         for path in sorted(store.suspects.doubted):
             if store.holds_path(path):
                 with suppress(OSError):  # out of descriptors: the next reader reports it again
-                    yield from store.verifying(path, store.threads)
+                    yield from store.checks.verifying(path, store.threads)
             store.suspects.doubted.discard(path)
             yield True
         for suspect, times in self._times.items():
@@ -121,7 +121,7 @@ class SuspectReview:
 
     def _rechecking(self, suspect: Suspect) -> Iterator[object]:
         if not is_anchor(suspect.path):
-            yield from self._store.rechecking(suspect)
+            yield from self._store.checks.rechecking(suspect)
         elif isinstance(entry := self._replicator.wanted(suspect.job), Entry):
             yield from rescuing(self._store, suspect, entry, self._borders.setdefault(suspect.job, set()))
         else:  # its name may come yet

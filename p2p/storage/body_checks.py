@@ -19,7 +19,7 @@ Why damaged data is never used, nor counted as a copy for long (G5):
 
 1. No peer makes a digest from stored bytes that it has not verified. So damage never gets a matching digest.
 2. A receiver admits a segment only if every entry matches. So damage never becomes a further copy.
-3. After a refused or unreadable transfer the sender checks its sources (`Store.checking`). So a damaged copy
+3. After a refused or unreadable transfer the sender checks its sources (`SegmentChecks`). So a damaged copy
    is set aside at its first use, and the retry takes another.
 4. Readers verify what they read, whatever happened before (`mapreduce.records.shuffle.run_format`).
 

@@ -175,6 +175,14 @@ class SegmentWriter:
             copied_bytes += self._append(chunk)
         return copied_bytes
 
+    def write_whole(self, body: bytes) -> None:
+        """Write all of a small body and finish, or leave nothing behind."""
+        try:
+            self.write(body)
+            self.finish()
+        finally:
+            self.abort()
+
     def finish(self) -> bool:
         """Check the body, make the segment visible; False if it waits for the disk first: see `is_stored`.
 

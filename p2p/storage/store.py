@@ -5,7 +5,7 @@ Theory
 The directory is the only source of truth: each file is a segment that lists its contents
 (`p2p.storage.segments`). The in-memory index (`p2p.storage.segment_index`) is built from the headers at
 start. A segment is added when it is complete (`p2p.storage.segment_writer`), and removed when its job is
-dropped or it expires. One that fails a read or a check is set aside (`p2p.storage.suspects`).
+dropped or it expires. One that fails a read or a check is set aside (`p2p.storage.segment_checks`).
 A block may be a link to a part (`p2p.storage.linked_blocks`).
 Runs that are no longer needed leave their segments earlier (`p2p.storage.freed_runs`).
 
@@ -22,29 +22,25 @@ import contextlib
 import errno
 import os
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from functools import partial
-from typing import BinaryIO, Final
+from typing import Final
 
-from mapreduce.bitmaps import is_set
 from mapreduce.packing.specs.bounds import FIRST_TAPE_STAGE
 from mapreduce.system.link_names import file_of
 from p2p.blobs import CACHE_BYTES
-from p2p.blocks import is_file_id
-from p2p.packs import is_pack, packed_id
 from p2p.storage.adoption import adopt, is_adoptable
-from p2p.storage.body_checks import Finding, checking_body, checking_sources
-from p2p.storage.disk import LOW_FREE_BYTES, Disk, is_want_of_ours, make_folder
+from p2p.storage.body_checks import Finding
+from p2p.storage.disk import LOW_FREE_BYTES, Disk, make_folder
 from p2p.storage.file_ranges import read_ranges
 from p2p.storage.freed_runs import FreedRuns
-from p2p.storage.io_threads import LEAST_BYTES, NO_THREADS, IoThreads
+from p2p.storage.io_threads import NO_THREADS, IoThreads
 from p2p.storage.late_syncs import LateSyncs
 from p2p.storage.linked_blocks import LinkedBlocks
 from p2p.storage.linked_names import is_anchor, is_linked
-from p2p.storage.pack_salvage import intact_files
-from p2p.storage.packed_blocks import PACK_ATTEMPT, files_in
 from p2p.storage.removals import IN_PLACE, Removals
 from p2p.storage.room import RESERVES_OF_FULL, RESERVES_OF_RECORDS, Room, is_lack_of_room
+from p2p.storage.segment_checks import SegmentChecks
 from p2p.storage.segment_index import Gone, SegmentIndex
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import (
@@ -55,37 +51,24 @@ from p2p.storage.segments import (
     EntrySource,
     Header,
     Located,
-    UnknownSegment,
     are_digested,
     describing,
     heading,
-    known_digest,
     parse_header,
     ranges_of,
-    read_checksum,
-    read_header,
     whole_output,
 )
 from p2p.storage.spares import Spares
-from p2p.storage.store_scan import header_of, scan
-from p2p.storage.suspects import Suspect, Suspects, leave_mark, reason_of
-from p2p.storage.syncing import SyncAtOnce, Syncing, Syncs
+from p2p.storage.store_scan import scan
+from p2p.storage.suspects import Suspect, Suspects, leave_mark
+from p2p.storage.syncing import SYNCING, SyncAtOnce, Syncing, Syncs
 
-__all__ = ["SYNCING", "Store"]
+__all__ = ["Store"]
 
-SYNCING: Final = -1
 AT_ONCE: Final = SyncAtOnce()
 # Removing a file may wait milliseconds for the disk, and a stage may have thousands.
 REMOVALS_PER_STEP: Final = 16
 COPY_STEP_BYTES: Final = 4 << 20
-
-
-def _write_whole(incoming: SegmentWriter, body: bytes) -> None:
-    try:
-        incoming.write(body)
-        incoming.finish()
-    finally:
-        incoming.abort()
 
 
 class Store(SegmentIndex):
@@ -148,6 +131,7 @@ class Store(SegmentIndex):
         """What is dropped before the store refuses a segment or counts as full."""
         self.is_input: Callable[[str], bool] = lambda _file: False
         """Whether tasks of this peer read a file. Any blob counts as an input too."""
+        self.checks = SegmentChecks(self, self._admit)
         self.links = LinkedBlocks(directory, self, syncs, self._admit, self._remove_file)
         self.runs = FreedRuns(directory, self, removals, partial(self.remove_segment, is_damaged=False))
         if unknown := self._scan():
@@ -263,47 +247,10 @@ class Store(SegmentIndex):
         known = self.body_digest(sources)
         if known or are_digested(sources):
             return (yield from describing(job, stage, sources, covers, known))
-        yield from self._checking_segments(sources)
+        yield from self.checks.checking_segments(sources)
         described = yield from describing(job, stage, sources, covers)
-        self._refuse_suspects(sources)
+        self.checks.refuse_suspects(sources)
         return described
-
-    def checking(self, sources: Sequence[EntrySource]) -> Generator[int, None, None]:
-        """Look for damage in sources whose copy has failed. Threads read them; it yields as `taking`.
-
-        Raises:
-            OSError: a source cannot be opened, and nothing is known of it.
-            DamagedSegment: a source's segment was damaged and has been removed.
-            DamagedOutput: what an attempt wrote is damaged.
-        """
-        yield from self._checking_segments(sources)
-        written = [one for one in sources if not (one.path.endswith(".seg") or is_linked(one.path))]
-        if are_digested(written):
-            for source in written:
-                yield from self._checking_written([source], source.entry.digest)
-        elif digest := known_digest(written):
-            yield from self._checking_written(written, digest)
-
-    def _checking_written(self, sources: list[EntrySource], digest: bytes) -> Iterator[int]:
-        size_bytes = sum(source.entry.length for source in sources)
-        for has_read in self.threads.exhaust(checking_sources(sources, digest), size_bytes):
-            yield min(size_bytes, COPY_BYTES) if has_read else SYNCING
-
-    def _refuse_suspects(self, sources: Sequence[EntrySource]) -> None:
-        for source in sources:
-            if source.path in self.suspects:
-                raise DamagedSegment(f"{source.path} is damaged")
-
-    def _checking_segments(self, sources: Sequence[EntrySource]) -> Iterator[int]:
-        for path in dict.fromkeys(source.path for source in sources):
-            if path in self.suspects:
-                raise DamagedSegment(f"{path} is damaged")
-            if not self.holds_path(path):
-                continue
-            for finding in self.verifying(path, self.threads):
-                if finding is Finding.DAMAGED:
-                    raise DamagedSegment(f"{path} is damaged")
-                yield SYNCING if finding is Finding.PENDING else COPY_BYTES
 
     def taking(
         self,
@@ -324,7 +271,7 @@ class Store(SegmentIndex):
 
         Raises:
             OSError: a source cannot be read, or the disk is full.
-            DamagedSegment: a source is damaged; see `checking`.
+            DamagedSegment: a source is damaged; see `SegmentChecks.checking`.
         """
         if self._knows_links and is_adoptable(sources):
             is_adopted = yield from self._adopting(job, stage, sources, covers, syncs_first)
@@ -344,7 +291,7 @@ class Store(SegmentIndex):
             incoming.abort()
             self._leave_if_empty(job)
             if isinstance(error, DamagedSegment | OSError) and not is_lack_of_room(error):
-                yield from self.checking(sources)
+                yield from self.checks.checking(sources)
             raise
 
     def _syncs_of(self, header: Header, syncs_first: bool) -> Syncs | None:
@@ -395,7 +342,7 @@ class Store(SegmentIndex):
         """
         header, _ = whole_output(job, stage, task, attempt, {WHOLE: data})
         incoming = self.receive(header, own=True, is_small=True, is_synced=waits)
-        _write_whole(incoming, data)
+        incoming.write_whole(data)
         if not waits and self._syncs is not None:
             one = Syncing(open(incoming.path, "rb", buffering=0), incoming.path)  # noqa: SIM115
             self._unsynced.append(one)
@@ -450,126 +397,16 @@ class Store(SegmentIndex):
         Raises:
             OSError: this process lacks descriptors or memory, so that nothing is known of the segment.
         """
-        return Finding.DAMAGED not in self.verifying(path)
-
-    def verifying(self, path: str, threads: IoThreads = NO_THREADS) -> Iterator[Finding]:
-        """Like `verify`, but yield after every `COPY_BYTES`, and while one of the threads reads.
-
-        A segment that cannot be opened for lack of descriptors or memory is kept.
-
-        Raises:
-            OSError: in that case, so that an unchecked segment is not taken to be intact.
-        """
-        try:
-            for has_read in self._checking_body(path, threads):
-                yield Finding.INTACT_SO_FAR if has_read else Finding.PENDING
-        except (DamagedSegment, OSError) as error:
-            if is_want_of_ours(error):
-                raise
-            header = self.header(path)
-            self.remove_segment(path, why=reason_of(error))
-            if header is not None and isinstance(error, DamagedSegment):
-                # At once, or readers would miss a pack's intact files.
-                list(self._salvaging(path, header, NO_THREADS))
-            yield Finding.DAMAGED
-
-    def rechecking(self, suspect: Suspect) -> Iterator[bool]:
-        """Read a suspect again, and index it if it is intact. It yields as `IoThreads.exhaust`.
-
-        Even small reads are left to a thread, since a drive may retry for seconds.
-        """
-        path = suspect.path
-        read = (
-            partial(self.links.header_of, path) if is_linked(path) else partial(header_of, path, suspect.job)
-        )
-        try:
-            header = yield from self.threads.awaiting(read)
-            suspect.header = suspect.header or header
-            if header.checksum != suspect.header.checksum:
-                raise DamagedSegment(f"{path} is another one")
-            with open(file_of(path), "rb") as file:
-                file.seek(header.bytes_before)
-                yield from self.threads.exhaust(checking_body(file, header), LEAST_BYTES)
-            if path in self.suspects:  # else it was deleted meanwhile
-                self._restore(suspect, header)
-        except (DamagedSegment, OSError) as error:
-            suspect.is_damaged = not isinstance(error, OSError | UnknownSegment)
-            if suspect.header is not None and path in self.suspects:
-                yield from self._salvaging(path, suspect.header, self.threads)
-
-    def _restore(self, suspect: Suspect, header: Header) -> None:
-        if is_linked(suspect.path):
-            self.links.restore(suspect.path)
-        else:
-            self._admit(header, suspect.path)
-        self.suspects.clear(suspect)
-        if not is_file_id(suspect.job):
-            self.restored.add(suspect.job)
-
-    def _salvaging(self, path: str, header: Header, threads: IoThreads) -> Iterator[bool]:
-        """Copy the intact files of a suspect pack that we lack. If that fails, the next check tries again."""
-        pack = header.job
-        if not is_pack(pack):
-            return
-        held = files_in(self, pack)
-        indexes = [entry.partition for entry in header.entries if entry.partition != WHOLE]
-        digests = {
-            one: self.digest_of_packed(packed_id(pack, one)) for one in indexes if not is_set(held, one)
-        }
-        with contextlib.suppress(OSError):
-            files = yield from threads.awaiting(partial(intact_files, path, header, digests))
-            if files and path in self.suspects:  # else it was deleted meanwhile
-                smaller, body = whole_output(pack, header.stage, 0, PACK_ATTEMPT, {WHOLE: b"", **files})
-                _write_whole(self.receive(smaller, own=True, is_small=True, is_rewrite=True), body)
-
-    def _checking_body(self, path: str, threads: IoThreads) -> Iterator[bool]:
-        """Check a segment. A failure counts only if none of its runs was freed meanwhile."""
-        while True:  # ends: each further round has fewer partitions
-            partitions = self.partitions(path)
-            try:
-                with open(file_of(path), "rb") as file:
-                    header = self._header_of(file, path)
-                    yield from threads.exhaust(checking_body(file, header), header.size)
-                return
-            except DamagedSegment:
-                if self.partitions(path) in (partitions, None):
-                    raise
-
-    def _header_of(self, file: BinaryIO, path: str) -> Header:
-        """Return a segment's header, and leave its file positioned at the body."""
-        indexed = self.header(path)
-        if indexed is not None and is_linked(path):
-            file.seek(indexed.bytes_before)
-            return indexed
-        header = read_header(file)
-        if indexed is not None and header.checksum != indexed.checksum:
-            raise DamagedSegment(f"{path} is another one")
-        return indexed if indexed is not None and indexed.hole_bytes else header
-
-    def is_own(self, path: str) -> bool:
-        """Return whether a file still has the header checksum that was indexed. The body is not read.
-
-        Readers verify the bytes they read, but cannot detect intact bytes that belong to another segment.
-        Those of a linked block can, since its digest is not in its file.
-
-        Raises:
-            OSError: this process lacks descriptors or memory, so that nothing is known of the file.
-        """
-        try:
-            return read_checksum(file_of(path)) == self.checksum(path) or is_linked(path)
-        except OSError as error:
-            if is_want_of_ours(error):
-                raise
-            return False
+        return Finding.DAMAGED not in self.checks.verifying(path)
 
     def find_own(self, job: str, stage: int, attempt: int, partition: int = WHOLE) -> Located | None:
         """Like `find`, but first set aside any match whose file is unreadable or was replaced.
 
         Raises:
-            OSError: see `is_own`.
+            OSError: see `SegmentChecks.is_own`.
         """
         while located := self.find(job, stage, attempt, partition):
-            if self.is_own(located.path):
+            if self.checks.is_own(located.path):
                 return located
             self.remove_segment(located.path)
         return None

@@ -147,7 +147,7 @@ def _is_whole(store: Store, path: str) -> Generator[None, None, bool]:
     if not store.holds_path(path):
         return True
     try:
-        for finding in store.verifying(path, store.threads):
+        for finding in store.checks.verifying(path, store.threads):
             if finding is Finding.DAMAGED:
                 return False
             yield
@@ -163,7 +163,7 @@ def _is_sound(store: Store, located: Located) -> Generator[None, None, bool]:
         UnknownRun: a later release wrote it.
     """
     try:
-        if not store.is_own(located.path):
+        if not store.checks.is_own(located.path):
             return False
         with open(located.path, "rb") as file:
             payloads = read_payloads(file, located.offset, located.length)

@@ -86,7 +86,8 @@ from p2p.storage.segments import (
     are_compressed,
     ranges_of,
 )
-from p2p.storage.store import SYNCING, Store
+from p2p.storage.store import Store
+from p2p.storage.syncing import SYNCING
 from p2p.transfers.chunks import Body, Chunk
 from p2p.transfers.compression import Delivered
 from p2p.transfers.inbound import Answer, Inbound, NotReadable, Received, Stored
@@ -425,7 +426,7 @@ class Bulk:
                 tag=transfer.tag,
                 sources=transfer.sources,
                 is_repair=transfer.is_repair,
-                steps=self.store.checking(transfer.sources),
+                steps=self.store.checks.checking(transfer.sources),
                 size_bytes=transfer.size,
                 failure=reason,
             )

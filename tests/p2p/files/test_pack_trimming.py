@@ -13,7 +13,7 @@ from p2p.files import pack_trimming
 from p2p.files.pack_trimming import PackTrimming
 from p2p.packs import new_pack, packed_id
 from p2p.storage.segments import WHOLE
-from p2p.storage.store import SYNCING
+from p2p.storage.syncing import SYNCING
 
 PACK = new_pack("1" * 40)
 HELD = 0b111  # the pack itself, and files 1 and 2

@@ -63,7 +63,7 @@ def test_a_replaced_copy_is_read_only_once_on_each_occasion(ring, client, files,
     service = files_of(holders(ring, file)[0])
     service.blocks.holdings.with_copies = lambda _file, copies, _among: copies == 1
     ((store, path),) = copies_of(ring, file)
-    with failing_reads() as reads, mock.patch("p2p.storage.store.intact_files", return_value={}):
+    with failing_reads() as reads, mock.patch("p2p.storage.segment_checks.intact_files", return_value={}):
         store.remove_segment(path)
         ring.run(5)
         assert reads.call_count == 1

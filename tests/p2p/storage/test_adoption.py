@@ -62,7 +62,7 @@ def test_a_part_lies_in_the_store_without_a_copy_and_stays_when_its_attempt_is_s
     assert read(store) == b"a part" * 1000
     (segment,) = store.segments()
     assert store.verify(segment)
-    assert store.is_own(segment)
+    assert store.checks.is_own(segment)
     assert store.bytes_held == os.path.getsize(segment)
 
 

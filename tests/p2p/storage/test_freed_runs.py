@@ -117,7 +117,7 @@ def test_a_run_that_is_freed_while_a_failed_attempt_is_checked_is_not_damaged(
 
 def test_a_scrub_takes_no_hole_for_damage_even_if_it_began_before(tmp_path: Path) -> None:
     store, path = filled(tmp_path, [1 << 20] * 3)
-    scrub = store.verifying(path)
+    scrub = store.checks.verifying(path)
     assert next(scrub) is Finding.INTACT_SO_FAR
     free(store, 2)
     assert Finding.DAMAGED not in scrub

@@ -268,7 +268,7 @@ def test_a_start_sets_marked_and_misnamed_blocks_aside_and_an_intact_one_returns
     store = Store(str(tmp_path))
     assert [one.path for one in store.suspects.of(FILE)] == [str(marked), str(misnamed)]
     assert [path.name for path in tmp_path.glob(f"*/*{MARK}")] == [marked.name + MARK]
-    list(store.rechecking(store.suspects.of(FILE)[0]))
+    list(store.checks.rechecking(store.suspects.of(FILE)[0]))
     assert path_of(store, 0) == marked
 
 

@@ -168,7 +168,7 @@ def test_what_cannot_be_opened_for_want_of_descriptors_is_not_removed_as_damaged
         with pytest.raises(OSError, match="Too many open files"):
             store.verify(located.path)
         with pytest.raises(OSError, match="Too many open files"):
-            store.is_own(located.path)
+            store.checks.is_own(located.path)
         with pytest.raises(OSError, match="Too many open files"):
             store.find_own(JOB, 0, 1)
         answers = []
@@ -200,13 +200,13 @@ def test_for_want_of_descriptors_nothing_unchecked_passes_for_checked(
 
     source = EntrySource(entry=located.entry, path=located.path, offset=located.offset)
     with monkeypatch.context() as lacking:
-        lacking.setattr("p2p.storage.store.read_header", lack)
+        lacking.setattr("p2p.storage.segment_checks.read_header", lack)
         with pytest.raises(OSError, match="Too many open files"):
             store.read(located)
         with pytest.raises(OSError, match="Too many open files"):
             list(store.offering(JOB, 0, [source, source]))  # no digest of these bytes is known
         with pytest.raises(OSError, match="Too many open files"):
-            list(store.checking([source]))
+            list(store.checks.checking([source]))
     assert store.damaged == 0
     with pytest.raises(DamagedSegment):
         store.read(located)

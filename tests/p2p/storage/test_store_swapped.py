@@ -30,11 +30,11 @@ def swap(one: str, other: str) -> None:
 def test_a_segment_in_whose_place_another_lies_is_seen_without_reading_it(tmp_path: Path) -> None:
     store = Store(str(tmp_path / "store"))
     paths = two_of_one_size(store)
-    assert all(map(store.is_own, paths))
+    assert all(map(store.checks.is_own, paths))
     swap(*paths)
-    assert not any(map(store.is_own, paths))
+    assert not any(map(store.checks.is_own, paths))
     os.unlink(paths[0])
-    assert not store.is_own(paths[0])
+    assert not store.checks.is_own(paths[0])
 
 
 def test_a_segment_that_is_whole_but_another_one_is_damaged(tmp_path: Path) -> None:
@@ -49,7 +49,7 @@ def test_a_segment_that_is_whole_but_another_one_is_damaged(tmp_path: Path) -> N
 def test_a_segment_that_is_dropped_before_its_check_begins_is_not_damaged(tmp_path: Path) -> None:
     store = Store(str(tmp_path / "store"))
     dropped, missing = two_of_one_size(store)
-    check = store.verifying(dropped)
+    check = store.checks.verifying(dropped)
     store.remove_segment(dropped, is_damaged=False)
     assert list(check) == [Finding.DAMAGED]
     assert store.damaged == 0
@@ -97,7 +97,7 @@ def test_a_segment_without_read_permission_is_not_used_but_stays_on_disk(
 
     store = Store(str(tmp_path / "store"))
     path, _ = two_of_one_size(store)
-    monkeypatch.setattr("p2p.storage.store.read_header", denied)
+    monkeypatch.setattr("p2p.storage.segment_checks.read_header", denied)
     monkeypatch.setattr(os, "access", lambda *_: False)
     assert not store.verify(path)
     assert store.find(JOB, 0, 1) is None

@@ -12,7 +12,7 @@ import pytest
 from xxhash import xxh3_128_digest
 
 from p2p.packs import index_of, new_pack
-from p2p.storage import store as store_module
+from p2p.storage import segment_checks
 from p2p.storage.io_threads import IoThreads
 from p2p.storage.pack_salvage import CHUNK_BYTES
 from p2p.storage.packed_blocks import PACK_ATTEMPT, files_in, sources_of
@@ -29,7 +29,7 @@ EIO = OSError(errno.EIO, "Input/output error")
 
 
 def failing_reads():
-    return mock.patch("p2p.storage.store.checking_body", side_effect=EIO)
+    return mock.patch("p2p.storage.segment_checks.checking_body", side_effect=EIO)
 
 
 def rot(path, data: bytes) -> None:
@@ -40,7 +40,7 @@ def rot(path, data: bytes) -> None:
 
 def recheck(store: Store) -> None:
     for suspect in store.suspects:
-        list(store.rechecking(suspect))
+        list(store.checks.rechecking(suspect))
 
 
 def with_part(directory: Path, **options) -> tuple[Store, str]:
@@ -132,7 +132,7 @@ def test_a_suspect_that_is_dropped_during_its_check_stays_away(tmp_path: Path) -
     store = Store(str(tmp_path))
     store.put(JOB, 1, 0, 1, bytes(2 << 20))
     store.remove_segment(store.segments()[0])
-    check = store.rechecking(*store.suspects)
+    check = store.checks.rechecking(*store.suspects)
     next(check)
     store.drop_job(JOB)
     list(check)
@@ -194,9 +194,9 @@ def test_a_small_suspect_is_never_read_in_the_loop(tmp_path: Path, monkeypatch: 
             raise EIO
         return result
 
-    monkeypatch.setattr(store_module, "header_of", lambda *_: read(header))
-    monkeypatch.setattr(store_module, "checking_body", lambda *_: map(read, [None]))
-    monkeypatch.setattr(store_module, "intact_files", lambda *_: read({}))
+    monkeypatch.setattr(segment_checks, "header_of", lambda *_: read(header))
+    monkeypatch.setattr(segment_checks, "checking_body", lambda *_: map(read, [None]))
+    monkeypatch.setattr(segment_checks, "intact_files", lambda *_: read({}))
     store.threads = IoThreads(lambda: None)
     recheck(store)
     store.close()

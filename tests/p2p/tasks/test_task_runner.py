@@ -215,6 +215,6 @@ def test_a_segment_that_rotted_is_removed_after_a_failed_copy_and_its_loss_is_ke
     content[-1] ^= 1
     path.write_bytes(content)
     with pytest.raises(DamagedSegment):
-        list(store.checking(sources))
+        list(store.checks.checking(sources))
     assert store.rotted == [(JOB, 0, 0, 1)]
     assert store.find(JOB, 0, 1, 0) is None

@@ -17,7 +17,8 @@ from p2p.files.scrubbing import Scrubber
 from p2p.messages.jobs import PartChunk, ReadPart
 from p2p.storage.io_threads import IoThreads, Step
 from p2p.storage.segments import WHOLE, DamagedSegment, whole_output
-from p2p.storage.store import SYNCING, Store
+from p2p.storage.store import Store
+from p2p.storage.syncing import SYNCING
 from p2p.transfers.bulk import SendFailed, Sent
 from p2p.transfers.repair_budget import RepairBudget
 from p2p.transport.interface import Connection
@@ -222,7 +223,7 @@ def test_a_search_for_damage_waits_for_its_thread_and_a_cancelled_one_removes_no
     store = store_with_damage(tmp_path, threads)
     sources = store.sources(JOB, 0, [1], ())
     assert sources
-    cancelled, search = store.checking(sources), store.checking(sources)
+    cancelled, search = store.checks.checking(sources), store.checks.checking(sources)
     assert next(cancelled) == next(search) == SYNCING
     cancelled.close()
     threads.perform()

@@ -54,7 +54,7 @@ from p2p.jobs.submitting import chosen_ids
 from p2p.jobs.submitting.admission import JobAdmission
 from p2p.peer import handover
 from p2p.process import runner
-from p2p.storage import store
+from p2p.storage import segment_checks, store
 from p2p.storage.disk_watch import DiskWatch
 from p2p.storage.store import Store
 from p2p.storage.votes import VoteStore
@@ -509,7 +509,7 @@ PLANTS: dict[str, Plant] = {
         Plant(
             "packs-not-salvaged",
             "one damaged file makes a whole copy of its pack useless",
-            lambda interception: interception.replace(store, "intact_files", lambda *_: {}),
+            lambda interception: interception.replace(segment_checks, "intact_files", lambda *_: {}),
             "damage",
         ),
         Plant(

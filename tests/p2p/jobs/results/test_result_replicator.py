@@ -467,14 +467,14 @@ def test_an_unreadable_part_is_read_only_while_the_result_lacks_copies(
     swarm.run(SETTLED_S)
     store = swarm.nodes[name].engine.parts.store
     reads = []
-    store.rechecking = lambda suspect: reads.append(suspect) or iter(())
+    store.checks.rechecking = lambda suspect: reads.append(suspect) or iter(())
     store.suspects.delete_replaced = lambda _: None  # as if the repair went to another peer
     store.remove_segment(store.find(JOB, STAGE, attempt_of(part)).path)
     swarm.run(40)
     reads.clear()
     swarm.run(35)
     assert not reads
-    del store.rechecking
+    del store.checks.rechecking
     for node in swarm.nodes.values():
         if copy := node.engine.parts.store.find(JOB, STAGE, attempt_of(part)):
             os.unlink(copy.path)
