@@ -7,7 +7,7 @@ Begin with `ring_share`. The peer's side is `p2p.extensions.shares.peer`.
 - Moved files: `moves`. The hidden files that follow a folder: `hidden`; those that a ring has written:
   `adoptions`.
 - Taking changes back: `rollback` for a lost call, `leaving` for a pool that falls back to this machine.
-- What was deleted or replaced: `trash`. Disks that come or go: `disks`.
+- What was deleted or replaced: `p2p.client.trash`. Disks that come or go: `p2p.client.user_files.disks`.
 - Later pools of a process: `lasting_share`. Later runs: `kept_files`. Files that travel on demand:
   `readonly`.
 """
