@@ -212,8 +212,8 @@ def files_of_the_parts() -> set[Path]:
 
 
 def marked_as_argued() -> set[str]:
-    page = (ROOT / "docs/internals/architecture.md").read_text()
-    return set(re.findall(r"`([\w/]+\.py)`(?: \(|, )\*argument", page))
+    pages = [(ROOT / f"docs/internals/{name}.md").read_text() for name in ("architecture", "extensions")]
+    return set(re.findall(r"`([\w/]+\.py)`(?: \(|, )\*argument", "".join(pages)))
 
 
 def test_every_test_file_belongs_to_the_command_of_a_part() -> None:

@@ -201,4 +201,4 @@ def test_one_of_many_objects_counts() -> None:
 def test_steps_for_mrjob_and_hadoop_are_known_to_see_their_place_in_the_job(
     take: Take, source: str, package: str
 ) -> None:
-    assert take(source, asked=NUMBERED).names == {f"mapreduce.interfaces.{package}"}
+    assert take(source, asked=NUMBERED).names == {f"mapreduce.extensions.{package}"}
