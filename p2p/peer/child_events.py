@@ -14,10 +14,10 @@ __all__ = ["route_child_event"]
 def route_child_event(parts: EngineParts, event: t.RunnerEvent, now: float) -> None:
     """Take a child's news of its attempt, or of a job that it has checked."""
     match event:
-        case t.BatchNews(job=job, attempt=attempt, news=news):
+        case t.BatchNews(job=job, attempt=attempt):
             if event.is_last:
                 parts.locks.attempt_ended(job, attempt, now)
-            parts.calls.reported(job, attempt, news, now)
+            parts.extensions.batch_reported(event, now)
         case t.TaskFinished(job=job, attempt=attempt, output=output):
             if not parts.worker.is_launch(job):  # no other life may begin before this one is committed
                 parts.locks.attempt_ended(job, attempt, now)
@@ -26,7 +26,7 @@ def route_child_event(parts: EngineParts, event: t.RunnerEvent, now: float) -> N
             parts.locks.attempt_ended(job, attempt, now)
             if parts.store.is_full():
                 failure = blame_disk(failure)
-            parts.calls.failed(job, attempt, failure, now)
+            parts.extensions.batch_failed(job, attempt, failure, now)
             parts.queue.perform(
                 parts.worker.on_task_failed(job, attempt, failure, now, missing=missing, call=event.call)
             )
@@ -34,11 +34,11 @@ def route_child_event(parts: EngineParts, event: t.RunnerEvent, now: float) -> N
             parts.queue.perform(parts.worker.on_task_saved(job, attempt, number, output, now))
         case t.BatchUndone(job=job, attempt=attempt):
             parts.locks.attempt_ended(job, attempt, now)
-            parts.calls.cancelled(job, attempt, now)
+            parts.extensions.batch_cancelled(job, attempt, now)
         case t.WorkerLost():
             pass  # its shared folder has closed
         case t.WorkerNews() | t.WorkerLeft():
-            parts.calls.worker_said(event)
+            parts.extensions.worker_said(event)
         case t.LockAsked():
             parts.locks.asked(event, now)
         case t.BlockWanted():
@@ -50,7 +50,7 @@ def route_child_event(parts: EngineParts, event: t.RunnerEvent, now: float) -> N
         case t.TemplateLost(text=text):
             parts.context.warn(text)
         case t.Sampled():
-            if not parts.calls.sampled(event.job, event.attempt, event.live, event.stacks):
+            if not parts.extensions.takes_samples(event):
                 parts.worker.on_task_progress(event.job, event.attempt, event.live, event.stacks)
         case t.Checked(job=job, error=error, write_error=write_error):
             parts.vetting.checked(job, error, write_error)

@@ -49,12 +49,12 @@ class EffectPerformer:
             case e.StepDown(job=job):
                 parts.leading.step_down(job, now)
             case e.RunTask():
-                parts.shared_work.run(effect, now)
+                self._run(effect, now)
             case e.CancelTask(job=job, attempt=attempt):
-                parts.shared_work.forget(job, attempt)
+                parts.extensions.forget_attempt(job, attempt)
                 parts.ring_inputs.cancel(job, attempt)
                 parts.runner.cancel(job, attempt)
-                parts.calls.cancelled(job, attempt, now)
+                parts.extensions.batch_cancelled(job, attempt, now)
                 parts.locks.attempt_ended(job, attempt, now)
             case e.RequestRest(job=job, attempt=attempt, request=request):
                 parts.runner.request_rest(job, attempt, request)
@@ -102,6 +102,13 @@ class EffectPerformer:
         for job in sorted({job for job, stage in gone if stage >= SPEC_STAGE} | parts.store.restored):
             parts.results.report_damage(job)
         parts.store.restored.clear()
+
+    def _run(self, task: e.RunTask, now: float) -> None:
+        opened = self.parts.files.get(task.setup.job)
+        if opened is not None and opened.plan.share:
+            self.parts.extensions.run_shared(task, now)
+        else:
+            self.parts.ring_inputs.run(task, now)
 
     def _push(self, push: e.Push, now: float) -> None:
         parts = self.parts

@@ -168,6 +168,7 @@ class PeerEngine:
         self.parts.lifetimes.start(now)
         self.parts.admission.start(now)
         self.parts.pairs.start(now)
+        self.parts.extensions.start()
         self._look_around(now)
         return self._performed(now)
 
@@ -195,16 +196,12 @@ class PeerEngine:
         parts.deadlines.note_input(now, is_routine=_is_routine(message))
         if kind in _OF_CHANNELS:
             if origin.connection is not None:
-                try:
-                    parts.calls.receive(message, origin.connection, now)
-                except Exception as error:
-                    parts.faults.question_failed(error, message, origin.connection)
-                    parts.calls.abort(message.sender, now)
+                parts.extensions.hear_caller(message, origin.connection, now)
         elif kind in _OF_SHARES:
             if origin.connection is not None:
-                parts.shares.receive(message.frame, origin.connection, now)
+                parts.extensions.hear_sharer(message, origin.connection, now)
         elif kind in _OF_RELAYS:
-            parts.shares.relay.receive(message, origin.node)
+            parts.extensions.hear_relay(message, origin.node)
         elif kind in _FROM_CLIENTS:
             if origin.connection is not None:
                 try:
@@ -367,7 +364,7 @@ class PeerEngine:
             case Standing():
                 parts.pairs.hear(message, sender, now)
             case CarrierHeld():
-                parts.carriers.hear(message, now)
+                parts.extensions.hear_of_carrier(message, now)
             case ClockIs():
                 self._clock_said(message, sender, now)
 
@@ -489,7 +486,7 @@ class PeerEngine:
             self._warm_at if self.warmth_is_wanted else inf,
             parts.worker.next_deadline(),
             parts.deadlines.deadline(),
-            parts.shares.next_deadline(),
+            parts.extensions.release_deadline(),
             parts.ticked_at + parts.runner.until_deadline(HOUSEKEEPING_S),
         )
         return max(due, parts.faults.paused_until)
@@ -521,7 +518,7 @@ class PeerEngine:
         for event in self._children_said(now):
             parts.deadlines.note_input(now, is_routine=isinstance(event, t.BatchNews))
             parts.queue.guard(event, partial(route_child_event, parts, event), now)
-        parts.queue.guard(None, parts.calls.advance, now)
+        parts.queue.guard(None, parts.extensions.advance, now)
         if self._refusing != parts.swim.refusing:  # more evidence about a suspect is no event
             self._look_around(now)
         return self._performed(now)
@@ -535,7 +532,7 @@ class PeerEngine:
 
     def _children_said(self, now: float) -> Sequence[t.RunnerEvent]:
         try:
-            return self.parts.shares.pump(self.parts.runner.pump(), now)
+            return self.parts.extensions.release_events(self.parts.runner.pump(), now)
         except Exception as error:
             self.parts.faults.caught(error, None, now)
             return ()
@@ -624,8 +621,7 @@ class PeerEngine:
     def leave(self, now: float) -> Sequence[Effect]:
         """See `EngineService.leave`."""
         self._handover.end()
-        self.parts.calls.leave(now)
-        self.parts.shares.leave()
+        self.parts.extensions.leave(now)
         self.parts.leading.resign(now)
         return self._performed(now)
 

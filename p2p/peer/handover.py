@@ -39,7 +39,7 @@ class Handover:
         """Start nothing new, and copy the stored data to other peers."""
         parts = self._parts
         self._began_at = now
-        parts.calls.drain(now)
+        parts.extensions.drain(now)
         parts.queue.guard(None, lambda now: parts.queue.perform(parts.worker.drain(now)), now)
         parts.ring_files.drain(now)
         parts.results.drain(now)
@@ -59,8 +59,7 @@ class Handover:
             return True  # no peer can take over, as when all leave at once
         has_blocks_elsewhere = parts.ring_files.has_handed_over(now)
         is_free = parts.worker.may_leave and has_blocks_elsewhere and parts.results.has_handed_over()
-        is_free = is_free and parts.admission.has_handed_over(now) and parts.calls.has_delivered(now)
-        is_free = is_free and parts.shares.has_delivered(now)
+        is_free = is_free and parts.admission.has_handed_over(now) and parts.extensions.has_delivered(now)
         return is_free and not is_needed(
             parts.context, parts.table, parts.registers, parts.lifetimes, now - self._began_at, now
         )

@@ -1,8 +1,8 @@
 """Builds the parts of a peer's engine and connects them.
 
 Each part names in its constructor what it uses; only those of this package get `EngineParts`.
-They are in `p2p.core`, `p2p.jobs`, `p2p.answers`, `p2p.extensions.calls.peer`, `p2p.extensions.shares.peer`,
-`p2p.files` and `p2p.traces`. `p2p.peer.engine` drives them.
+They are in `p2p.core`, `p2p.jobs`, `p2p.answers`, `p2p.files` and `p2p.traces`, and `p2p.peer.engine` drives
+them. `p2p.peer.extensions` adds the parts for pools and shared folders when they are needed.
 """
 
 from __future__ import annotations
@@ -31,7 +31,6 @@ from p2p.answers.queries import Gatherings, JobList, ResultQueries
 from p2p.answers.releases import JobReleases
 from p2p.answers.unfetched import UnfetchedResults
 from p2p.answers.watches import JobWatches
-from p2p.blobs import is_blob
 from p2p.core.arrivals import JobArrivals
 from p2p.core.context import Context
 from p2p.core.data_ports import DataPorts
@@ -41,13 +40,6 @@ from p2p.core.queue import EffectQueue
 from p2p.core.registers import JobRegisters
 from p2p.core.ring_clock import RingClock
 from p2p.core.table import JobTable
-from p2p.extensions.calls.peer.carriers import Carriers
-from p2p.extensions.calls.peer.host import CallHost
-from p2p.extensions.calls.peer.values import CallValues
-from p2p.extensions.shares.peer.host import ShareHost
-from p2p.extensions.shares.peer.kept.shelf import Shelf
-from p2p.extensions.shares.peer.readonly.relay import Relay
-from p2p.extensions.shares.peer.work import SharedWork
 from p2p.files.absent_blocks import absent_for
 from p2p.files.blobs.extent_copies import ExtentCopies
 
@@ -81,6 +73,7 @@ from p2p.jobs.submitting.submissions import JobSubmissions, OpenSubmissions
 from p2p.jobs.submitting.vetting import JobVetting
 from p2p.peer.deadline_cache import DeadlineCache
 from p2p.peer.effects import EffectPerformer
+from p2p.peer.extensions import Extensions
 from p2p.storage.job_files import JobFiles
 from p2p.storage.reserve import DiskReserve
 from p2p.storage.segments import SPEC_STAGE
@@ -119,6 +112,7 @@ class EngineParts:
         swim: It is only read.
         limits: They bound what jobs may use.
         send_chunk: It sends parts to a peer's bulk inbox, and returns False if the link is full.
+        watch: It lets a descriptor wake the peer's loop.
         log: It logs one line for the operator, and must not block.
         warn: It does the same for warnings. With None they go to `log`.
         now: It is in monotonic seconds.
@@ -147,6 +141,7 @@ class EngineParts:
         registers: RegisterConfig,
         send_chunk: Callable[[NodeId, Sequence[bytes]], bool],
         is_link_idle: Callable[[NodeId], bool] = lambda _node: False,
+        watch: Callable[[int], None] = lambda _descriptor: None,
         log: Callable[[str], None],
         now: float,
         clock: RingClock,
@@ -159,6 +154,8 @@ class EngineParts:
         self.swim = swim
         self.store = store
         self.files = files
+        self.limits = limits
+        self.watch = watch
         self.clock = clock
         self.ticked_at = now
         self.hooked: list[JobPart] = []
@@ -198,7 +195,7 @@ class EngineParts:
         )
         # Each part is made from earlier ones, and reaches later ones by a callback or the router.
         self._compose_leading_and_storing(jobs, names, votes.reserve, now)
-        self._compose_serving(limits, history)
+        self._compose_serving(history)
 
     def _compose_leading_and_storing(
         self, jobs: JobsConfig, names: NameFiles | None, reserve: DiskReserve, now: float
@@ -278,7 +275,7 @@ class EngineParts:
             context, table, queue, registers, worker, self.arrivals, records, self._keep_only
         )
 
-    def _compose_serving(self, limits: OwnLimits, history: Archive | None) -> None:
+    def _compose_serving(self, history: Archive | None) -> None:
         """Make the parts that serve clients, handle jobs' ends and faults, and perform effects."""
         context = self.context
         table = self.table
@@ -313,7 +310,7 @@ class EngineParts:
             self._environment_of,
             self._has_too_old_peer,
         )
-        packages = JobPackages(context, self.files, catalogue, self.extent_copies, code)
+        self.packages = JobPackages(context, self.files, catalogue, self.extent_copies, code)
         self.vetting = JobVetting(
             context,
             table,
@@ -324,7 +321,7 @@ class EngineParts:
             self.arrivals,
             self.lifetimes,
             under_way.digest_of,
-            packages,
+            self.packages,
         )
         self.submissions = JobSubmissions(
             context, table, registers, self.lifetimes, self.vetting, under_way, self._known_peers
@@ -350,7 +347,7 @@ class EngineParts:
         self.ring_files.blocks.on_file_changed = kept_search.file_changed
         self.hooked += [
             self.extent_copies,  # first, so that their owners see in the same tick which are done
-            packages,
+            self.packages,
             self.listings,
             *(self.leading, self.admission, self.arrivals, self.submissions, self.vetting, self.finals),
             *(self.watches, self.gatherings, self.pairs),
@@ -368,53 +365,13 @@ class EngineParts:
         self.job_list = JobList(context, knowledge, self.gatherings)
         keepers = self.watches.keepers
         gatherings = self.gatherings
-        reads_here = limits.short_circuits
+        reads_here = self.limits.short_circuits
         self.queries = ResultQueries(
             context, table, store, knowledge, self.finals, self.results, gatherings, keepers, reads_here
         )
-        self._compose_calls(limits, packages)
-        self._compose_shares()
+        self.extensions = Extensions(self)
+        self.hooked.append(self.extensions)
         self.performer = EffectPerformer(self)
-
-    def _compose_calls(self, limits: OwnLimits, packages: JobPackages) -> None:
-        """Make the parts that serve direct calls."""
-        context = self.context
-        release = self.releases.announce
-        self.carriers = Carriers(
-            context, self.table, self.queue, self.worker, self.leading, self.files, packages, release
-        )
-        blocks = self.ring_files.blocks
-        values = CallValues(self.files, self.extent_copies, blocks.cache)
-        self.shared_work = SharedWork(self.me, self.files, self.runner, self.ring_inputs)
-        self.calls = CallHost(
-            context,
-            self.queue,
-            self.worker,
-            self.runner,
-            self.carriers,
-            values,
-            limits.slots,
-            limits.memory_bytes,
-            self.shared_work.answer,
-        )
-        self.hooked += [self.carriers, values, self.calls]
-
-    def _compose_shares(self) -> None:
-        """Make the parts that serve shared folders."""
-        spares = self.store.spares
-        removals = self.store.removals
-        shelf = Shelf(spares, removals)
-        self.shares = ShareHost(
-            self.context,
-            self.files,
-            self.runner,
-            self.extent_copies,
-            self.shared_work,
-            self._room_bytes,
-            shelf,
-            Relay(self.context, self.files.readonly_cache, self._readonly_cache_bytes, spares, removals),
-        )
-        self.hooked.append(self.shared_work)
 
     def _next_deadline(self) -> float:
         """Of all parts but the worker and the runner, whose deadlines change with every call."""
@@ -436,7 +393,7 @@ class EngineParts:
 
     def close(self) -> None:
         """End all children, remove all that can be made again."""
-        self.shares.leave()
+        self.extensions.close()
         self.runner.close()
         self.ring_files.blocks.close()
         self.bulk.close()
@@ -446,8 +403,8 @@ class EngineParts:
 
     def _task_failed(self, job: str, attempt: int, failure: Failure, now: float) -> None:
         """An attempt has failed before it was begun."""
-        self.shared_work.forget(job, attempt)
-        self.calls.failed(job, attempt, failure, now)
+        self.extensions.forget_attempt(job, attempt)
+        self.extensions.batch_failed(job, attempt, failure, now)
         self.queue.perform(self.worker.on_task_failed(job, attempt, failure, now))
 
     def _task_waits(self, job: str, attempt: int, wait: InputWait, now: float) -> None:
@@ -465,18 +422,6 @@ class EngineParts:
 
     def _has_too_old_peer(self) -> bool:
         return self.ring_files.blocks.peers.has_too_old_peer
-
-    def _readonly_cache_bytes(self) -> int:
-        """The other half lets the store grow while that cache shrinks."""
-        return min(self.store.cache_bytes, self.store.free_bytes() // 2)
-
-    def _room_bytes(self) -> int:
-        """An upper bound: spares may be evicted, and any blob may be one that the asking client needs."""
-        self.store.removals.wait()
-        spares = self.store.spares
-        others = {key for key in spares.in_store if not is_blob(key)}.union(spares.last_resorts)
-        evictable_bytes = self.ring_files.blocks.cache.held_bytes() + sum(map(self.store.job_bytes, others))
-        return self.store.free_bytes() + evictable_bytes
 
     def _pause(self, news: PauseJob | ResumeJob, now: float) -> None:
         self.queue.perform(self.worker.on_locks(news, now))

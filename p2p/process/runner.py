@@ -40,13 +40,13 @@ from p2p.answers.part_descriptions import PartDescriptions
 from p2p.core.ring_clock import RingClock
 from p2p.core.service import Service
 from p2p.errors import NoPeerReached
-from p2p.extensions.shares.peer.host_links import remove_leftovers
 from p2p.files.absences import REPAIR_AFTER_META
 from p2p.files.pack_guard import GuardedNames, guarding
 from p2p.messages.keys import ALONE_META, DISK_META
 from p2p.messages.leader_worker import MAX_RECORD_BYTES
 from p2p.messages.questions import AskMembers
 from p2p.peer.engine import PeerEngine
+from p2p.peer.extensions import remove_leftovers
 from p2p.peer.forwarding import is_link_idle, send_chunk
 from p2p.peer.loop import JOIN_PATIENCE_S, Peer
 from p2p.peer.message_table import wire_format
@@ -165,7 +165,6 @@ def run_peer(
         stack.enter_context(guarding(votes, jobs.parts.ring_files.catalogue.entries, logger.warning))
         stack.callback(jobs.close)
         transport.watch(jobs.fileno())
-        transport.watch(jobs.parts.shares.relay.fileno())
         services: list[Service] = [
             KnownPeers(directory.path, swim, logger.warning),
             ClockFile(directory.path, clock, logger.warning),
@@ -302,6 +301,7 @@ def _jobs(
         registers=replace(registers, payload_bytes_max=MAX_RECORD_BYTES, batch_s=0.0),
         send_chunk=partial(send_chunk, swim, transport),
         is_link_idle=partial(is_link_idle, swim, transport),
+        watch=transport.watch,
         log=logger.info,
         warn=logger.warning,
         now=time.monotonic(),

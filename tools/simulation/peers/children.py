@@ -23,7 +23,6 @@ from mapreduce.tasks.call_marks import Marked, mark_path, read_mark
 from mapreduce.tasks.child_process import Child
 from mapreduce.tasks.division import divider, inner_calls, own_time, taped_run, taping, witnesses
 from mapreduce.tasks.task_files import SharedRuns
-from p2p.extensions.shares.peer.readonly import relay
 from p2p.tasks import preloading
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.kernel import Kernel, Process
@@ -324,7 +323,6 @@ class Children:
         )
         interception.replace(preloading, "CAN_FORK", False)
         interception.replace(executor, "selectors", waits)
-        interception.replace(relay, "selectors", waits)
         interception.replace(child_state, "SharedRuns", shared_runs)
         interception.replace(child_state, "_tell_crashes", lambda _directory: nullcontext())
         interception.replace(child, "_sending", nullcontext())  # all children here have this one lock

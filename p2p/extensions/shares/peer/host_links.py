@@ -33,12 +33,10 @@ from pathlib import Path
 from mapreduce.system.durable import sync
 from mapreduce.system.sharing.paths import is_below
 from p2p.extensions.shares.peer.mount_point import mount_point, remove_left_mount_point
-from p2p.storage.mounts import unmount_below
 
-__all__ = ["HostLinks", "remove_leftovers", "topmost_missing"]
+__all__ = ["HostLinks", "topmost_missing", "undo_journal"]
 
 JOURNAL = "made-on-host"
-_SHARES = ("share-*", "*/attempts/*/*/share-*")  # of pools, and of detached scripts
 _WAIT_THEN_RUN = 'read -r _ || exec "$@"'
 
 
@@ -105,22 +103,15 @@ class HostLinks:
             )
 
 
-def remove_leftovers(directory: str) -> None:
-    """Remove what the shares of a dead peer have added to its host; `directory` holds their folders."""
-    unmount_below(directory)
-    for pattern in _SHARES:
-        for journal in Path(os.path.realpath(directory)).glob(f"{pattern}/{JOURNAL}"):
-            _undo(str(journal.parent))
-
-
 def topmost_missing(location: str) -> str | None:
     """Return the first part of an absolute path that does not exist; None if the path does."""
     path = Path(location)
     return next((str(part) for part in (*reversed(path.parents), path) if not os.path.exists(part)), None)
 
 
-def _undo(share: str) -> None:
-    with suppress(OSError):  # another process is at it
+def undo_journal(share: str) -> None:
+    """Remove what a dead peer's share has added to its host; `share` is the folder with its journal."""
+    with suppress(OSError):  # it has no journal, or another process is at it
         *locations, _unfinished = os.fsdecode(Path(share, JOURNAL).read_bytes()).split("\0")
         for location in locations:
             _remove_link(location, share)
@@ -142,4 +133,4 @@ def _text_of(link: str) -> str:
 
 
 if __name__ == "__main__":
-    _undo(sys.argv[1])
+    undo_journal(sys.argv[1])

@@ -1,4 +1,4 @@
-"""Stands between the worker and the runner for the jobs that use `share`. Other jobs pass untouched.
+"""Stands between the worker and the runner for the jobs that use `share`.
 
 ==========  ===============================================  ==============================================
 an attempt  until                                            then
@@ -76,9 +76,7 @@ class SharedWork(JobPart):
         """Run an attempt as soon as its folder is ready."""
         job = task.setup.job
         opened = self._files.get(job)
-        if opened is None or not opened.plan.share:
-            self._inputs.run(task, now)
-            return
+        assert opened is not None, "only its plan says that a job has a shared folder"
         batch = None if task.batch is None else task.batch.number
         attempt = _Attempt(task, opened.plan, Writer(job, task.setup.stage, task.task, task.attempt, batch))
         self._attempts[job, task.attempt] = attempt

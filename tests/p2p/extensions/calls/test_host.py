@@ -110,7 +110,9 @@ def test_a_carrier_is_not_at_risk_where_a_job_is(caller: Caller, job: str) -> No
 def test_a_client_gets_the_samples_of_its_batch(caller: Caller) -> None:
     job = caller.submit()
     caller.talk(c.HoldCarriers((job,)), c.RunBatch(1, job, b"calls", 0.1))
-    assert caller.node.engine.parts.calls.sampled(job, caller.runner.begun[0].attempt, b"", b"")
+    calls = caller.node.engine.parts.extensions.calls
+    assert calls is not None
+    assert calls.host.sampled(job, caller.runner.begun[0].attempt, b"", b"")
     assert kinds(caller.talk()) == [c.BatchSampled]
 
 

@@ -26,10 +26,10 @@ from mapreduce.tasks import shared_folder
 from mapreduce.tasks.noticing import hooks
 from mapreduce.tasks.noticing.taken_paths import refusing_handlers
 from p2p.extensions.shares.peer import host_advice, places
-from p2p.extensions.shares.peer.host_links import remove_leftovers
 from p2p.extensions.shares.peer.misplaced import Misplaced
 from p2p.extensions.shares.peer.places import Places
 from p2p.messages.shares import Landmark, OpenFolder
+from p2p.peer.extensions import remove_leftovers
 from tests.process_ends import pidfd_open
 
 DYING_PEER = """
