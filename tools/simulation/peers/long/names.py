@@ -8,7 +8,7 @@ from functools import partial
 
 from p2p.client.storing import many_files
 from p2p.client.storing.many_files import ToPut
-from p2p.messages import files as file_messages
+from p2p.messages import file_upkeep
 from tools.simulation.peers.clients import Done
 from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.long.name_history import Write
@@ -24,7 +24,7 @@ LOGS = tuple(f"logs/{number}" for number in range(6))
 def behind(ring: Ring, users: Users) -> None:
     """Names change while a peer is off. It returns, or a new one joins, and is asked at once."""
     random = ring.random
-    ring.interception.replace(file_messages, "NAMES_AT_A_TIME", 2)  # a comparison takes several round trips
+    ring.interception.replace(file_upkeep, "NAMES_AT_A_TIME", 2)  # a comparison takes several round trips
     ring.found(random.randint(3, 4))
     for name in LOGS[:4]:
         users.put(name, must=True)
