@@ -67,7 +67,7 @@ __all__ = [
     "upgrade_advice",
 ]
 
-RELEASE: Final = "0.12.0"
+RELEASE: Final = "0.13.0"
 LEVEL: Final = 32
 """Of this code."""
 PREVIOUS_LEVEL: Final = 31

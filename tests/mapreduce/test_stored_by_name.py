@@ -64,6 +64,16 @@ def test_a_stored_step_keeps_its_limits_and_its_cache() -> None:
     assert (step.concurrency, stage.call.concurrency, stage.cached.ignore_edits) == (4, 8, True)
 
 
+def test_stored_steps_keep_their_shares_cuts_and_widths() -> None:
+    steps = opened((STORED / "0.13.0/jobs/dealt.pickle").read_bytes()).steps
+    _, stage, _ = steps["only-calls"].mapper.stages
+    call = stage.call
+    assert (call.overlap, call.shares, call.in_flight, call.per_minute) == ("threads", 4, 50, 750.0)
+    assert (stage.is_batched, steps["only-rows"].cuts) == (True, "even")
+    step = opened((STORED / "0.13.0/jobs/wide.pickle").read_bytes()).steps["only"]
+    assert (step.width, step.piece_width, step.split_width) == (48, 24, 16)
+
+
 def test_a_stored_small_table_still_joins() -> None:
     step = opened((STORED / "0.11.0/jobs/small.pickle").read_bytes()).steps["only"]
     join = step.mapper.stages[-1].call.function

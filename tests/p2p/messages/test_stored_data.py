@@ -27,6 +27,7 @@ from tools.release.compat import (
     sample_access,
     sample_calls,
     sample_divided,
+    sample_edits,
     sample_outputs,
     sample_singles,
     sample_slow_rows,
@@ -40,6 +41,7 @@ from tools.release.compat.sample_formats import (
     absent_formats,
     absent_formats_of_0_11,
     absent_formats_of_0_12,
+    absent_formats_of_0_13,
     keeps_holes,
 )
 
@@ -49,6 +51,7 @@ OLDEST_AND_NEWEST = RELEASES[0], RELEASES[-1]
 WITH_DISKS = [path for path in RELEASES if numbers_of(path.name) >= (0, 8)]
 SINCE_0_11 = [path for path in RELEASES if numbers_of(path.name) >= (0, 11)]
 WITH_CALLS = sorted(path.parent for path in SAMPLES.glob(f"*/{sample_calls.ARCHIVE}"))
+WITH_EDITS = sorted(path.parent for path in SAMPLES.glob(f"*/{sample_edits.ARCHIVE}"))
 
 
 @pytest.fixture(params=SINCE_0_11, ids=lambda path: path.name)
@@ -69,6 +72,15 @@ def singles(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 def calls(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The unpacked caches and saves, at a time soon after their recording."""
     sample_calls.unpack(request.param, tmp_path)
+    for name, value in environment(tmp_path, ROOT).items():
+        monkeypatch.setenv(name, value)
+    return tmp_path
+
+
+@pytest.fixture(params=WITH_EDITS, ids=lambda path: path.name)
+def edits(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The unpacked cache of an edited function and its ring, at a time soon after their recording."""
+    sample_edits.unpack(request.param, tmp_path)
     for name, value in environment(tmp_path, ROOT).items():
         monkeypatch.setenv(name, value)
     return tmp_path
@@ -116,6 +128,33 @@ def test_a_script_finds_the_results_that_a_release_has_cached(calls: Path) -> No
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="stored jobs need the Python that packed them")
 def test_a_ring_repeats_no_call_that_a_release_has_cached_or_saved(calls: Path) -> None:
     assert sample_calls.missing_on_ring(calls) == []
+
+
+def test_the_samples_of_edits_have_each_format_of_0_13(edits: Path) -> None:
+    assert absent_formats_of_0_13(edits) == []
+
+
+def test_no_earlier_format_passes_for_one_of_0_13(tmp_path: Path) -> None:
+    every_format = absent_formats_of_0_13(tmp_path)
+    sample_calls.unpack(SAMPLES / "0.12.0", tmp_path)
+    assert absent_formats_of_0_13(tmp_path) == every_format != []
+
+
+def test_the_samples_of_0_13_have_linked_blocks_that_are_empty_files(tmp_path: Path) -> None:
+    unpack(SAMPLES / "0.13.0", tmp_path)
+    blocks = list(tmp_path.glob("peer-*/segments/*.linked/*.block*"))
+    assert {(path.suffix, path.lstat().st_size) for path in blocks} == {(".link", 0)}
+
+
+@pytest.mark.slow
+def test_a_script_finds_the_edits_that_a_release_has_accepted(edits: Path) -> None:
+    assert sample_edits.missing_here(edits) == []
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="stored jobs need the Python that packed them")
+def test_a_ring_goes_on_with_the_dealt_rows_and_the_marked_anchor_of_a_release(edits: Path) -> None:
+    assert sample_edits.missing_on_ring(edits) == []
 
 
 def test_stored_tapes_hold_the_result_or_the_input_of_each_row(

@@ -5,11 +5,15 @@ Peers choose most of these formats by a threshold. If one changes, a recording c
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 
 from mapreduce.system.link_names import file_of
 from mapreduce.system.sparse_files import hole_block_bytes
+from mapreduce.tasks.caching.notes import noted
+from mapreduce.tasks.caching.result_entries import INGREDIENTS_KEY, REPLACED
+from mapreduce.tasks.caching.result_tables import entries_of, version_in_name
 from membership.consensus.vote_format import decode_paged_vote
 from p2p.files.roster import Roster
 from p2p.storage.freed_runs import with_holes_found
@@ -18,6 +22,7 @@ from p2p.storage.segments import Header, read_header
 HOLE_BLOCK_BYTES = 4_096
 GUARD = "packed-files"
 TAPE_STAGE = 1_024  # of a job's first stage
+NOTES_OF_0_13 = ("accepted", "columns", "method", "redone", "side file", "type")
 
 
 def absent_formats(data: Path) -> list[str]:
@@ -77,6 +82,23 @@ def absent_formats_of_0_12(data: Path) -> list[str]:
         "a table of a ring's cache": is_named(b".1.table"),
         "the counts of that table": is_named(b".1.json"),
         "a save": any(header.stage == TAPE_STAGE for header in _headers(data)),
+    }
+    return [name for name in is_present if not is_present[name]]
+
+
+def absent_formats_of_0_13(data: Path) -> list[str]:
+    """Return the formats of 0.13.0 of which there is no sample."""
+    tables = [str(path) for path in data.glob(".ringreduce/caches/*/*.1.table")]
+    entries = list(entries_of(tables))
+    ingredients = [entry for entry in entries if entry.key == INGREDIENTS_KEY]
+    names = [name for entry in ingredients for name in json.loads(entry.result)]
+    is_present = {
+        "a table of one version": any(version_in_name(path) for path in tables),
+        "several ingredients of one version": len(ingredients) > len({one.version for one in ingredients}),
+        **{f"a note of the kind {kind}": bool(noted(names, kind)) for kind in NOTES_OF_0_13},
+        "an empty result": any(entry.result == REPLACED for entry in entries),
+        "a turn": any(data.glob(".ringreduce/caches/*.turn")),
+        "a marked anchor": any(data.rglob("segments/*.linked/*.part.suspect")),
     }
     return [name for name in is_present if not is_present[name]]
 

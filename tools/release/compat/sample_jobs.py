@@ -161,6 +161,35 @@ if LEVEL >= 31:  # since 0.12.0
     _UNESCAPED = Stage(Call("map", Unescaped(in_folders=True)))
     JOBS["unescaped"] = Job(steps={"only": Step(mapper=Chain((_UNESCAPED,)))})
 
+if LEVEL >= 32:  # since 0.13.0
+    from mapreduce.interfaces.datasets.slicing.dealing import _packed_rows, dealt
+
+    _EDITED = replace(
+        _CACHED,
+        ignore_edits="767676-777777",
+        accepted=(b"v" * 16, b"w" * 16),
+        method="map",
+        has_redo=True,
+        accepts_edits=True,
+        began_ns=7,
+        redone_ns=5,
+        notes=('@method ["map"]',),
+        columns=('@columns ["a"]',),
+        settings=(("clients", "client", "model", ("mark",), ("MODEL",)),),
+    )
+    _REDONE = CachedStage(Call("map", str), cached=_EDITED, redo=operator.not_)
+    _WAITING = Call("map_batches", list, overlap="threads", shares=4, in_flight=50, per_minute=750.0)
+    _DEALT = dealt("only", Step(mapper=Chain((Stage(_WAITING, 10),)), partitions=None), 4, None, 4)
+    # The planner's `partial` of this function would never equal its own copy.
+    _DEALING = Stage(Call("fold", _packed_rows))
+    _ROWS = _DEALT["only-rows"]
+    assert isinstance(_ROWS.mapper, Chain)
+    _DEALT["only-rows"] = replace(_ROWS, mapper=Chain((*_ROWS.mapper.stages[:-1], _DEALING)))
+    _WIDE = Step(mapper=len, reducer=identity, width=48, piece_width=24, split_width=16)
+    JOBS["edited"] = Job(steps={"only": Step(mapper=Chain((_REDONE,)))})
+    JOBS["dealt"] = Job(steps=_DEALT)
+    JOBS["wide"] = Job(steps={"only": _WIDE})
+
 
 def write(directory: Path) -> None:
     """Write a pickle for each job."""

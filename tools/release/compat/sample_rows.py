@@ -1,5 +1,6 @@
 """The functions of the datasets in `sample_ranges.py` and `sample_urls.py`."""
 
+import time
 from collections.abc import Iterable, Iterator
 from random import Random
 
@@ -19,6 +20,7 @@ def firsts(key: str, values: Iterable[tuple[int, bytes]]) -> Iterator[tuple[str,
 
 def shouted(line: str) -> str:
     """Return a line in capitals."""
+    time.sleep(0)  # a function that is known to be quick gets no slices
     return line.upper()
 
 

@@ -1,0 +1,140 @@
+"""What is stored since 0.13.0: a cache after an edit, dealt rows, and an anchor that gets its blocks back.
+
+`python tools/release/compat/sample_edits.py DIRECTORY` stores them in `edits.tar.gz`, with the script that
+has filled the cache. The ring's only peer is killed while a job calls its function for the dealt rows.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).parents[3]))  # behind the release at hand
+
+from mapreduce import items
+from p2p import LocalSwarm, Swarm
+from p2p.client.local_peers import LocalPeers
+from tools.release.compat.sample_formats import absent_formats_of_0_13
+from tools.release.compat.sample_peers import LIMIT_S, until
+from tools.release.compat.sample_ranges import lasting_session, parts_in
+from tools.release.compat.sample_waiting_rows import RECORDING_VARIABLE, ROWS
+
+ARCHIVE = "edits.tar.gz"
+SCRIPT = "sample_edited_rows.py"
+LINE = "one linked line"
+
+
+def write(directory: Path) -> None:
+    """Write the archive."""
+    with tempfile.TemporaryDirectory(prefix="samples-") as name:
+        top = Path(name)
+        os.environ[RECORDING_VARIABLE] = name  # tasks see it
+        noted = {"recorded_at_s": int(time.time()), "text": _store_cache(top), "dealt": _store_ring(top)}
+        (top / "samples.json").write_text(json.dumps(noted), encoding="ascii")
+        if absent := absent_formats_of_0_13(top):
+            raise RuntimeError(f"the samples lack {'; '.join(absent)}")
+        directory.mkdir(exist_ok=True)
+        with tarfile.open(directory / ARCHIVE, "w:gz") as tar:
+            tar.add(top, ".")
+
+
+def unpack(samples: Path, top: Path) -> None:
+    """Make the script, its `.ringreduce`, the folder `ring` and `samples.json` in a folder."""
+    with tarfile.open(samples / ARCHIVE) as tar:
+        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has none before 3.11.4
+        tar.extractall(top)
+
+
+def missing_here(top: Path) -> list[str]:
+    """Run the script with three prompts, and return what its cache has lost."""
+    text = json.loads((top / "samples.json").read_text())["text"]
+    accepted = json.loads(_run_script(top, "new", "[0, 1, 2, 3]", text).stdout)
+    earlier = json.loads(_run_script(top, "old", "[0, 1]").stdout)
+    (top / "model.txt").write_text("another model", encoding="ascii")
+    changed_model = _run_script(top, "new", "[2]", text).stderr
+    third_edit = _run_script(top, "newer", "[0]").stderr
+    is_found = {
+        "the results that a text accepts": accepted
+        == [[0, "old", True], [1, "new", True], [2, "new", True], [3, "new", False]],
+        "the mark of a replaced result": earlier == [[0, "old", True], [1, "old", False]],
+        "the note of a side file": "model.txt" in changed_model,
+        "the note of accepted versions": f'-{text}"' in third_edit,
+    }
+    return [name for name in is_found if not is_found[name]]
+
+
+def missing_on_ring(top: Path) -> list[str]:
+    """Let the job end, read the anchor's file, and return what is wrong."""
+    job = json.loads((top / "samples.json").read_text())["dealt"]
+    keys = top / "keys"
+    with LocalPeers(data=top / "ring", options=["--keys", str(keys), "--slots", "1"]) as peers:
+        (peer,) = peers.start(1)
+        with Swarm([peer.address], keys=keys) as swarm:
+            swarm.job(job).wait(LIMIT_S)
+            until(lambda: not any(top.glob("ring/*/segments/*.linked/*.suspect")))
+            linked = swarm.get("linked/part-00000")
+        words = ["result", job, "-o", str(top / "squares"), "--peer", peer.address, "--keys", str(keys)]
+        subprocess.run([sys.executable, "-m", "p2p", *words], timeout=LIMIT_S, check=True)
+    squares = "".join(parts_in(top / "squares")).split()
+    is_found = {
+        "the dealt rows of an unfinished job": squares == [str(row * row) for row in range(ROWS)],
+        "the file of a marked anchor": linked == f"{LINE}\n".encode(),
+    }
+    return [name for name in is_found if not is_found[name]]
+
+
+def _run_script(top: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, SCRIPT, *arguments]
+    return subprocess.run(command, cwd=top, capture_output=True, text=True, timeout=LIMIT_S, check=True)
+
+
+def _store_cache(top: Path) -> str:
+    """Fill a cache, edit its function, and compute a row again; return the text that accepts the edit."""
+    shutil.copy(Path(__file__).with_name(SCRIPT), top)
+    (top / "model.txt").write_text("a model", encoding="ascii")
+    _run_script(top, "old", "[0, 1]")
+    (text,) = re.findall(r'ignore_edits="([^"]+)"', _run_script(top, "new", "[2]").stderr)
+    _run_script(top, "new", "[0, 1, 2]", text, "1")
+    for turn in top.glob("*.turn"):  # as if the script had been killed
+        shutil.move(turn, top / ".ringreduce/caches")
+    return str(text)
+
+
+def _store_ring(top: Path) -> str:
+    """Return the id of the unfinished job."""
+    ring = top / "ring"
+    ring.mkdir()
+    with LocalSwarm(peers=1, slots=2, data=ring) as swarm:
+        (peer,) = swarm.local.peers
+        shutil.copytree(swarm.keys_directory, top / "keys")
+        with lasting_session(swarm):
+            items([LINE]).write("ring:linked")
+        known = {row.job for row in swarm.jobs()}
+        variables = {**os.environ, "RINGREDUCE_PEER": peer.address, "RINGREDUCE_KEYS": str(top / "keys")}
+        script = shutil.copy(Path(__file__).with_name("sample_waiting_rows.py"), top)
+        with subprocess.Popen([sys.executable, script, "unwritten"], cwd=top, env=variables) as client:
+            try:
+                until((top / "waiting").exists)
+            finally:
+                client.kill()
+        (job,) = {row.job for row in swarm.jobs()} - known
+        swarm.kill(peer.id)
+    shutil.rmtree(ring / "peer-0/jobs")
+    # A peer leaves this if it is killed before it has given an anchor its first block back.
+    for block in ring.glob("peer-0/segments/*.linked/*.link"):
+        block.unlink()
+        anchor = block.name.partition("@")[2].removesuffix(".link")
+        block.with_name(f"{anchor}.suspect").touch()
+    return str(job)
+
+
+if __name__ == "__main__":
+    write(Path(sys.argv[1]))
