@@ -124,7 +124,7 @@ def _used(cached: Cached, summary: Summary) -> list[Stored]:
     """Return the stored versions that count, the best first."""
     earlier = _named_by_text(cached)[1:] if _accepts_edits(cached) else []
     if cached.ignore_edits is True:
-        earlier = [one.version.hex() for one in sorted(summary.versions, key=lambda one: -one.rows)]
+        earlier = [one.version.hex() for one in summary.versions]  # the newest first
     return _found([cached.version.hex(), *earlier], summary)
 
 

@@ -121,11 +121,17 @@ def test_versions_that_nothing_tells_apart_are_all_offered():
     assert [label(1, "d", ignore_edits=text).rows for text in offered("d")] == [["c"], ["b"], ["a"]]
 
 
-def test_true_prefers_todays_results_and_then_the_version_with_most():
-    label(3, "a"), label(2, "b"), label(1, "c")
-    run = label(3, "c", ignore_edits=True)
-    assert (run.rows, run.warnings) == (["c", "a", "a"], [])
+def test_true_prefers_todays_results_and_then_a_later_mend_to_a_larger_version():
+    label(1, "today"), label(3, "faulty"), label(2, "mended")
+    run = label(3, "today", ignore_edits=True)
+    assert (run.rows, run.warnings) == (["today", "mended", "faulty"], [])
     assert "accepts 5 results of 2 earlier versions" in run.events[0]
+
+
+@pytest.mark.parametrize("rejected_rows", [2, 4])
+def test_true_prefers_the_version_with_which_the_user_has_gone_on(rejected_rows):
+    label(2, "a"), label(rejected_rows, "rejected"), label(3, "a")
+    assert label(3, "a", "!", ignore_edits=True).rows == ["a"] * 3
 
 
 @pytest.mark.parametrize("methods", [("map", "map_batches"), ("map_batches", "map")])

@@ -278,7 +278,7 @@ def test_an_edit_is_named_before_the_first_call_and_deletes_nothing():
         assert 'has changed; undo that, or if they are still right, pass ignore_edits="' in warning
     assert run(4, 2) == [0, 2, 4, 6]
     assert calls() == ["cache 'c': reused 4 rows, computed 0"]
-    assert run(5, 5, ignore_edits=True) == [0, 2, 4, 6, 20]
+    assert run(5, 5, ignore_edits=True) == [0, 3, 4, 6, 20]
     notice, *later = calls()
     assert notice.startswith("cache 'c' accepts 6 results of 2 earlier versions")
     assert "has changed" in notice
