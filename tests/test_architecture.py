@@ -68,6 +68,7 @@ UPWARD = {
     ("mapreduce.records.shuffle.run_format", "mapreduce.records.columns"): "a run may hold blocks of tables",
     ("mapreduce.interfaces.cli.settings", "p2p.cli"): "a settings file may have a table for each command",
     ("p2p.cli.extensions", "p2p.extensions"): "a seam",
+    ("p2p.peer.extensions", "p2p.extensions"): "a seam",
     ("p2p.client.ring_engine", "p2p.extensions"): "a seam",
     ("p2p.__main__", "p2p.cli"): "`python -m p2p` is the command",
 }
