@@ -137,6 +137,7 @@ MOVED = {
     "mapreduce.interfaces.each_and_launch.stop_pipe": "mapreduce.system.stop_pipe",
     "mapreduce.interfaces.stand_in.coming_home": "mapreduce.extensions.stand_in.fallback_rule",
     "mapreduce.interfaces.stand_in.home_workers": "mapreduce.extensions.stand_in.fallback_workers",
+    "mapreduce.interfaces.stand_in.short_tracebacks": "mapreduce.packing.user_code.short_tracebacks",
     "mapreduce.interfaces.stand_in.way_home": "mapreduce.extensions.stand_in.fallback",
     "mapreduce.kept.files": "mapreduce.engines.kept.file_contents",
     "mapreduce.kept.named_files": "mapreduce.engines.kept.mentioned_files",
