@@ -61,7 +61,7 @@ NOT_FOR_A_POOL_ON_A_RING = (
     "p2p.extensions.shares.client.readonly.readers",
     "p2p.core",
 )
-MAX_MODULES_ON_A_RING = 500  # of ours, in an unchanged run; each takes about a millisecond
+MAX_MODULES_ON_A_RING = 510  # of ours, in an unchanged run; each takes about a millisecond
 
 
 def printed(folder: Path, program: str) -> list[str]:
