@@ -76,7 +76,8 @@ _WITH_ANY_JOB = (
     *("mapreduce.tasks.ranges.safe_libraries", "mapreduce.tasks.ranges.state"),
     "mapreduce.tasks.division.purity",
     *("binascii", "base64", "mapreduce.records.inputs.positions", "mapreduce.records.inputs.partial_files"),
-    *("mapreduce.records.outputs.cells", "zstandard", "zstandard.backend_c"),
+    *("mapreduce.records.outputs.cells", "mapreduce.records.values.json_text"),
+    *("zstandard", "zstandard.backend_c"),
 )
 # Without these, each worker of a script's first job imports them by itself, all at the same moment.
 _WITH_SCRIPTS = (
