@@ -117,3 +117,10 @@ def test_a_ring_gives_the_parts_of_the_program_without_the_option(options, share
                 rows.filter(lambda row: int(row) % 24 > 11, **own).write(str(output))
                 parts.append({part.name: part.read_text() for part in output.glob("part-*")})
             assert parts[0] == parts[1]
+
+
+def test_the_error_of_a_hung_thread_announces_no_stack_that_it_lacks() -> None:
+    calls = rr.items([600]).map(time.sleep, threads=True, task_timeout_s=0.2, max_attempts=1)
+    with pytest.raises(rr.TaskFailed, match="ran longer") as failed:
+        calls.collect()
+    assert "Stack (" not in str(failed.value)

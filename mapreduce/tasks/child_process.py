@@ -342,7 +342,9 @@ class Child:
                 lines = file.read(MAX_CRASH_REPORT_BYTES).splitlines()
         except FileNotFoundError:  # it crashed before its first order, or the job is gone
             return []
-        return [line for line in lines if not re.search(_OUR_FRAME, line)]
+        shown = [line for line in lines if not re.search(_OUR_FRAME, line)]
+        # The main thread has no frame of the user's if the calls run in other threads.
+        return shown[:-1] if shown and shown[-1].startswith("Stack (") else shown
 
 
 def how_it_ended(code: int) -> str:

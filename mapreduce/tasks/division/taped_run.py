@@ -539,7 +539,7 @@ class TapedRun(ABC):
         if self._setup.limit_s and self.window.calls.call.overlap != "async":
             advice += ", and your client's own timeout= stops a call without that loss"
         _say(
-            f"step {task.step!r} goes on in a new process at {self._attempt.position()} ({reason}), "
+            f"step {task.step!r} goes on in another process at {self._attempt.position()} ({reason}), "
             f"so calls that had finished may run again; {advice}"
         )
 
