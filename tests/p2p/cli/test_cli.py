@@ -17,8 +17,9 @@ from click.testing import CliRunner
 
 from mapreduce.engines.protocol.outcome import NOBODY, JobStatus, Totals
 from mapreduce.errors import EnvironmentFailed
+from mapreduce.interfaces.cli.console import Command
 from mapreduce.system.plain_text import counted
-from p2p.cli import COMMANDS, cli
+from p2p.cli import COMMANDS, cli, extensions
 from p2p.cli import files as commands_files
 from p2p.cli.jobs.following import FollowOptions
 from p2p.cli.options import Where
@@ -54,6 +55,11 @@ def test_every_row_of_the_table_is_a_command_that_says_the_same(name: str) -> No
     assert isinstance(command, click.Command)
     assert command.name == name
     assert command.short_help == COMMANDS[name][1]
+
+
+@pytest.mark.parametrize("name", extensions.COMMANDS)
+def test_the_command_of_an_extension_reads_variables_and_settings(name: str) -> None:
+    assert isinstance(cli.get_command(click.Context(cli), name), Command), f"{name} needs cls=Command"
 
 
 @pytest.mark.parametrize("name", COMMANDS)
