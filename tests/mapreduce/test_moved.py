@@ -12,8 +12,11 @@ import pytest
 
 import mapreduce
 import tools
-from mapreduce.extensions.calls import call_mapper
+from mapreduce.extensions.calls import call_mapper, first_look
 from mapreduce.extensions.calls.direct import script_end
+from mapreduce.extensions.calls.objects import handles, questions
+from mapreduce.extensions.calls.objects.object_kinds import Kind
+from mapreduce.extensions.calls.pickling import CallPickler
 from mapreduce.moved import MOVED
 from mapreduce.records.readers.rows import MissingColumn, Row
 from mapreduce.tasks import child_pool
@@ -86,12 +89,25 @@ def test_a_fresh_process_finds_an_old_name_of_the_peers_package(old, new):
         (Row, b"mapreduce.readers.rows"),
         (MissingColumn, b"mapreduce.readers.rows"),
         (call_mapper._error, b"mapreduce.calls.running"),
+        (first_look.Seen, b"mapreduce.interfaces.calls.first_look"),
+        (questions.Unusable, b"mapreduce.interfaces.calls.objects.questions"),
     ],
 )
 def test_what_results_hold_is_pickled_under_a_name_that_the_previous_release_knows(dumps, value, module):
     assert module in dumps(value)
     assert b"cloudpickle" not in dumps(value)
     assert pickle.loads(dumps(value)) is value
+
+
+def test_a_handle_that_a_call_returns_names_only_modules_of_the_previous_release():
+    classes = [one for one in vars(handles).values() if isinstance(one, type)]
+    named = [handles._rebuild, *(one for one in classes if issubclass(one, handles._Forwarder))]
+    assert b"extensions" not in pickle.dumps([*named, Kind.LOCK])
+    assert pickle.loads(pickle.dumps(named)) == named
+
+    table = {}
+    CallPickler(lambda _: None, table).dump(named)
+    assert not table  # every worker has them, so a new kind of handle needs no new program
 
 
 @pytest.mark.slow
