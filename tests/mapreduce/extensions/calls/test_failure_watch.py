@@ -136,7 +136,10 @@ def test_a_wait_is_known_by_its_outermost_frame(timeout_s: float | None) -> None
     assert [(wait.shared, wait.has_timeout) for wait in waits] == [(event, timeout_s is not None)]
 
 
-def test_a_wait_that_wakes_for_signals_has_no_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("timeout_s", [None, 60])
+def test_a_wait_that_wakes_for_signals_has_only_the_scripts_timeout(
+    monkeypatch: pytest.MonkeyPatch, timeout_s: float | None
+) -> None:
     waits = []
 
     def look(_timeout_s: float) -> bool:
@@ -147,8 +150,8 @@ def test_a_wait_that_wakes_for_signals_has_no_timeout(monkeypatch: pytest.Monkey
 
     result = AsyncResult[None]()
     monkeypatch.setattr(result._ended, "wait", look)
-    result.get()
-    assert [wait.has_timeout for wait in waits] == [False]
+    result.get(timeout_s)
+    assert [wait.has_timeout for wait in waits] == [timeout_s is not None]
 
 
 SCRIPT = """
