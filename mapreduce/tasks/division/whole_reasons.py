@@ -31,7 +31,8 @@ def interface_of(function: object) -> str:
     kind = type(getattr(function, "__self__", function))
     if not is_ours(kind):
         return JOBS
-    package = kind.__module__.removeprefix("mapreduce.interfaces.").partition(".")[0]
+    inside = kind.__module__.removeprefix("mapreduce.interfaces.").removeprefix("mapreduce.extensions.")
+    package = inside.partition(".")[0]
     return package if package in (DATASETS, MRJOB, STREAMING) else ""
 
 
