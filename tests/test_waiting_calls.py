@@ -123,4 +123,4 @@ def test_the_error_of_a_hung_thread_announces_no_stack_that_it_lacks() -> None:
     calls = rr.items([600]).map(time.sleep, threads=True, task_timeout_s=0.2, max_attempts=1)
     with pytest.raises(rr.TaskFailed, match="ran longer") as failed:
         calls.collect()
-    assert "Stack (" not in str(failed.value)
+    assert "Stack (" not in failed.value.details

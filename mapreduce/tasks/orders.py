@@ -150,9 +150,8 @@ class ReduceOrder:
     out_path: str
     number: int = 0
     step_is_empty: bool = False  # no partition has any input
-    indexed_bytes: int = (
-        0  # of runs that a worker has yet to look up: `mapreduce.extensions.backends.run_index`
-    )
+    # Of runs that a worker has yet to look up: `mapreduce.extensions.backends.run_index`
+    indexed_bytes: int = 0
     checksums: dict[str, bytes] | None = None  # see `TaskFiles`
     tapes: tuple[Split, ...] = ()  # see `MapOrder`
     failed_calls: tuple[FailedCall, ...] = ()  # likewise

@@ -10,8 +10,8 @@ installed packages                 `p2p.jobs.submitting.code_cache`            n
 the own files of earlier jobs      `p2p.jobs.submitting.code_cache`            yes
 uploaded inputs and shared files   `p2p.files.blobs.cache`                     yes
 a copy of a table of `cache=`      `p2p.files.blobs.table_copies`              yes
-a cached working folder            `p2p.extensions.shares.peer.kept.shelf`                     yes
-blocks of read-only paths          `p2p.extensions.shares.peer.readonly.relay`                 yes
+a cached working folder            `p2p.extensions.shares.peer.kept.shelf`     yes
+blocks of read-only paths          `p2p.extensions.shares.peer.readonly.relay` yes
 =================================  ==========================================  ===========
 
 The oldest spare goes when the store is short of room. The oldest cached one also goes while all caches

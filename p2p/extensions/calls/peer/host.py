@@ -17,7 +17,7 @@ runs       its process reports the last call                     the last `Batch
            its process dies or cannot load the program           `BatchFailed`
            the client stops it, and its time is over             `BatchFailed`
            the worker ends it, since its locks are unreachable   `BatchEnded`
-           its shared files are undone (`p2p.extensions.shares.peer.gate`)       `BatchEnded`
+           its shared files are undone (by the shares' `gate`)   `BatchEnded`
 any        its carrier ends                                      `BatchDeclined`
            its channel closes                                    its process is killed
 =========  ====================================================  ==========================================

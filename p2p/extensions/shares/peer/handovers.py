@@ -8,10 +8,10 @@ one holder. Files travel with them in four steps:
 =======  ===========================================================  ===============================
 step     what happens                                                 where
 =======  ===========================================================  ===============================
-release  it leaves the peer when the closed files are on the client   `p2p.extensions.shares.peer.gate`
+release  it leaves the peer when the closed files are on the client   `gate`
 grant    it names a generation for which the client looks later       the client's `ring_share`
 wait     the peer keeps the grant until it has that generation        here
-use      earlier updates no longer count as having overtaken it       `p2p.extensions.shares.peer.tree`
+use      earlier updates no longer count as having overtaken it       `tree`
 =======  ===========================================================  ===============================
 
 The answers of other shared objects, such as a flag or a queue's item, are handed over in the same way.
