@@ -75,7 +75,7 @@ def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Swarm]:
     monkeypatch.setattr(
         "mapreduce.engines.local.reuse.ReusingJobRun", lambda _keeping, **given: engine(**given)
     )
-    monkeypatch.setattr("mapreduce.engines.local.run._cluster", lambda *_: None)
+    monkeypatch.setattr("mapreduce.engines.local.run.workers_of_cluster", lambda *_: None)
     monkeypatch.setattr("p2p.client.sending.submission.GivenInputs", inputs)
     monkeypatch.setattr(SubmitClient, "connect", lambda _: None)
     for name in [name for name in os.environ if name.startswith("RINGREDUCE_")]:
