@@ -14,6 +14,8 @@ saved under that name for the examples of its section. Other blocks are ignored.
 The line `<!-- needs peers -->` before an example gives it a ring of three peers in `RINGREDUCE_PEER`, which
 `127.0.0.1:7700` in its text also stands for. The examples share that ring, so they must not stop a peer, and
 must store under names of their own. For all other examples, that address refuses connections.
+
+An example after `<!-- needs dask -->` runs only under `python -m tools.checks.engines dask`, on its cluster.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ REFERENCE = Path(__file__).parents[1] / "docs" / "reference"
 SHOWN_ADDRESS = "127.0.0.1:7700"
 PIECE = re.compile(
     r"^#+ (?P<heading>[^\n]+)$"
-    r"|(?P<mark>^<!-- needs peers -->\n+)?^```(?P<kind>[^\n]*)\n(?P<text>.*?)^```$",
+    r"|(?:^<!-- needs (?P<needs>peers|dask) -->\n+)?^```(?P<kind>[^\n]*)\n(?P<text>.*?)^```$",
     re.MULTILINE | re.DOTALL,
 )
 OUTPUT = re.compile(r"\n+```text\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -44,7 +46,7 @@ class Example(NamedTuple):
     text: str
     output: str | None  # a `console` block has none
     files: dict[str, str]
-    needs_peers: bool
+    needs: str | None = None
 
 
 def examples_in(page: str, markdown: str) -> Iterator[Example]:
@@ -61,7 +63,7 @@ def examples_in(page: str, markdown: str) -> Iterator[Example]:
         if output or piece["kind"] == "console":
             seen[section] += 1
             name = section if seen[section] == 1 else f"{section}-{seen[section]}"
-            yield Example(name, piece["text"], output[1] if output else None, files, bool(piece["mark"]))
+            yield Example(name, piece["text"], output[1] if output else None, files, piece["needs"])
 
 
 EXAMPLES = [
@@ -118,9 +120,11 @@ def check(example: Example, folder: Path, place: Place) -> None:
 
 @pytest.mark.slow
 @pytest.mark.gate
-@pytest.mark.parametrize("example", EXAMPLES, ids=lambda example: example.name)
+@pytest.mark.parametrize(
+    "example", [one for one in EXAMPLES if one.needs != "dask"], ids=lambda one: one.name
+)
 def test_an_example_prints_what_its_page_shows(example, tmp_path, request):
-    check(example, tmp_path, request.getfixturevalue("ring" if example.needs_peers else "no_ring"))
+    check(example, tmp_path, request.getfixturevalue("ring" if example.needs == "peers" else "no_ring"))
 
 
 def test_examples_are_told_from_other_blocks():
@@ -130,12 +134,12 @@ def test_examples_are_told_from_other_blocks():
         "<!-- needs peers -->\n```console\n$ true\n```\n"
     )
     assert list(examples_in("page", markdown)) == [
-        Example("page-two-words", "print(1)\n", "1\n", {}, needs_peers=False),
-        Example("page-two-words-2", "$ true\n", None, {}, needs_peers=True),
+        Example("page-two-words", "print(1)\n", "1\n", {}),
+        Example("page-two-words-2", "$ true\n", None, {}, needs="peers"),
     ]
 
 
 @pytest.mark.parametrize("program", ["print(2)", "print(1); print(1)", "print(1); raise SystemExit(1)"])
 def test_an_example_with_another_outcome_is_noticed(program, tmp_path, no_ring):
     with pytest.raises(AssertionError, match="it printed"):
-        check(Example("wrong", program, "1\n", {}, needs_peers=False), tmp_path, no_ring)
+        check(Example("wrong", program, "1\n", {}), tmp_path, no_ring)

@@ -22,6 +22,7 @@ from mapreduce.examples.wordcount import job as wordcount
 from mapreduce.packing.user_code import code, finding
 from tests.mapreduce.conftest import COUNTS, TEXT, Place, line_of, once, totals
 from tests.mapreduce.extensions.backends.conftest import ENGINE
+from tests.test_reference_examples import EXAMPLES
 from tools.checks.engines.clusters import WORKERS, RunningCluster
 from tools.checks.engines.samples import KINDS, sample_input
 
@@ -306,6 +307,18 @@ def test_tasks_run_in_the_drivers_directory(
     monkeypatch.chdir(place.root)
     job = Job(lambda line: [(line, Path("in.txt").read_text())])
     assert place.run(job, place.lines("a"), on=cluster.on).pairs == [("a", "a\n")]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("dask_client")
+def test_the_references_example_for_dask_prints_what_its_page_shows(
+    cluster: RunningCluster, place: Place
+) -> None:
+    [example] = [one for one in EXAMPLES if one.needs == "dask"]
+    script = place.root / "example.py"
+    script.write_text(example.text.replace("dask://127.0.0.1:8786", cluster.address), "utf-8")
+    shown = subprocess.check_output([sys.executable, script], cwd=place.root, text=True, timeout=120)
+    assert shown == example.output
 
 
 @pytest.mark.slow
