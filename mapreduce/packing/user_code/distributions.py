@@ -8,7 +8,6 @@ Shell: reads installed packages, runs uv or pip.
 
 from __future__ import annotations
 
-import importlib.util
 import os
 import re
 import shutil
@@ -19,6 +18,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from importlib import metadata
+from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import IO, NamedTuple
 
@@ -184,7 +184,7 @@ def install(arguments: Sequence[str], target: Path, host: Platform | None = None
     if uv := shutil.which("uv"):
         flags = [_uv_platform(host)] if host else []
         commands.append([uv, "pip", "install", f"--python={sys.executable}", "--color=never", *flags])
-    if importlib.util.find_spec("pip"):
+    if PathFinder.find_spec("pip"):  # asked for pip, the finder of setuptools unloads distutils
         pip = [sys.executable, "-P", "-m", "pip"]
     else:  # another Python's pip must be told which one the packages are for
         pip = [shutil.which("pip3") or "", *([] if host else [f"--python={sys.executable}"])]

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import os
 import shutil
+import sys
 import zipfile
 from importlib import metadata
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from mapreduce.errors import EnvironmentFailed, JobDefinitionError
 from mapreduce.packing.specs import environments
 from mapreduce.packing.specs.environments import version_of
+from mapreduce.packing.user_code import distributions
 from mapreduce.packing.user_code.environment import Environment, of_file, script_block
 from mapreduce.packing.user_code.package_locking import lock
 from mapreduce.packing.user_code.versions import own_platform
@@ -91,7 +94,7 @@ def test_another_platform_gets_its_own_wheels_and_dependencies_but_never_ringred
         monkeypatch.setattr(shutil, "which", lambda _name: None)
     elif shutil.which("uv"):
         monkeypatch.delenv("PIP_NO_INDEX")
-        monkeypatch.setattr("importlib.util.find_spec", lambda _name: None)
+        monkeypatch.setattr(distributions, "PathFinder", SimpleNamespace(find_spec=lambda _name: None))
         monkeypatch.setattr(shutil, "which", {"uv": shutil.which("uv")}.get)
     else:
         pytest.skip("uv is not installed")
@@ -170,3 +173,15 @@ def test_a_malformed_block_is_ignored_with_a_warning(tmp_path, capsys, rest) -> 
     (tmp_path / "job.py").write_text(f"# /// script\n{rest}\n")
     assert script_block(str(tmp_path / "job.py")) == ""
     assert "script block is ignored" in capsys.readouterr().err
+
+
+def test_looking_for_pip_wakes_no_finder_of_the_users_process(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked: list[str] = []
+    finder = SimpleNamespace(find_spec=lambda name, *_: asked.append(name))
+    monkeypatch.delitem(sys.modules, "pip", raising=False)
+    monkeypatch.setattr(sys, "meta_path", [finder, *sys.meta_path])
+    monkeypatch.setattr(distributions, "captured", lambda *_: SimpleNamespace(returncode=0))
+    distributions.install(["anything"], tmp_path / "packages")
+    assert "pip" not in asked
