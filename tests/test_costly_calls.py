@@ -88,7 +88,7 @@ def test_the_examples_pay_for_each_row_once(tmp_path: Path) -> None:
     assert calls_of(tmp_path, paths) == 1
 
     # Copying and fetching need a ring.
-    listing, *_, removal = (shlex.split(line, comments=True) for line in re.findall(r"\n\$ (.*)", PAGE))
+    *_, listing, _, removal = (shlex.split(line, comments=True) for line in re.findall(r"\n\$ (.*)", PAGE))
     assert "labels" in python(tmp_path, "-m", *listing, "--local")
     python(tmp_path, "-m", *removal, "--local")
     assert "labels" not in python(tmp_path, "-m", *listing, "--local")

@@ -26,7 +26,9 @@ NOON = 784123200.0  # of 6 November 1994
 def refusal(after="7", status=429):
     headers = Message()
     headers["retry-AFTER"] = after
-    return HTTPError("http://service", status, "Too Many Requests", headers, None)
+    error = HTTPError("http://service", status, "Too Many Requests", headers, None)
+    error.close()  # since Python 3.14, an open one warns when it is collected
+    return error
 
 
 def error_with(**attributes):
