@@ -153,10 +153,10 @@ class Hostilities:
 
     def _attempts(self, log: Path, lives: Sequence[int]) -> Iterator[str]:
         pids = [int(line) for line in log.read_text().split()]
-        # Beside those that failed, one more may run as a backup, which an error then overtakes.
-        if not 1 <= len(pids) <= MAX_ATTEMPTS + 1:
+        # Each attempt may have a backup. Its failure does not count, so its peer may get the row again.
+        if not 1 <= len(pids) <= 2 * MAX_ATTEMPTS:
             yield f"{len(pids)} attempts"
-        if len(set(pids)) != len(pids):
+        if len(set(pids)) < min(len(pids), MAX_ATTEMPTS):
             yield f"attempts were on peers {[lives.index(pid) if pid in lives else pid for pid in pids]}"
 
     def _leftovers(self, lives: Sequence[int]) -> Iterator[str]:

@@ -297,6 +297,22 @@ def test_twins_that_fail_in_one_row_leave_it_the_last_try_which_alone_can_skip_i
     assert len(swarm.failures) == 3
 
 
+@pytest.mark.parametrize("peers", [3, 4])
+def test_each_try_of_a_hanging_row_has_another_peer_and_at_most_one_backup(peers: int) -> None:
+    swarm = SavingSwarm(peers, 2).start(2, backups=True)
+    began_at = {}
+
+    def times_out(peer, task, row):
+        return (task, row) == (0, 0) and swarm.now - began_at.setdefault(peer, swarm.now) > 7.0
+
+    swarm.hangs = lambda peer, task, row: (task, row) == (0, 0) and not times_out(peer, task, row)
+    swarm.fails = lambda peer, task, row: times_out(peer, task, row) and began_at.pop(peer) is not None
+    record = swarm.finish()
+    assert "attempt 3 of 3" in record.failure.message
+    assert sum(order.task == 0 for order in all_of(e.RunTask, swarm)) == 2 * 3
+    assert len({peer for peer, _, _ in swarm.failures[::2]}) == 3  # those between are the backups
+
+
 def test_a_last_try_does_not_wait_for_ever_for_another_peer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(call_retries, "LAST_TRY_WAIT_S", 5.0)
     swarm = SavingSwarm(2, 6).start(2)
