@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
@@ -27,6 +28,7 @@ TASKS = 16
 TASK_S = 2.0
 ROUNDS = 4
 RESUMES_WITHIN_S = 30.0
+_RECOMPUTED = re.compile(r"(\d+) outputs of stage \d+ have no copy left")
 
 
 @dataclass
@@ -69,16 +71,24 @@ def _add_one(key: int, value: int) -> tuple[int, int]:
 
 def _flowing(swarm: Swarm, options: dict[str, Any]) -> str:
     arrivals: list[tuple[int, int]] = []  # a task, and how many tasks had started by then
+    told: list[str] = []
+
+    def on_message(text: str) -> None:
+        told.append(text)
+        options["on_message"](text)
 
     def on_part(number: int, _part: object) -> None:
         arrivals.append((number, len(_observed.starts)))
 
     job = rr.Job(steps={"squares": rr.Step(mapper=_square, backups=False)})
-    rows = list(job.run(records=iter(range(TASKS)), split_bytes=1, on=swarm, on_part=on_part, **options))
+    watched = {**options, "on_message": on_message, "on_part": on_part}
+    rows = list(job.run(records=iter(range(TASKS)), split_bytes=1, on=swarm, **watched))
     if sorted(number for number, _ in arrivals) != list(range(TASKS)) or len(rows) != TASKS:
         return f"{len(rows)} rows came in the parts {arrivals}"
     repeated = [number for number, started in arrivals if number in _observed.starts[started:]]
-    return f"tasks {repeated} ran after their parts had arrived" if repeated else ""
+    # A job that survives restores its whole result on the ring, since it cannot know what a client has.
+    restored = sum(map(int, _RECOMPUTED.findall("\n".join(told))))
+    return f"tasks {repeated} ran after their parts had arrived" if len(repeated) > restored else ""
 
 
 def _counting(swarm: Swarm, options: dict[str, Any]) -> str:
