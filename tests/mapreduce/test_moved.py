@@ -99,6 +99,13 @@ def test_what_results_hold_is_pickled_under_a_name_that_the_previous_release_kno
     assert pickle.loads(dumps(value)) is value
 
 
+@pytest.mark.parametrize("method", ["Layout.of_table", "CsvLines.of_table", "CsvLines.fit_for_rows"])
+def test_a_method_in_a_job_of_the_previous_release_is_found_in_the_module_that_defined_it(method):
+    # cloudpickle names a bound method by its function's module, which `pickled_as_in` does not change.
+    stored = f"cmapreduce.interfaces.datasets.running.writing\n{method}\n.".encode()
+    assert pickle.loads(pickle.PROTO + b"\x04" + stored).__qualname__ == method
+
+
 def test_a_handle_that_a_call_returns_names_only_modules_of_the_previous_release():
     classes = [one for one in vars(handles).values() if isinstance(one, type)]
     named = [handles._rebuild, *(one for one in classes if issubclass(one, handles._Forwarder))]

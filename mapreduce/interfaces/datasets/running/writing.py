@@ -33,7 +33,13 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 )
 from mapreduce.interfaces.datasets.partition_by import FolderOfRow, declared_types, partition_columns
 from mapreduce.interfaces.datasets.running import actions, table_readings
-from mapreduce.interfaces.datasets.running.csv_layouts import agree_on_columns, takes_drafts, with_one_layout
+from mapreduce.interfaces.datasets.running.csv_layouts import (
+    CsvLines,
+    Layout,
+    agree_on_columns,
+    takes_drafts,
+    with_one_layout,
+)
 from mapreduce.interfaces.datasets.running.groundwork import Groundwork, find_layouts, needing_jobs
 from mapreduce.interfaces.datasets.running.rechecking import freeze_overwritten_keeps
 from mapreduce.interfaces.datasets.sources.source_nodes import format_ending
@@ -67,7 +73,8 @@ from mapreduce.records.outputs.styles import (
     style_of,
 )
 
-__all__ = ["write", "write_as", "write_files"]
+# Jobs of 0.11 and 0.12 look the methods of the two classes up in this module.
+__all__ = ["CsvLines", "Layout", "write", "write_as", "write_files"]
 
 _FORMAT_OF_ENDING = {".parquet": "parquet", ".csv": CSV_HEADER}
 
