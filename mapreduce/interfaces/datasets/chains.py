@@ -131,7 +131,7 @@ class Stage:
 
             standing = spaced(self.call, standing)
         if task._inner_call is not None and self._is_plain_call(function):
-            standing = task._inner_call(standing)
+            standing = task._inner_call(standing, is_filter=self.call.method == "filter")
         return (self.call if standing is function else replace(self.call, arguments=1)), standing
 
     def open_cache(self) -> CachedCalls | None:

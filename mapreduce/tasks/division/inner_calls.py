@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from mapreduce.context import task
 from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, VALUE_COST_S
-from mapreduce.tasks.division.row_copies import NOT_KEPT, plain_copy
+from mapreduce.tasks.division.row_copies import NOT_KEPT, plain_copy, write_back
 from mapreduce.tasks.division.service_limits import gate_of
 from mapreduce.tasks.division.taping import Taping
 from mapreduce.tasks.ranges.guards import readable_counters
@@ -66,9 +66,14 @@ class _Before(NamedTuple):
 
 
 class InnerCall:
-    """Stands for a function of one argument, until that proves too quick to pay for copies of its rows."""
+    """Stands for a function of one argument, until that proves too quick to pay for copies of its rows.
 
-    def __init__(self, function: Callable[[Any], Any], judge: InnerJudge) -> None:
+    Args:
+        is_filter: The caller passes its own row on, so that must get what a retry has done to its copy.
+    """
+
+    def __init__(self, function: Callable[[Any], Any], judge: InnerJudge, *, is_filter: bool) -> None:
+        self._is_filter = is_filter
         self._function = function
         self._judge = judge
         self._allowance_s = ALLOWANCE_S
@@ -79,6 +84,7 @@ class InnerCall:
         if self._allowance_s < 0:
             return self._function(row)
         tries = InnerTries()
+        given = row
         while True:
             copying_at = monotonic()
             before = _Before(plain_copy(row), dict(readable_counters()), self._judge.taping.listed)
@@ -91,6 +97,8 @@ class InnerCall:
             else:
                 self._settle(copying_s=began_at - copying_at, took_s=monotonic() - began_at)
                 self._judge.inner_returned(tries)
+                if self._is_filter and row is not given:
+                    write_back(row, given)
                 return result
             row = self._after_pause(before)
 

@@ -19,7 +19,7 @@ from mapreduce.records.readers.rows import Row
 from mapreduce.records.values.kinds import is_standard_time
 from mapreduce.tasks.division.tape_values import SCALARS, opened, pickle_of_row
 
-__all__ = ["NOT_KEPT", "RowCopies", "plain_copy"]
+__all__ = ["NOT_KEPT", "RowCopies", "plain_copy", "write_back"]
 
 NOT_KEPT = object()
 _UNCHANGING = SCALARS | {date, timedelta}
@@ -45,6 +45,18 @@ def plain_copy(row: Any, depth: int = 0) -> Any:
         if copies[-1] is NOT_KEPT:
             return NOT_KEPT
     return kind(zip(row, copies, strict=True) if is_dict else copies)
+
+
+def write_back(copy: Any, row: Any) -> None:
+    """Give a row the contents that its `plain_copy` has now."""
+    if type(row) is tuple:
+        for copied, value in zip(copy, row, strict=True):
+            write_back(copied, value)
+    elif isinstance(row, list):
+        row[:] = copy
+    elif isinstance(row, dict):
+        row.clear()
+        row.update(copy)
 
 
 class _Pickled(bytes):
