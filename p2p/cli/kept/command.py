@@ -28,7 +28,12 @@ __all__ = ["kept"]
     multiple=True,
     help="Remove what is kept under this name. The calls of a removed cache are paid for again.",
 )
-@click.option("--version", metavar="ID", help="With --remove: only this version of the cache, as listed.")
+@click.option(
+    "--version",
+    metavar="ID",
+    envvar=[],  # scripts use such a variable to pin the release
+    help="With --remove: only this version of the cache, as listed.",
+)
 @click.option(
     "--copy", metavar="NAME", multiple=True, help="Add this machine's cache of this name to the ring's."
 )

@@ -59,3 +59,8 @@ def test_versions_are_listed_with_what_differs_and_one_is_removed(tmp_path: Path
         assert refusal in run("--remove", "labels", "--version", start)
     assert "with 3 results" in run("--remove", "labels", "--version", old[:9])
     assert versions() == [(new, 2, [])]
+
+
+def test_a_variable_that_pins_the_release_is_no_version_of_a_cache(tmp_path: Path) -> None:
+    options = ["--local", "--keep-in", str(tmp_path)]
+    assert CliRunner().invoke(kept, options, env={"RINGREDUCE_VERSION": "0.12.0"}).exit_code == 0
