@@ -19,7 +19,7 @@ from mapreduce.engines.protocol.record import Failure
 from mapreduce.engines.ring.leader.locality import StoredInput
 from mapreduce.engines.ring.worker.held import InputWait
 from mapreduce.engines.ring.worker.worker import Worker
-from mapreduce.packing.specs.spec import InputSplit, JobEnvironment
+from mapreduce.packing.specs.spec import InputSplit, JobEnvironment, RingCache
 from mapreduce.reports.traces.archive import Archive
 from mapreduce.system.resources import Resources
 from membership.consensus.config import RegisterConfig
@@ -71,6 +71,7 @@ from p2p.jobs.submitting.code_cache import CodeCache
 from p2p.jobs.submitting.packages import JobPackages
 from p2p.jobs.submitting.submissions import JobSubmissions, OpenSubmissions
 from p2p.jobs.submitting.vetting import JobVetting
+from p2p.messages.keys import JOB_KEY
 from p2p.peer.deadline_cache import DeadlineCache
 from p2p.peer.effects import EffectPerformer
 from p2p.peer.extensions import Extensions
@@ -390,6 +391,12 @@ class EngineParts:
             "result_copies_made": self.results.copies_made,
             "unexpected_errors": self.faults.count,
         }
+
+    def wanted_caches(self) -> set[RingCache]:
+        """Return the caches of the unfinished jobs that this peer has voted on."""
+        jobs = (key.removeprefix(JOB_KEY) for key in self.registers.acceptor if key.startswith(JOB_KEY))
+        plans = (self.table.plan(job) for job in jobs if not self.lifetimes.is_over(job))
+        return {cache for plan in plans if plan for cache in plan.caches}
 
     def close(self) -> None:
         """End all children, remove all that can be made again."""

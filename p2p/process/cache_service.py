@@ -28,7 +28,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence, Set
 from dataclasses import dataclass
 from functools import partial
 from math import inf
@@ -96,6 +96,7 @@ class CacheService(Service):
 
     Args:
         keys: It returns the peer's current keys.
+        wanted: It returns the caches of all unfinished jobs, also of those that have run no task here.
         start: It starts a child with its first order.
     """
 
@@ -104,6 +105,7 @@ class CacheService(Service):
     _keys: Callable[[], KeySet]
     _swim: Swim
     _spools: Spools
+    _wanted: Callable[[], Set[RingCache]]
     _warn: Callable[[str], None]
     _start: Start = _start_publisher
 
@@ -145,7 +147,9 @@ class CacheService(Service):
             self._asked_to_merge.add(question.cache)
             self._upkeeper.schedule(question.cache, now)
         answer = self._answer(question.request, question.cache, now)
-        is_used = question.cache in self._spools.used()
+        is_used = question.cache in self._spools.used() or (
+            answer.is_over and question.cache in self._wanted()
+        )
         return [Reply(origin.connection, replace(answer, number=question.number, is_used=is_used))]
 
     def may_leave(self, now: float, is_drained: bool, insists: bool) -> bool:

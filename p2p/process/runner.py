@@ -174,7 +174,9 @@ def run_peer(
             lambda: sockets.keys, transport.address, logger.warning, jobs.parts.outputs
         )
         stack.callback(deliveries.close)
-        caches = CacheService(lambda: sockets.keys, swim, jobs.parts.files.spools, logger.warning)
+        caches = CacheService(
+            lambda: sockets.keys, swim, jobs.parts.files.spools, jobs.parts.wanted_caches, logger.warning
+        )
         stack.callback(caches.close)
         services += deliveries, caches, PartDescriptions(jobs.parts.store)
         if config.keys.token is None:

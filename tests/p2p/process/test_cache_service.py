@@ -57,12 +57,18 @@ class Peer:
         self.rounds: list[Any] = []
         self.upkeeps: list[Any] = []
         self.warnings: list[str] = []
+        self.wanted: set[RingCache] = set()
         self.spools = Spools(str(folder))
         os.mkdir(self.spools.path(CACHE))
         self.swim: Any = SimpleNamespace(me=ME, view=View.of([ME, OTHER]))
         held = keys.generate("default", new_key_pair)
         self.service = CacheService(
-            lambda: held, self.swim, self.spools, self.warnings.append, lambda packed: FakeChild(self, packed)
+            lambda: held,
+            self.swim,
+            self.spools,
+            lambda: self.wanted,
+            self.warnings.append,
+            lambda packed: FakeChild(self, packed),
         )
 
     def wait(self, seconds: float) -> list[bool]:
@@ -179,3 +185,10 @@ def test_a_peer_leaves_for_good_only_once_its_last_results_are_published(peer: P
 def test_the_last_peer_waits_for_nothing(peer: Peer) -> None:
     peer.swim.view = View.of([ME])
     assert peer.service.may_leave(0, True, False)
+
+
+def test_a_cache_counts_as_used_while_its_job_waits_for_a_first_slot(peer: Peer) -> None:
+    os.rmdir(peer.spools.path(CACHE))
+    assert not peer.ask("a").is_used
+    peer.wanted.add(CACHE)
+    assert peer.ask("b").is_used

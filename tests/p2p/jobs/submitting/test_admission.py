@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.record import born
-from mapreduce.packing.specs.spec import InputSplit, JobCode, JobPlan, JobSpec, StepPlan
+from mapreduce.packing.specs.spec import InputSplit, JobCode, JobPlan, JobSpec, RingCache, StepPlan
 from membership.consensus.register import Record
 from p2p.jobs.groups import acceptors
 from p2p.jobs.submitting import admission as job_turns
@@ -152,3 +152,14 @@ def test_a_peer_that_starts_again_knows_what_waits(swarm: MemorySwarm) -> None:
             node.engine.parts.table.take_plan(job, SMALL)
     assert swarm.run(30.0, lambda: len(led(swarm)) >= 3 * MAX_BEGUN_JOBS)
     assert set(led(swarm)) <= set(jobs)
+
+
+def test_a_job_wants_its_cache_from_its_birth_to_its_end(swarm: MemorySwarm) -> None:
+    def wanted() -> set[RingCache]:
+        return set().union(*(node.engine.parts.wanted_caches() for node in swarm.nodes.values()))
+
+    cache = RingCache(name="labels", generation="ab")
+    (job,) = submit(swarm, 1, replace(SMALL, caches=(cache,)))
+    assert swarm.run(1.0, lambda: wanted() == {cache})
+    Asker(swarm).ask(swarm.nodes["a"], q.CancelJob(number=1, job=job))
+    assert swarm.run(5.0, lambda: not wanted())
