@@ -131,7 +131,7 @@ class Stage:
 
             standing = spaced(self.call, standing)
         if task._inner_call is not None and self._is_plain_call(function):
-            standing = task._inner_call(standing, is_filter=self.call.method == "filter")
+            standing = task._inner_call(standing)
         return (self.call if standing is function else replace(self.call, arguments=1)), standing
 
     def open_cache(self) -> CachedCalls | None:
@@ -284,7 +284,7 @@ class Chain:
         for stage in self.stages[span]:
             if stage.call.method == "map_batches" and stage is not self.stages[0]:
                 # A function may change a row and yield it again, while the batch still holds it.
-                rows = (row.copy() if type(row) in (dict, list) else row for row in rows)
+                rows = (type(row)(row) if type(row) in (dict, list, Row) else row for row in rows)
             if stage.call.overlap:
                 from mapreduce.interfaces.datasets.overlapped_stages import overlapped_rows
 

@@ -3,6 +3,9 @@
 To a tape, a dataset's functions are one. But `map(fetch).map_batches(embed, size=64)` makes 65 calls for each
 of its calls, and they must not share three tries. An error that cannot be handled here fails the whole call.
 
+A retry gets the same row, restored. A copy would not do: a filter passes its own row on, and rows may share
+their parts.
+
 A function with `per_minute=` waits for its turn here too, beneath its retries and its cache.
 
 Each call has the whole time limit, so each renews it. A generator then never seems to take long,
@@ -20,7 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from mapreduce.context import task
 from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, VALUE_COST_S
-from mapreduce.tasks.division.row_copies import NOT_KEPT, plain_copy, write_back
+from mapreduce.tasks.division.row_copies import Contents, contents_of, restore
 from mapreduce.tasks.division.service_limits import gate_of
 from mapreduce.tasks.division.taping import Taping
 from mapreduce.tasks.ranges.guards import readable_counters
@@ -60,20 +63,15 @@ class InnerJudge(Protocol):
 class _Before(NamedTuple):
     """The row and the counters before a try, and how many rows the task had reported as skipped."""
 
-    row: Any
+    row: Contents | None
     counts: dict[str, Any]
     listed: int
 
 
 class InnerCall:
-    """Stands for a function of one argument, until that proves too quick to pay for copies of its rows.
+    """Stands for a function of one argument, until that proves too quick to pay for copies of its rows."""
 
-    Args:
-        is_filter: The caller passes its own row on, so that must get what a retry has done to its copy.
-    """
-
-    def __init__(self, function: Callable[[Any], Any], judge: InnerJudge, *, is_filter: bool) -> None:
-        self._is_filter = is_filter
+    def __init__(self, function: Callable[[Any], Any], judge: InnerJudge) -> None:
         self._function = function
         self._judge = judge
         self._allowance_s = ALLOWANCE_S
@@ -84,10 +82,9 @@ class InnerCall:
         if self._allowance_s < 0:
             return self._function(row)
         tries = InnerTries()
-        given = row
         while True:
             copying_at = monotonic()
-            before = _Before(plain_copy(row), dict(readable_counters()), self._judge.taping.listed)
+            before = _Before(contents_of(row), dict(readable_counters()), self._judge.taping.listed)
             began_at = monotonic()
             try:
                 result = self._function(row)
@@ -97,25 +94,23 @@ class InnerCall:
             else:
                 self._settle(copying_s=began_at - copying_at, took_s=monotonic() - began_at)
                 self._judge.inner_returned(tries)
-                if self._is_filter and row is not given:
-                    write_back(row, given)
                 return result
-            row = self._after_pause(before)
+            self._prepare_retry(before)
 
     def _is_repeated(self, error: Exception, before: _Before, tries: InnerTries) -> bool:
-        if before.row is NOT_KEPT:
+        if before.row is None:
             return False
         if self._judge.taping.listed > before.listed:  # only the whole call can take that off the tape
             return False
         return self._judge.repeats_inner(error, tries, is_slow=self._long_calls > 1)
 
-    def _after_pause(self, before: _Before) -> Any:
-        """Wait, drop what the failed try has counted, and return the row for the next."""
+    def _prepare_retry(self, before: _Before) -> None:
+        """Wait, and undo what the failed try has done to the counters and the row."""
         with self._judge.taping.interrupted():
             self._judge.pause()
         readable_counters().clear()
         readable_counters().update(before.counts)
-        return before.row
+        restore(before.row or [])
 
     def _settle(self, copying_s: float, took_s: float) -> None:
         """The copy may only have waited for a core, so one call cannot use up the allowance."""

@@ -19,13 +19,15 @@ from mapreduce.records.readers.rows import Row
 from mapreduce.records.values.kinds import is_standard_time
 from mapreduce.tasks.division.tape_values import SCALARS, opened, pickle_of_row
 
-__all__ = ["NOT_KEPT", "RowCopies", "plain_copy", "write_back"]
+__all__ = ["NOT_KEPT", "Contents", "RowCopies", "contents_of", "plain_copy", "restore"]
 
 NOT_KEPT = object()
 _UNCHANGING = SCALARS | {date, timedelta}
 MAX_DEPTH = 16
 MAX_ITEMS = 10_000
 _CONTEXT = vars(task)
+
+Contents = list[tuple[Any, Any]]  # lists and dicts, each with a shallow copy
 
 
 def plain_copy(row: Any, depth: int = 0) -> Any:
@@ -47,16 +49,33 @@ def plain_copy(row: Any, depth: int = 0) -> Any:
     return kind(zip(row, copies, strict=True) if is_dict else copies)
 
 
-def write_back(copy: Any, row: Any) -> None:
-    """Give a row the contents that its `plain_copy` has now."""
-    if type(row) is tuple:
-        for copied, value in zip(copy, row, strict=True):
-            write_back(copied, value)
-    elif isinstance(row, list):
-        row[:] = copy
-    elif isinstance(row, dict):
-        row.clear()
-        row.update(copy)
+def contents_of(row: Any, depth: int = 0) -> Contents | None:
+    """Return what the lists and dicts of a row hold now; None for a row that `plain_copy` refuses."""
+    kind = type(row)
+    if kind in _UNCHANGING or is_standard_time(row):
+        return []
+    is_dict = kind is dict or kind is Row
+    if not (is_dict or kind is list or kind is tuple) or depth > MAX_DEPTH or len(row) > MAX_ITEMS:
+        return None
+    contents = [] if kind is tuple else [(row, row.copy())]
+    values = row.values() if is_dict else row
+    if not SCALARS.issuperset(map(type, values)):
+        for value in values:
+            if (nested := contents_of(value, depth + 1)) is None:
+                return None
+            contents += nested
+    return contents
+
+
+def restore(contents: Contents) -> None:
+    """Undo the changes to a row in place. Unlike a copy, it still shares its parts with other rows."""
+    for container, before in contents:
+        if type(container) is list:
+            container[:] = before
+        else:
+            if list(container) != list(before):  # an earlier function may be looping over it
+                container.clear()
+            container.update(before)
 
 
 class _Pickled(bytes):

@@ -429,9 +429,9 @@ class TapedRun(ABC):
         is_third = failures == 2 and self.tries.failures < 2 and not self.taping.is_given_up
         return is_third or failures >= self.tries.most - 1
 
-    def inner_call(self, function: Callable[[Any], Any], *, is_filter: bool) -> Callable[[Any], Any]:
+    def inner_call(self, function: Callable[[Any], Any]) -> Callable[[Any], Any]:
         """Return what stands for one of a chain's several functions."""
-        return function if self.taping.is_quick else InnerCall(function, self, is_filter=is_filter)
+        return function if self.taping.is_quick else InnerCall(function, self)
 
     def repeats_inner(self, error: Exception, inner: InnerTries, *, is_slow: bool) -> bool:
         """See `InnerJudge`. The third and the last try are those of the whole call, in a new process."""

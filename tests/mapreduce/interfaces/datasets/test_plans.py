@@ -144,6 +144,8 @@ def test_a_batch_holds_each_state_of_a_dict_that_is_yielded_again() -> None:
             yield row
 
     assert rr.items([{"n": 9}]).flat_map(states).map_batches(list).collect() == [{"n": 0}, {"n": 1}]
+    Path("in.csv").write_text("n\n9\n")
+    assert rr.read_csv("in.csv").flat_map(states).map_batches(list).collect() == [{"n": 0}, {"n": 1}]
 
 
 def file_of(_: object) -> str:

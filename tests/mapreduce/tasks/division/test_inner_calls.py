@@ -3,6 +3,8 @@
 import pytest
 import ringreduce as rr
 
+from mapreduce.tasks.division.row_copies import contents_of, restore
+from tests.mapreduce.tasks.division.scenes import ROWS
 from tests.mapreduce.tasks.division.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.division.test_retries import failing
 
@@ -44,3 +46,38 @@ def test_a_filter_passes_on_what_its_last_try_has_made_of_the_row(
         rows = rr.read(busy.gzipped()).map(wrap).filter(mark, **options).collect()
     assert ("50", 2) in busy.calls
     assert {marks_of(row).count("seen") for row in rows} == {1}
+
+
+@pytest.mark.parametrize("method", ["map", "filter"])
+def test_a_retried_row_still_shares_what_it_shared_within_itself_and_with_other_rows(busy, method):
+    def turns(line):
+        history = []
+        row = {"line": line, "history": history, "same": history}
+        for key in row:  # a retry must not disturb this loop
+            history.append(key[0])
+            yield row
+
+    def answer(row):
+        busy.call(row["line"], 0.1)
+        row["history"].append("!")
+        if row["line"] == "50" and busy.calls.count(("50", 1)) == 1 and rr.task.attempt == 1:
+            raise ConnectionError
+        return row
+
+    with rr.session(inline=True, divisible=True):
+        answered = getattr(rr.read(busy.gzipped()).flat_map(turns), method)(answer)
+        texts = answered.map(lambda row: "".join(row["same"])).collect()
+    assert ("50", 2) in busy.calls
+    assert texts == ["l!", "l!h!", "l!h!s!"] * ROWS
+
+
+def test_a_row_is_restored_with_the_order_of_its_keys():
+    row = {"a": 1, "b": [2]}
+    contents = contents_of(row)
+    row["c"] = row["a"] = row.pop("a") + row["b"].pop()
+    restore(contents)
+    assert list(row.items()) == [("a", 1), ("b", [2])]
+
+
+def test_a_row_with_other_objects_cannot_be_restored():
+    assert contents_of({"a": [object()]}) is None
