@@ -81,3 +81,12 @@ def test_a_row_is_restored_with_the_order_of_its_keys():
 
 def test_a_row_with_other_objects_cannot_be_restored():
     assert contents_of({"a": [object()]}) is None
+
+
+def test_a_loop_over_a_restored_row_misses_no_key():
+    row = {"gone": 0, "a": 1, "b": 2}
+    del row["gone"]  # filling the dict anew would close this gap, and shift the loop
+    keys = iter(row)
+    next(keys)
+    restore(contents_of(row))
+    assert list(keys) == ["b"]
