@@ -6,7 +6,25 @@ the right one. The right one must be cheap to compute, since its CPU time counts
 
 from __future__ import annotations
 
-from tools.release.compat.ordinary.programs import hooks, paces, retries, services, shuffles, state
+from tools.release.compat.ordinary.programs import (
+    failing_state,
+    hooks,
+    paces,
+    retries,
+    services,
+    shuffles,
+    state,
+)
 from tools.release.compat.ordinary.programs.harness import PROGRAMS, Program
 
-__all__ = ["PROGRAMS", "Program", "hooks", "paces", "retries", "services", "shuffles", "state"]
+__all__ = [
+    "PROGRAMS",
+    "Program",
+    "failing_state",
+    "hooks",
+    "paces",
+    "retries",
+    "services",
+    "shuffles",
+    "state",
+]
