@@ -2,7 +2,8 @@
 
 Code is told apart by its *level*, since the version number stays the same between two releases. Raise `LEVEL`
 and `p2p.messages.specs.SPEC_FORMAT` together, once in each release. Release 0.8.0 has level 27, 0.9.0 has 28,
-0.10.0 has 29, 0.11.0 has 30, 0.12.0 has 31, and 0.13.0 has 32. Both peers and jobs have a level.
+0.10.0 has 29, 0.11.0 has 30, 0.12.0 has 31, 0.13.0 has 32, and 0.14.0 has 33. Both peers and jobs have a
+level.
 
 A peer's level
 --------------
@@ -68,10 +69,10 @@ __all__ = [
 ]
 
 RELEASE: Final = "0.13.0"
-LEVEL: Final = 32
+LEVEL: Final = 33
 """Of this code."""
-PREVIOUS_LEVEL: Final = 31
-"""Of release 0.12.0, the oldest whose peers may be in one ring with ours."""
+PREVIOUS_LEVEL: Final = 32
+"""Of release 0.13.0, the oldest whose peers may be in one ring with ours."""
 
 # What holds for a job from each level on.
 OWN_PARTS_LEVEL: Final = 27

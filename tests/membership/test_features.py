@@ -41,10 +41,10 @@ def test_a_member_that_names_no_level_has_the_lowest(text: str | None) -> None:
     assert level_of(member("a", text)) == 0
 
 
-def test_peers_of_0_12_find_in_our_record_the_level_that_they_ask_for() -> None:
+def test_peers_of_0_13_find_in_our_record_the_level_that_they_ask_for() -> None:
     me = Member(NodeId("a"), "host:1", meta=said_of_us())
     assert (release_of(me), level_of(me)) == (RELEASE, LEVEL)
-    assert int(dict(me.meta)["level"]) > 31
+    assert int(dict(me.meta)["level"]) > 32
 
 
 def test_the_package_has_the_same_release() -> None:

@@ -29,13 +29,13 @@ from p2p.transport.keys import generate
 from p2p.transport.zmq_transport import new_key_pair
 from tests.p2p.peer.test_peer_engine import Talking
 
-OF_0_12 = (("level", "31"), ("release", "0.12.0"))
-SPECS_OF_0_12 = Stored(JobSpec, "a job's spec", 13, MAX_SPEC_BYTES)
+OF_0_13 = (("level", "32"), ("release", "0.13.0"))
+SPECS_OF_0_13 = Stored(JobSpec, "a job's spec", 14, MAX_SPEC_BYTES)
 
 
 class AmongOlderPeers(Talking):
     def _known(self) -> list[Member]:
-        return [Member(one.node, f"memory:{one.node}", meta=OF_0_12) for one in self.members[1:]]
+        return [Member(one.node, f"memory:{one.node}", meta=OF_0_13) for one in self.members[1:]]
 
 
 @pytest.fixture
@@ -73,16 +73,16 @@ def test_a_peer_refuses_an_older_clients_job_in_a_shared_folder(peer, monkeypatc
     assert asked == []
 
 
-def test_a_peer_of_0_12_cannot_read_a_new_job() -> None:
+def test_a_peer_of_0_13_cannot_read_a_new_job() -> None:
     job = Job(str.split)
     spec = spec_of(job, bundle(pack(job)), [], {})
     assert spec.plan.level == LEVEL
     with pytest.raises(NewerFormat):
-        SPECS_OF_0_12.unpack(pack_spec(spec))
+        SPECS_OF_0_13.unpack(pack_spec(spec))
 
 
 def test_a_client_refuses_until_the_last_peer_is_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    ring = [Member(NodeId("a"), "127.0.0.1:1", meta=said_of_us()), Member(NodeId("b"), "b:1", meta=OF_0_12)]
+    ring = [Member(NodeId("a"), "127.0.0.1:1", meta=said_of_us()), Member(NodeId("b"), "b:1", meta=OF_0_13)]
 
     def answer(client: SubmitClient, *_: object) -> MembersAre:
         client.contact.members[:] = ring
@@ -100,7 +100,7 @@ def test_a_client_refuses_until_the_last_peer_is_upgraded(monkeypatch: pytest.Mo
 
 
 def test_a_launched_script_waits_for_the_end_of_an_upgrade(monkeypatch: pytest.MonkeyPatch, capsys) -> None:
-    older = [Member(NodeId("b"), "b:1", meta=OF_0_12)]
+    older = [Member(NodeId("b"), "b:1", meta=OF_0_13)]
     upgraded = [Member(NodeId("b"), "b:1", meta=said_of_us())]
     monkeypatch.setattr(releases, "ASK_EVERY_S", 0.0)
     assert releases.outwait_upgrade(older, lambda: upgraded) == older

@@ -51,7 +51,7 @@ def test_who_joins_a_ring_that_is_cut_off_is_cut_off_too() -> None:
 
 @pytest.mark.parametrize(
     ("level", "status", "is_cut_off"),
-    [("30", Status.ALIVE, True), ("30", Status.LEFT, False), ("31", Status.ALIVE, False)],
+    [("31", Status.ALIVE, True), ("31", Status.LEFT, False), ("32", Status.ALIVE, False)],
 )
 def test_no_release_before_the_previous_may_be_in_the_ring(
     level: str, status: Status, is_cut_off: bool

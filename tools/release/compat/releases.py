@@ -23,8 +23,9 @@ COMMITS = {
     "0.10.0": "79a1499e",
     "0.11.0": "ac3a9158",
     "0.12.0": "f0f2a3e9",
+    "0.13.0": "9eba7db6",
 }
-PREVIOUS = "0.12.0"
+PREVIOUS = "0.13.0"
 """The release whose rings upgrade peer by peer."""
 
 SAMPLES = ROOT / "tests" / "stored"
