@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 import sys
 from functools import lru_cache
+from importlib.machinery import PathFinder
 from importlib.util import find_spec
 from typing import Any
 
@@ -61,8 +62,9 @@ def source_file(module: str) -> str | None:
 
 def places_of(top: str) -> list[str]:
     """Return the file of a top-level module, or the directories of a package, without importing it."""
+    find = PathFinder.find_spec if top == "pip" else find_spec  # else setuptools unloads distutils
     try:
-        spec = names_of(top).get("__spec__") or (find_spec(top) if top.isidentifier() else None)
+        spec = names_of(top).get("__spec__") or (find(top) if top.isidentifier() else None)
     except (ImportError, ValueError):
         return []
     if spec is not None and spec.origin and spec.has_location:

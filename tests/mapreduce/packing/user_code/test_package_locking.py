@@ -19,6 +19,7 @@ from mapreduce.packing.user_code import distributions
 from mapreduce.packing.user_code.environment import Environment, of_file, script_block
 from mapreduce.packing.user_code.package_locking import lock
 from mapreduce.packing.user_code.versions import own_platform
+from mapreduce.packing.user_code.whose_code import places_of
 from tests.wheels import only_index, write_wheel
 
 
@@ -184,4 +185,5 @@ def test_looking_for_pip_wakes_no_finder_of_the_users_process(
     monkeypatch.setattr(sys, "meta_path", [finder, *sys.meta_path])
     monkeypatch.setattr(distributions, "captured", lambda *_: SimpleNamespace(returncode=0))
     distributions.install(["anything"], tmp_path / "packages")
+    places_of("pip")
     assert "pip" not in asked
