@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import Enum, IntEnum
 from typing import NamedTuple
 
-__all__ = ["FailedCall", "Fragment", "Imposed", "RestRequest", "TapeExtent", "Trial"]
+__all__ = ["FailedCall", "Fragment", "Imposed", "RestRequest", "Restart", "TapeExtent", "Trial"]
 
 
 class TapeExtent(NamedTuple):
@@ -92,6 +92,18 @@ class FailedCall(NamedTuple):
     def needs_new_process(self, max_attempts: int) -> bool:
         """Whether its next try is the third or the last. Its process may hold a dead connection."""
         return self.tries < max_attempts and self.tries in (2, max_attempts - 1)
+
+
+class Restart(NamedTuple):
+    """A failed attempt that has ended its process, since its functions may have state.
+
+    Attributes:
+        took_s: The attempt ran for so long.
+        was_warm: Its functions had run in that process before, so that time includes no loading.
+    """
+
+    took_s: float
+    was_warm: bool
 
 
 class Fragment(NamedTuple):

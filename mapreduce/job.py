@@ -240,6 +240,8 @@ class Step:
         concurrency: At most this many calls of the step's functions run at once; see `Job`.
         is_sliceable: The mapper may be divided without a look at its side effects. `Dataset` sets it.
         whole_maps, whole_reduces: They name the user's option that keeps these tasks whole, if there is one.
+        is_declared_by_run: Its `divisible=True` is an option of the run or the session, and not its own.
+        empty_names: The job's code has these names for containers that were empty when it was submitted.
     """
 
     mapper: Mapper | None = None
@@ -282,6 +284,8 @@ class Step:
     piece_width: int = field(default=0, compare=False)
     split_width: int = field(default=0, compare=False)
     cuts: str = field(default="", compare=False)
+    is_declared_by_run: bool = field(default=False, compare=False)
+    empty_names: tuple[str, ...] = field(default=(), compare=False)
 
     @property
     def uses_tables(self) -> bool:
@@ -382,6 +386,7 @@ class Job:
         divisible: By default, idle slots share a slow task if its function shows no state or side effect.
             True says that the mapper and reducer need no earlier records, and may run many times at once;
             each process then runs `setup` once. False keeps tasks whole, and so does a `teardown`.
+            A function with state gets a new process after a failure, unless this is True.
         concurrency: At most this many calls of the functions run at once in the job, on all machines
             together. Each needs a slot. From 2 on, side effects do not keep a slow task whole; state does.
 

@@ -413,7 +413,6 @@ def test_pickles_are_opened_in_child_processes_only() -> None:
         "mapreduce.extensions.calls.pickle_pieces",
         "mapreduce.packing.user_code.state.incomplete",
         "mapreduce.extensions.calls.call_mapper",  # an executor's user has asked for pickles
-        "mapreduce.tasks.beginning_anew",
         "mapreduce.tasks.child",
         "mapreduce.tasks.division.tape_values",  # tasks open the tapes of their own job
         "mapreduce.tasks.caching.result_pickles",  # and the results in its caches

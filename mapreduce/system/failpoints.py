@@ -17,10 +17,21 @@ from __future__ import annotations
 
 import importlib
 import os
+from collections.abc import Iterator
 from functools import cache
 from typing import Any, Final, Protocol, TypeVar, cast
 
-__all__ = ["VARIABLE", "Hook", "around", "before_reporting", "before_sending", "failpoint", "on_hearing"]
+__all__ = [
+    "VARIABLE",
+    "Hook",
+    "around",
+    "before_reporting",
+    "before_sending",
+    "failpoint",
+    "interruptible",
+    "on_hearing",
+    "runs_again",
+]
 
 VARIABLE: Final = "RINGREDUCE_HOOK"
 TransportT = TypeVar("TransportT")
@@ -40,6 +51,12 @@ class Hook(Protocol):
 
     def reporting(self, report: bytes) -> bytes:
         """A child has run a task. Return the packed report that it shall send instead of this one."""
+
+    def passing(self, rows: Iterator[Any]) -> Iterator[Any]:
+        """Return what stands for some of a task's rows, on their way to user code."""
+
+    def retries_here(self) -> bool:
+        """An attempt has failed, and its process goes on. Return whether it shall run again at once."""
 
     def around(self, transport: Any) -> Any:
         """Return the transport that this process shall use instead of this one."""
@@ -74,6 +91,16 @@ def on_hearing(message: Any) -> None:
 def before_reporting(report: bytes) -> bytes:
     """See `Hook.reporting`."""
     return _hook().reporting(report) if _module else report
+
+
+def interruptible(rows: Iterator[Any]) -> Iterator[Any]:
+    """See `Hook.passing`."""
+    return _hook().passing(rows) if _module else rows
+
+
+def runs_again() -> bool:
+    """See `Hook.retries_here`."""
+    return bool(_module) and _hook().retries_here()
 
 
 def around(transport: TransportT) -> TransportT:

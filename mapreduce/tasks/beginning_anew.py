@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import io
 import os
-import pickle
 import socket
 import sys
-from collections.abc import Mapping, Sequence
-from typing import Any, NoReturn
+from collections.abc import Mapping
+from typing import NoReturn
 
 __all__ = ["ContinuedStream", "begin_anew"]
 
@@ -22,11 +21,9 @@ class ContinuedStream:
     def __init__(self, stream: io.BufferedReader) -> None:
         self._stream = stream
         self._inherited = io.BytesIO()
-        self.messages: list[Any] = []  # they come before all bytes
         for descriptor in sys.argv[1:]:
             with open(int(descriptor), "rb") as sent:
-                self.messages, unread = pickle.load(sent)
-            self._inherited = io.BytesIO(unread)
+                self._inherited = io.BytesIO(sent.read())
         del sys.argv[1:]
 
     def read(self, size_bytes: int) -> bytes:
@@ -43,17 +40,15 @@ class ContinuedStream:
             channel.setblocking(True)
 
 
-def begin_anew(
-    channel: socket.socket, messages: Sequence[object], unread: bytes = b"", variables: Mapping[str, str] = {}
-) -> NoReturn:
-    """Start the interpreter with further variables. It gets these messages and bytes first."""
+def begin_anew(channel: socket.socket, first: bytes, variables: Mapping[str, str] = {}) -> NoReturn:
+    """Start the interpreter with further variables. It reads these bytes before those of the socket."""
     from tempfile import TemporaryFile
 
     from mapreduce.tasks.starting.interpreter import child_command
 
     # Without a name, as the job may be over by now, and its directory gone.
     with TemporaryFile() as sent:
-        sent.write(pickle.dumps((messages, unread)))
+        sent.write(first)
         sent.seek(0)
         for descriptor in (sent.fileno(), channel.fileno()):
             os.set_inheritable(descriptor, True)

@@ -3,7 +3,8 @@
 Everything here touches the process itself: descriptors, limits, signals, standard streams.
 
 A child serves one job, so nothing that a job does to its process reaches another. It also stops after a task
-that ran out of memory, because the task's globals may keep that memory.
+that ran out of memory, because the task's globals may keep that memory. It does not go on with
+state that discarded rows have left (`mapreduce.tasks.passed_rows`).
 
 A child lives in its own session; the parent ends the whole process group, so nothing that user code started
 stays behind.
@@ -24,14 +25,16 @@ import signal
 import socket
 import struct
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from enum import Enum, auto
 from functools import partial
 from importlib import import_module
-from typing import TYPE_CHECKING, BinaryIO, cast
+from time import monotonic
+from typing import TYPE_CHECKING, BinaryIO, NoReturn, cast
 
-from mapreduce.errors import Cause, EnvironmentFailed, JobError, describe_os_error
+from mapreduce.errors import EnvironmentFailed, JobError, describe_os_error
+from mapreduce.fragments import Restart
 from mapreduce.job import Job
 from mapreduce.packing.user_code.inherited import log_outlet
 from mapreduce.packing.user_code.revised import updating
@@ -42,7 +45,7 @@ from mapreduce.records import compiled
 from mapreduce.records.inputs.names import PIECES
 from mapreduce.records.values import class_lookup
 from mapreduce.reports.traces.meter import keep_status_open
-from mapreduce.system.failpoints import before_reporting, failpoint, on_hearing
+from mapreduce.system.failpoints import before_reporting, failpoint, on_hearing, runs_again
 from mapreduce.tasks.attempts.call_batch import end_calls, end_task_of_calls, run_batch
 from mapreduce.tasks.attempts.task_errors import no_debugger
 from mapreduce.tasks.beginning_anew import ContinuedStream, begin_anew
@@ -51,7 +54,7 @@ from mapreduce.tasks.exit_work import has_exit_work
 from mapreduce.tasks.fresh_globals import CopyEnded, can_be_copied, end_as, flush_streams, run_in_copy
 from mapreduce.tasks.killing import adopt_orphans
 from mapreduce.tasks.noticing import surroundings
-from mapreduce.tasks.order_stream import OrderStream
+from mapreduce.tasks.order_stream import OrderStream, as_sent
 from mapreduce.tasks.orders import (
     AnyOrder,
     CallOrder,
@@ -65,12 +68,14 @@ from mapreduce.tasks.orders import (
     TaskDone,
     TaskError,
     TaskProgress,
+    ending_of,
     is_out_of_memory,
-    is_spent,
     pack_report,
+    task_kind,
     unpack_report,
 )
 from mapreduce.tasks.output_drain import OutputDrain
+from mapreduce.tasks.passed_rows import PassedRows, with_warning
 from mapreduce.tasks.shared_folder import install_folder, stay_in_folder
 from mapreduce.tasks.starting import (
     BE_LOCAL_TEMPLATE,
@@ -186,13 +191,14 @@ class _Child:
     ) -> None:
         self._channel = channel
         self._stream = stream
-        self._orders = OrderStream(cast(BinaryIO, stream), partial(send, channel), stream.messages)
+        self._orders = OrderStream(cast(BinaryIO, stream), partial(send, channel))
         self._has_run_tasks = False
         self._state = state
         self._drain_output = drain_output
         self._owns_process = state.imports is not None
         self._job: Job | JobError | None = None  # None until the latest code is loaded
         self._last_loaded: Job | JobError | None = None
+        self._passed: PassedRows | None = None  # of that job
 
     def serve(self) -> None:
         """Go on until the parent closes the socket, or the process is of no further use."""
@@ -225,19 +231,16 @@ class _Child:
         code = state.code = pickle.loads(pickled)
         revision = state.revision = revision_in(code)
         if self._owns_process and revision and revision.hash_seed != own_hash_seed():
-            seed = {HASH_SEED: str(revision.hash_seed)}
-            begin_anew(
-                self._channel, [pickled, *self._orders.read_ahead()], self._stream.unread(self._channel), seed
-            )
+            self._replace_process([pickled], {HASH_SEED: str(revision.hash_seed)})
         class_lookup.looked_up.clear()
         if self._owns_process and code.environment.is_elsewhere:
             install_folder(code)
             stay_in_folder()
             surroundings.watch(code.sys_path[0], dict(code.origins).values())
         state.begin_job(code)
-        self._job = None
+        self._job = self._passed = None
         if state.needs_new_process(self._loaded):
-            begin_anew(self._channel, [pickled], self._stream.unread(self._channel))
+            self._replace_process([pickled])
         if not is_incomplete(code) and not updating.is_outdated(revision):
             self._loaded()
 
@@ -288,27 +291,53 @@ class _Child:
         if job.fresh and can_be_copied():
             self._run_copied(job, order)
             return _Next.READ_ON
-        if self._has_run_tasks and self._owns_process and self._needs_new_process(order):
+        passed = self._passed = self._passed or PassedRows(job)
+        if self._has_run_tasks and self._owns_process and self._needs_new_process(passed, order):
             self._begin_anew(order)
         self._has_run_tasks = True
-        report = self._run_task(job, order)
+        report, ending = self._attempt(job, passed, order)
         if self._owns_process and end_task_of_calls(job, self._state.own_paths()):
             self._flush_output()
             send(self._channel, _as_last(report))
             os._exit(0)  # its exit work is done, or has had its time
         send(self._channel, report)
-        if is_spent(report):
+        if ending.is_spent:
             return _Next.END_AT_ONCE
         if job.fresh:  # the next order gets the globals that the job's modules have after import
             self._begin_anew()
-        if Cause.OUT_OF_MEMORY.encode() in report and is_out_of_memory(unpack_report(report)):
-            return _Next.END_AT_ONCE
-        return _Next.READ_ON
+        return _Next.END_AT_ONCE if is_out_of_memory(ending) else _Next.READ_ON
 
-    def _needs_new_process(self, order: Order) -> bool:
-        assert self._state.setup is not None, "an order belongs to a step"
+    def _needs_new_process(self, passed: PassedRows, order: Order) -> bool:
+        setup = self._state.setup
+        assert setup is not None, "an order belongs to a step"
         calls = () if isinstance(order, SampleOrder) else order.failed_calls
-        return any(call.needs_new_process(self._state.setup.max_attempts) for call in calls)
+        if any(call.needs_new_process(setup.max_attempts) for call in calls):
+            return True
+        return passed.would_show(setup, order)
+
+    def _attempt(self, job: Job, passed: PassedRows, order: Order) -> tuple[bytes, TaskDone | TaskError]:
+        """Run a task by the table of `passed_rows`. Return its packed report, and `ending_of` that."""
+        assert self._state.setup is not None, "an order belongs to a step"
+        step = self._state.setup.step
+        was_warm = passed.is_warm(step, order)
+        began_at = monotonic()
+        report = self._run_task(job, order)
+        took_s = monotonic() - began_at
+        ending = ending_of(report)
+        passed.note(step, order, is_whole=isinstance(ending, TaskDone) and ending.tape is None)
+        stays = self._owns_process and not (job.fresh or is_out_of_memory(ending))
+        if isinstance(ending, TaskDone) or not stays:
+            return report, ending
+        if passed.may_have_state(step, task_kind(order)):
+            if order.is_last_try and ending.is_at_first_row and not (was_warm or ending.is_spent):
+                report, second = self._attempt(job, passed, order)
+                return with_warning(report, step, ending), second
+            ending.is_spent = True
+            ending.restart = Restart(took_s, was_warm)
+            return pack_report(ending), ending
+        if not ending.is_spent and runs_again():
+            return self._attempt(job, passed, order)
+        return report, ending
 
     def _refuse(self, order: AnyOrder, error: JobError) -> _Next:
         self._flush_output()
@@ -438,8 +467,11 @@ class _Child:
         from mapreduce.reports.traces.sampler import stop_sampler
 
         stop_sampler()
-        messages = [pickle.dumps(self._state.code), self._state.setup, *orders, *self._orders.read_ahead()]
-        begin_anew(self._channel, messages, self._stream.unread(self._channel))
+        self._replace_process([pickle.dumps(self._state.code), self._state.setup, *orders])
+
+    def _replace_process(self, first: list[object], variables: Mapping[str, str] = {}) -> NoReturn:
+        messages = as_sent([*first, *self._orders.read_ahead()])
+        begin_anew(self._channel, messages + self._stream.unread(self._channel), variables)
 
     def _ask_lock(self, order: AnyOrder, name: str) -> AbstractContextManager[int]:
         if self._owns_process:  # a daemon that the holder starts must end when the lock is lost

@@ -264,7 +264,10 @@ class ChildPool:
         if load.setup and child.setup is not load.setup:
             child.setup = load.setup
             child.work_dir = load.work_dir
+            child.attempts.clear()
             self._send(child, load.setup)
+        if not isinstance(order, CallOrder):
+            child.attempts.add(order.attempt)
         parts: list[bytes] = []
         pickle.dump(order, SimpleNamespace(write=parts.append))  # unlike `dumps`, it copies no large field
         self._send(child, *parts)

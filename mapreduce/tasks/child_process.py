@@ -34,7 +34,7 @@ from mapreduce.tasks import killing
 from mapreduce.tasks.call_marks import Marked, mark_path, read_mark
 from mapreduce.tasks.child_output import ChildOutput
 from mapreduce.tasks.loads import Load
-from mapreduce.tasks.orders import STACK_SIGNAL, AnyOrder, crash_path
+from mapreduce.tasks.orders import STACK_SIGNAL, AnyOrder, crash_path, discarded_path
 from mapreduce.tasks.starting.interpreter import PACKAGE_ROOT, Started, early_or_new
 from mapreduce.tasks.temporary import leftovers
 
@@ -78,6 +78,7 @@ class Child:
         orders: The child has not answered these orders yet, and runs the first. `loads` has the load of each.
         answered: The report that is being passed on answers this order, which has already left `orders`.
         code, setup, work_dir: They come from the `Load` that the child holds.
+        attempts: It has been given these since it got that setup.
         outbox, inbox: They buffer the bytes that the child has not taken yet, and the beginning of an
             incomplete report.
         is_read_dry: Its socket had nothing more to read.
@@ -115,6 +116,7 @@ class Child:
     code: bytes = b""
     setup: bytes = b""
     work_dir: str = ""
+    attempts: set[int] = field(default_factory=set)
     outbox: deque[memoryview] = field(default_factory=deque)
     is_read_dry: bool = False
     inbox: bytearray = field(default_factory=bytearray)
@@ -252,6 +254,18 @@ class Child:
     def limited_since(self) -> float:
         """From when on its time limit counts."""
         return max(self.busy_since, self.advanced_at)
+
+    def note_discarded(self, attempt: int) -> None:
+        """If it has been given this attempt, tell it that the output does not count; see `passed_rows`."""
+        if attempt not in self.attempts:
+            return
+        try:
+            with open(discarded_path(self.work_dir, self.pid), "a") as file:
+                file.write(f"{attempt}\n")
+        except FileNotFoundError:
+            pass  # the stage is over
+        except OSError:
+            self.kill("it cannot be told that one of its attempts is discarded")
 
     def follow_mark(self) -> None:
         """Learn whether its attempt has advanced."""

@@ -21,12 +21,21 @@ from mapreduce.errors import Interrupted
 from mapreduce.instances import leave_step
 from mapreduce.job import Job
 from mapreduce.reports.traces.sampler import stop_sampler
+from mapreduce.system.warning_lines import warn
 from mapreduce.tasks import task_files
 from mapreduce.tasks.attempts.order_running import Recording, run_order
 from mapreduce.tasks.attempts.task_errors import is_of_debugger
 from mapreduce.tasks.child_process import how_it_ended
-from mapreduce.tasks.fresh_globals import CopyEnded, run_in_copy
-from mapreduce.tasks.orders import Order, Report, StepSetup, TaskError, pack_report, unpack_report
+from mapreduce.tasks.fresh_globals import CopyEnded, can_be_copied, run_in_copy
+from mapreduce.tasks.orders import (
+    Order,
+    Report,
+    SampleOrder,
+    StepSetup,
+    TaskError,
+    pack_report,
+    unpack_report,
+)
 from mapreduce.tasks.task_files import SharedRuns
 
 __all__ = ["InlineExecutor", "InlineWorker"]
@@ -122,7 +131,7 @@ class InlineExecutor:
                 recorder=self.recorder,
             )
 
-        if not self._job.fresh:
+        if not (self._job.fresh or self._samples_in_copy(setup, order)):
             return unpack_report(run())
         self._shared_runs()  # made here, it serves all copies
         try:
@@ -132,6 +141,22 @@ class InlineExecutor:
         except CopyEnded as ended:
             message = how_it_ended(ended.code)
             return TaskError(task=order.task, attempt=order.attempt, kind="Died", message=message)
+
+    def _samples_in_copy(self, setup: StepSetup, order: Order) -> bool:
+        """Whether an order would leave a sample in its functions' state, and a copy can prevent that."""
+        if not isinstance(order, SampleOrder):
+            return False
+        from mapreduce.tasks.function_state import may_have_state
+
+        if not may_have_state(self._job.steps[setup.step], "sample"):
+            return False
+        if can_be_copied():
+            return True
+        warn(
+            f"step {setup.step!r} passes some rows twice to a function with state, first for the sample of "
+            "its sort; leave out inline, or pass divisible=True if the function needs no earlier rows"
+        )
+        return False
 
     def _look_at(self, error: BaseException) -> None:
         if isinstance(error, KeyboardInterrupt):

@@ -13,8 +13,9 @@ import pickle
 import struct
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 from mapreduce.errors import EnvironmentFailed
@@ -27,6 +28,7 @@ from mapreduce.tasks.orders import (
     Order,
     ScriptAnswer,
     ScriptQuestion,
+    StepSetup,
     TaskLock,
     TaskProgress,
     pack_report,
@@ -35,9 +37,15 @@ from mapreduce.tasks.orders import (
 if TYPE_CHECKING:
     from mapreduce.records.inputs.partial_files import Gap, Piece
 
-__all__ = ["OrderStream"]
+__all__ = ["OrderStream", "as_sent"]
 
 _LENGTH = struct.Struct("<I")
+
+
+def as_sent(messages: Iterable[Any]) -> bytes:
+    """Return the bytes from which an `OrderStream` reads these messages again."""
+    pickles = (one.pickled if isinstance(one, StepSetup) else pickle.dumps(one) for one in messages)
+    return b"".join(_LENGTH.pack(len(pickled)) + pickled for pickled in pickles)
 
 
 class OrderStream:
@@ -46,16 +54,15 @@ class OrderStream:
     Args:
         stream: It carries pickles, each preceded by its length.
         say: It sends a packed report to the parent.
-        first: These messages come before those of the stream.
     """
 
-    def __init__(self, stream: BinaryIO, say: Callable[[bytes], None], first: Sequence[Any] = ()) -> None:
+    def __init__(self, stream: BinaryIO, say: Callable[[bytes], None]) -> None:
         self._stream = stream
         self._say = say
         self._gate = threading.Condition()
         self._is_reading = False
         self._ended = False
-        self._ahead: deque[Any] = deque(first)
+        self._ahead: deque[Any] = deque()
         self._answers: dict[int, Answer | None] = {}  # by ticket; None: not here yet
         self._ticket = 0
         self._one_block_at_a_time = threading.Lock()
@@ -158,7 +165,11 @@ class OrderStream:
 
     def _read(self) -> Any:
         head = self._stream.read(_LENGTH.size)
-        return pickle.loads(self._stream.read(_LENGTH.unpack(head)[0])) if head else None
+        if not head:
+            return None
+        pickled = self._stream.read(_LENGTH.unpack(head)[0])
+        message = pickle.loads(pickled)
+        return replace(message, pickled=pickled) if isinstance(message, StepSetup) else message
 
     def _file(self, message: Any) -> None:
         if message is None:

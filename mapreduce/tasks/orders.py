@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, get_args
 import msgpack
 
 from mapreduce.errors import Cause
-from mapreduce.fragments import FailedCall, Fragment, TapeExtent
+from mapreduce.fragments import FailedCall, Fragment, Restart, TapeExtent
 from mapreduce.plan import Split
 from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.records.shuffle.run_table import NO_RUNS, RunTable
@@ -74,6 +74,7 @@ class StepSetup:
         peer: On a ring, the tasks run on the peer with this id.
         max_attempts: A call may be tried this often. With 0 the engine takes no `TaskSaved` or `FailedCall`,
             and tapes have the format of release 0.11.
+        pickled: In a child, these are the bytes that it came in. User code may change `params` there.
     """
 
     step: str
@@ -101,6 +102,7 @@ class StepSetup:
     has_other_machines: bool = False
     peer: str = ""
     max_attempts: int = 0
+    pickled: bytes = field(default=b"", compare=False, repr=False)
 
 
 class InPlaceFiles(NamedTuple):
@@ -121,6 +123,7 @@ class MapOrder:
 
     An attempt replays its `tapes`. With a `fragment`, also of a reduce task, `split` is the tape of its rows.
     The `failed_calls` have ended earlier attempts, and lie among the rows that this one may pass.
+    With `is_last_try` the task has failed before, and this attempt's failure would end the job.
     """
 
     task: int
@@ -134,10 +137,18 @@ class MapOrder:
     tapes: tuple[Split, ...] = ()
     fragment: Fragment | None = None
     failed_calls: tuple[FailedCall, ...] = ()
+    is_last_try: bool = False
 
     def __reduce__(self) -> tuple[Any, ...]:  # see `Split.__reduce__`
         fields = self.task, self.attempt, self.split, self.out_path, self.number, self.limit, self.in_place
-        return MapOrder, (*fields, self.most_spills, self.tapes, self.fragment, self.failed_calls)
+        return MapOrder, (
+            *fields,
+            self.most_spills,
+            self.tapes,
+            self.fragment,
+            self.failed_calls,
+            self.is_last_try,
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -155,6 +166,7 @@ class ReduceOrder:
     checksums: dict[str, bytes] | None = None  # see `TaskFiles`
     tapes: tuple[Split, ...] = ()  # see `MapOrder`
     failed_calls: tuple[FailedCall, ...] = ()  # likewise
+    is_last_try: bool = False  # likewise
 
     @property
     def size_bytes(self) -> int:
@@ -174,6 +186,7 @@ class SampleOrder:
     limit: int = 0
     in_place: InPlaceFiles | None = None
     quotas: tuple[tuple[int, int], ...] = ()
+    is_last_try: bool = False  # see `MapOrder`
 
 
 class CheckOrder(NamedTuple):
@@ -263,6 +276,11 @@ def crash_path(work_dir: str, pid: int) -> str:
     return f"{work_dir}/crash.{pid}"
 
 
+def discarded_path(work_dir: str, pid: int) -> str:
+    """Return the file in which a peer lists the attempts of a child whose output it has discarded."""
+    return f"{work_dir}/discarded.{pid}"
+
+
 @dataclass(slots=True)
 class TaskDone:
     """An attempt succeeded; its files are complete.
@@ -338,6 +356,8 @@ class TaskError:
         left_out, measures, is_spent: See `TaskDone`.
         cause: It is the value of a `Cause`.
         call: It is set if the failure counts for one row.
+        is_at_first_row: User code has raised it, and had got no more than the task's first row.
+        restart: It is set if the process ends because its functions may have state.
     """
 
     task: int
@@ -351,6 +371,8 @@ class TaskError:
     cause: str = Cause.OTHER.value
     is_spent: bool = False
     call: FailedCall | None = None
+    is_at_first_row: bool = False
+    restart: Restart | None = None
 
 
 @dataclass(slots=True)
@@ -491,15 +513,22 @@ def pack_report(report: Report) -> bytes:
     return packed
 
 
-def is_spent(packed: bytes) -> bool:
-    """Return that field of a packed `TaskDone` or `TaskError`."""
+def ending_of(packed: bytes) -> TaskDone | TaskError:
+    """Decode the last report of a task, without the runs of its output, which may be thousands."""
     tag, fields = msgpack.unpackb(packed, unicode_errors="surrogatepass")
-    return bool(fields[list(_TAGS[tag].__slots__).index("is_spent")])
+    if _TAGS[tag] is TaskDone:
+        fields[_RANGES] = None
+    report = _report_of(tag, fields)
+    assert isinstance(report, TaskDone | TaskError)
+    return report
 
 
 def unpack_report(data: bytes) -> Report:
     """Decode what `pack_report` made."""
-    tag, fields = msgpack.unpackb(data, unicode_errors="surrogatepass")
+    return _report_of(*msgpack.unpackb(data, unicode_errors="surrogatepass"))
+
+
+def _report_of(tag: int, fields: list[Any]) -> Report:
     if _TAGS[tag] is TaskDone:
         fields[_RANGES] = NO_RUNS if fields[_RANGES] is None else RunTable(*fields[_RANGES])
         fields[_SAMPLE] = tuple(fields[_SAMPLE])
@@ -507,6 +536,7 @@ def unpack_report(data: bytes) -> Report:
     report: Report = _TAGS[tag](*fields)
     if isinstance(report, TaskSaved):
         report.tape = TapeExtent(*report.tape)
-    elif isinstance(report, TaskError) and report.call is not None:
-        report.call = FailedCall(*report.call)
+    elif isinstance(report, TaskError):
+        report.call = report.call and FailedCall(*report.call)
+        report.restart = report.restart and Restart(*report.restart)
     return report

@@ -28,7 +28,9 @@ def route_child_event(parts: EngineParts, event: t.RunnerEvent, now: float) -> N
                 failure = blame_disk(failure)
             parts.extensions.batch_failed(job, attempt, failure, now)
             parts.queue.perform(
-                parts.worker.on_task_failed(job, attempt, failure, now, missing=missing, call=event.call)
+                parts.worker.on_task_failed(
+                    job, attempt, failure, now, missing=missing, call=event.call, restart=event.restart
+                )
             )
         case t.TapeSaved(job=job, attempt=attempt, number=number, output=output):
             parts.queue.perform(parts.worker.on_task_saved(job, attempt, number, output, now))

@@ -175,6 +175,17 @@ class ChildEvents:
             self._executor.kill(child, "its batch has failed")  # it would repeat an error of loading
         if (run := self._queues.take_wanted(child.answered)) is not None:
             self.failed(run, error)
+        if error.restart is not None:
+            self._give_back_unbegun(child)
+
+    def _give_back_unbegun(self, child: Child) -> None:
+        """Short tasks were given out ahead. Now each may cost a process, so the worker decides anew."""
+        waiting = [run for run in self._queues.waiting if run.job == child.job]
+        for run in waiting:
+            self._queues.waiting.remove(run)
+        for unbegun in (*map(self._queues.take_wanted, child.orders), *waiting):
+            if unbegun is not None and unbegun.task is not None:
+                self.not_begun(unbegun.task, FailureKind.NOT_BEGUN, "its process has ended")
 
     def _progress_reported(self, child: Child, progress: TaskProgress) -> None:
         match progress:
@@ -236,7 +247,9 @@ class ChildEvents:
             self._checks.begin(run.task, run.order, error)
         else:
             failure = self._failure(error.kind, error)
-            self.events.append(TaskFailed(run.job, run.task.attempt, failure, call=error.call))
+            self.events.append(
+                TaskFailed(run.job, run.task.attempt, failure, call=error.call, restart=error.restart)
+            )
 
     def _failure(self, kind: str, error: TaskError) -> Failure:
         return Failure(

@@ -26,6 +26,7 @@ from mapreduce.records.shuffle.run_table import NO_RUNS, RunTable
 from mapreduce.reports.traces.live import unpack_live
 from mapreduce.reports.traces.stack_times import StackTimes
 from mapreduce.tasks.orders import BlockQuestion, Report, TaskError, TaskProgress
+from membership.bounds import Finite
 from p2p.blocks import RingPath
 
 if TYPE_CHECKING:
@@ -71,6 +72,7 @@ def _check(found: Report) -> None:
     msgspec.convert(values.get("tape"), TapeRows | None)
     if isinstance(found, TaskError):
         msgspec.convert(found.call, CallFailure | None)
+        msgspec.convert(found.restart, tuple[Finite, bool] | None)
     for name, value in values.items():
         if isinstance(value, int) and value < 0:
             raise ValueError(f"{name} is {value}")

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from mapreduce.engines.protocol.effects import RunTask, TaskOutput
 from mapreduce.engines.protocol.record import Failure
-from mapreduce.fragments import FailedCall
+from mapreduce.fragments import FailedCall, Restart
 from mapreduce.tasks.child_output import Logged, Printed
 from mapreduce.tasks.orders import CallReport, ScriptQuestion, TaskError
 from p2p.blocks import RingPath
@@ -49,6 +49,7 @@ class TaskFailed(Struct, frozen=True):
     missing: tuple[int, ...] = ()
     is_abandoned: bool = False  # the peer has killed its process for this failure
     call: FailedCall | None = None
+    restart: Restart | None = None
 
 
 class TapeSaved(Struct, frozen=True):

@@ -188,6 +188,8 @@ class TaskOrders:
     def _order(self, effect: RunTask, load: Load) -> Order:
         named: dict[str, Any] = {"task": effect.task, "attempt": effect.attempt, "number": effect.number}
         out_path = os.path.join(load.work_dir, f"part-{effect.task:05d}.{effect.attempt}")
+        if effect.is_last_try:
+            named["is_last_try"] = True
         if effect.failed_calls:
             named["failed_calls"] = effect.failed_calls
         if effect.fragment is not None:

@@ -233,6 +233,8 @@ class TaskRunner:
             for run in [one for one in waiting if one.job == job and one.order.attempt == attempt]:
                 waiting.remove(run)
         for child in self._executor.children:
+            if child.job == job:
+                child.note_discarded(attempt)
             for position, order in enumerate(child.orders):
                 held = self._queues.under_way.get(id(order))
                 if held is None or held.task is None or held.job != job or order.attempt != attempt:

@@ -28,6 +28,7 @@ from mapreduce.engines.ring.leader.leader import Leader
 from mapreduce.engines.ring.leader.locality import Locate, nowhere
 from mapreduce.engines.ring.replicas.placement import FAILING
 from mapreduce.engines.ring.worker.worker import Worker
+from mapreduce.fragments import Restart
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
 from membership.view import Member, NodeId, Status, View
 from p2p.messages.leader_worker import JOB_KINDS, pack_record, unpack_record
@@ -93,6 +94,7 @@ class FakeSwarm:
         self.task_s = 0.05
         self.outcome: Callable[[e.RunTask, NodeId], Outcome] = lambda order, _: output_of(order)
         self.duration: Callable[[e.RunTask, NodeId], float] = lambda order, _: self.task_s
+        self.restart_of: Callable[[e.RunTask], Restart | None] = lambda _: None  # of a failed attempt
         self.push_s: Callable[[e.Push, NodeId], float] = lambda _push, _sender: PUSH_S
         self.blocked: set[NodeId] = set()  # pushes to these are never answered
         self.failing: set[NodeId] = set()  # the disks of these take nothing
@@ -398,7 +400,10 @@ class FakeSwarm:
             gone = Failure(kind=INPUT_GONE, message=f"{len(lacking)} runs are not here")
             self._perform(peer.id, worker.on_task_failed(job, order.attempt, gone, self.now, missing=lacking))
         elif isinstance(outcome, Failure):
-            self._perform(peer.id, worker.on_task_failed(job, order.attempt, outcome, self.now))
+            self._perform(
+                peer.id,
+                worker.on_task_failed(job, order.attempt, outcome, self.now, restart=self.restart_of(order)),
+            )
         else:
             took = changed(outcome, took_s=self.duration(order, peer.id))
             self._perform(peer.id, worker.on_task_done(job, order.attempt, took, self.now))

@@ -74,7 +74,8 @@ INTERNAL = {
     "mention_idle_ring with_initializer flowing guard_threads",
     "Step": "operation limit gives_tables keep pickles other_rows pieces initializer slices then sides "
     "skips_damaged_files only_measures uses_tables skip_limit map_only without_sides is_sliceable "
-    "whole_maps whole_reduces pieces_per_task width piece_width split_width cuts",
+    "whole_maps whole_reduces pieces_per_task width piece_width split_width cuts is_declared_by_run "
+    "empty_names",
     "SubmitOptions": "kept code",
     "Swarm": "run_job plan_reuse as_engine client",
     "SwarmResult": "deliver fetch_parts",

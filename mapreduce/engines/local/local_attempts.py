@@ -158,6 +158,7 @@ class LocalAttempts:
         if stage.fragments is not None:
             stage.pool.resume(now)
             stage.fragments.divisions.resume_quick()
+        stage.streak.wake(now)
         self._hand_out_tasks(stage)
         self._hand_out_fragments(stage, now)
 
@@ -174,7 +175,7 @@ class LocalAttempts:
 
     def _hand_out_tasks(self, stage: LocalStage) -> None:
         while stage.may_begin_another:
-            child = self._child_with_room(stage.pool.waiting_count)
+            child = self._child_with_room(stage.pool.waiting_count or 1)
             if child is None or (child.orders and stage.has_call_to_retry):  # not behind a long task
                 return
             task, attempt = stage.begin(child.pid)
@@ -245,6 +246,10 @@ class LocalAttempts:
             tried = stage.call_failed(error, error.call, time.monotonic())
         elif is_fragment:
             tried = stage.dividing().ended(error.task, error.attempt, has_failed=True)
+        elif error.restart is not None:
+            slots = min(self.slots, getattr(self.executor, "slots", self.slots))
+            counts = stage.streak.failed(error.task, error.restart, slots, time.monotonic())
+            tried = stage.failed(error.task, child.pid, counts=counts)
         else:
             tried = stage.failed(error.task, child.pid)
         if tried and (final := final_error(stage, error, tried, stage.setup.max_attempts)):

@@ -11,6 +11,7 @@ from itertools import count
 from math import inf
 from typing import TYPE_CHECKING, cast
 
+from mapreduce.engines.protocol.failure_streaks import FailureStreak
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.errors import Cause, JobError, RanTooLong, error_named
 from mapreduce.fragments import FailedCall
@@ -58,6 +59,7 @@ class LocalStage:
         self.kind = task_kind(orders[0])
         # Fragments aside, a task has one attempt at a time. Its index is that attempt's number in the pool.
         self.pool = TaskPool([_HERE] * len(orders))
+        self.streak = FailureStreak(self.pool, setup.max_attempts)
         self.reports: list[TaskDone | None] = [None] * len(orders)
         self.bytes_of: dict[int, int] = {}
         self.status = ""
@@ -81,11 +83,12 @@ class LocalStage:
     @property
     def may_begin_another(self) -> bool:
         """Whether a task waits. With a limit of records, tasks run one at a time."""
-        return self.pool.waiting_count > 0 and not (self._is_limited and self.pool.attempts)
+        return self.streak.admits_any and not (self._is_limited and self.pool.attempts)
 
     def reuse(self, reports: list[TaskDone]) -> None:
         """Before any task begins: these need not run."""
         self.pool = TaskPool([_HERE] * len(self.orders), (report.task for report in reports))
+        self.streak = FailureStreak(self.pool, self.setup.max_attempts)
         for report in reports:
             self.reports[report.task] = report
 
@@ -94,9 +97,14 @@ class LocalStage:
         passed = count()
 
         def suits(task: int) -> bool:  # another child may have what this one lacked
-            return self._is_limited or str(child) not in self.pool.avoids(task) or next(passed) >= MAX_PASSED
+            is_new = self._is_limited or str(child) not in self.pool.avoids(task)
+            return self.streak.admits(task) and (is_new or next(passed) >= MAX_PASSED)
 
-        (task,) = self.pool.take(_HERE, 1, suits) or self.pool.take(_HERE, 1, lambda _: True)
+        (task,) = (
+            self.streak.first
+            or self.pool.take(_HERE, 1, suits)
+            or self.pool.take(_HERE, 1, self.streak.admits)
+        )
         self.pool.grant(task, task, _HERE, 0, 0.0)
         self.attempts[task] += 1
         self._resuming.discard(task)
@@ -130,6 +138,7 @@ class LocalStage:
         if not self.pool.finished(report.task, 0.0):
             return False
         self.pool.committed(report.task)
+        self.streak.end()
         self.reports[report.task] = report
         self.bytes_of.pop(report.task, None)
         if self.fragments is not None:
@@ -138,11 +147,11 @@ class LocalStage:
             self._left -= report.records_in
         return True
 
-    def failed(self, task: int, child: int) -> int:
+    def failed(self, task: int, child: int, *, counts: bool = True) -> int:
         """Let a task wait again; return how often it has failed, 0 if it is not running."""
         # Retries come last, which gives a brief outage time to end.
         resume_at = 0.0 if self._is_limited else inf
-        failures = self.pool.failed(task, cast("NodeId", str(child)), counts=True, resume_at=resume_at)
+        failures = self.pool.failed(task, cast("NodeId", str(child)), counts=counts, resume_at=resume_at)
         self._resume_retries()
         return failures
 
@@ -185,7 +194,7 @@ class LocalStage:
             self.fragments.close()
 
     def _resume_retries(self) -> None:
-        if not self.pool.waiting_count:
+        if not self.streak.has_waiting:
             self.pool.resume(inf)
 
     def order(self, task: int, attempt: int, out_path: str) -> Order:
@@ -193,6 +202,8 @@ class LocalStage:
         order = self.orders[task]
         if self.fragments is not None and not isinstance(order, SampleOrder):
             order = self.fragments.continued(order)
+        if self.streak.is_last_try(task):
+            order = replace(order, is_last_try=True)
         match order:
             case SampleOrder():
                 return replace(order, attempt=attempt, limit=self._left)

@@ -161,6 +161,7 @@ class RunTask(Struct, frozen=True, kw_only=True):
         tapes: The attempt replays them. They are on this peer.
         fragment: The attempt runs only these rows, and `piece` is the tape that has them.
         failed_calls: They have ended earlier attempts of its rows.
+        is_last_try: See `GrantItem`.
     """
 
     setup: StageSetup
@@ -178,6 +179,7 @@ class RunTask(Struct, frozen=True, kw_only=True):
     tapes: tuple[Piece, ...] = ()
     fragment: Fragment | None = None
     failed_calls: tuple[FailedCall, ...] = ()
+    is_last_try: bool = False
 
 
 class TaskOutput(Struct, frozen=True, kw_only=True):

@@ -233,6 +233,7 @@ class GrantItem(Struct, frozen=True, kw_only=True, array_like=True):
 
     It replays its `tapes`. With `rows` it is a fragment, and `piece` is the tape that has those rows.
     Its calls begin at `first_row`, and the `failed_calls` among them have ended earlier attempts.
+    With `is_last_try` the task has failed before, and this attempt's failure would end the job.
     """
 
     task: Index
@@ -243,6 +244,7 @@ class GrantItem(Struct, frozen=True, kw_only=True, array_like=True):
     rows: RowRange | None = None
     first_row: UInt = 0
     failed_calls: Many[CallFailure] = ()
+    is_last_try: bool = False
 
 
 class Grant(Struct, frozen=True, kw_only=True, array_like=True):
@@ -488,7 +490,7 @@ class Finished(Struct, frozen=True, kw_only=True, array_like=True):
 class Failed(Struct, frozen=True, kw_only=True, array_like=True):
     """This attempt failed. `missing` of a reduce task: map tasks whose outputs are not here after all.
 
-    With a `call`, the failure counts for that row, not for the task.
+    With a `call`, the failure counts for that row, not for the task. With `restart`, its process has ended.
     """
 
     job: JobId
@@ -499,6 +501,7 @@ class Failed(Struct, frozen=True, kw_only=True, array_like=True):
     failure: Failure
     missing: Most[Index] = ()
     call: CallFailure | None = None
+    restart: tuple[Finite, bool] | None = None  # a `Restart`
 
 
 class Returned(Struct, frozen=True, kw_only=True, array_like=True):

@@ -16,7 +16,14 @@ from mapreduce.interfaces.datasets.verb_functions import each_value, listed
 from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.job import Step, identity
 from mapreduce.packing.specs.step_inputs import OwnInputs
-from mapreduce.packing.specs.whole_tasks import ONE_PARTITION, OWN_SPLITS, asks_for_one_partition, inherited
+from mapreduce.packing.specs.whole_tasks import (
+    ONE_PARTITION,
+    ONE_REPARTITION,
+    OWN_SPLITS,
+    WHOLE_FILES,
+    asks_for_one_partition,
+    inherited,
+)
 
 __all__ = ["hinders_cache", "with_chosen_tasks", "with_declarations"]
 
@@ -63,7 +70,7 @@ def with_chosen_tasks(verb: str, step: Step, earlier: Mapping[str, Step]) -> Ste
         _choice_of(step.inputs) if isinstance(step.inputs, OwnInputs) else inherited(earlier, step.after)
     )
     if verb == "repartition" and step.partitions == 1:
-        whole_reduces = "repartition(1)"
+        whole_reduces = ONE_REPARTITION
     elif verb not in _GATHERING_VERBS and asks_for_one_partition(step):
         whole_reduces = ONE_PARTITION
     else:
@@ -73,7 +80,7 @@ def with_chosen_tasks(verb: str, step: Step, earlier: Mapping[str, Step]) -> Ste
 
 def _choice_of(own: OwnInputs) -> str:
     if own.whole_files:
-        return "whole_files=True"
+        return WHOLE_FILES
     if own.items is not None and own.has_chosen_tasks and not own.items.is_ours:
         return "per_task="
     return OWN_SPLITS if own.split_bytes else ""

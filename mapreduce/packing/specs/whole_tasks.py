@@ -15,10 +15,23 @@ from mapreduce.plan import DEFAULT_SPLIT_BYTES, execution_order
 if TYPE_CHECKING:
     from mapreduce.packing.specs.options import JobOptions
 
-__all__ = ["ONE_PARTITION", "OWN_SPLITS", "asks_for_one_partition", "inherited", "with_division_options"]
+__all__ = [
+    "OF_STATE",
+    "ONE_PARTITION",
+    "ONE_REPARTITION",
+    "OWN_SPLITS",
+    "WHOLE_FILES",
+    "asks_for_one_partition",
+    "inherited",
+    "with_division_options",
+]
 
 ONE_PARTITION = "partitions=1"
+ONE_REPARTITION = "repartition(1)"
 OWN_SPLITS = "split_bytes="
+WHOLE_FILES = "whole_files=True"
+OF_STATE = (ONE_PARTITION, ONE_REPARTITION, WHOLE_FILES)
+"""With these a user says that a function needs earlier rows."""
 
 
 def asks_for_one_partition(step: Step) -> bool:
@@ -34,12 +47,9 @@ def asks_for_one_partition(step: Step) -> bool:
 
 def inherited(steps: Mapping[str, Step], after: tuple[str, ...]) -> str:
     """Return the option that keeps the tasks whole which read these steps, or ""."""
-    for name in after:
-        step = steps[name]
-        option = step.whole_maps if step.map_only else step.whole_reduces
-        if option and step.pieces <= 1:  # with more, its parts are cut anyway
-            return option
-    return ""
+    uncut = (steps[name] for name in after if steps[name].pieces <= 1)
+    options = (step.whole_maps if step.map_only else step.whole_reduces for step in uncut)
+    return max(filter(None, options), key=OF_STATE.__contains__, default="")
 
 
 def with_division_options(steps: Mapping[str, Step], options: JobOptions) -> dict[str, Step]:
@@ -53,7 +63,7 @@ def with_division_options(steps: Mapping[str, Step], options: JobOptions) -> dic
 def _marked(step: Step, of_input: str, steps: Mapping[str, Step], options: JobOptions) -> Step:
     changes: dict[str, Any] = {}
     if step.divisible is not False and options["divisible"] not in (None, step.divisible):
-        changes["divisible"] = bool(options["divisible"])
+        changes["divisible"] = changes["is_declared_by_run"] = bool(options["divisible"])
     if options["split_bytes"] != DEFAULT_SPLIT_BYTES and step.divisible is not False:
         of_input = of_input or OWN_SPLITS
     if of_input and not step.whole_maps:

@@ -32,11 +32,21 @@ from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keys import Pair, normal_key
 from mapreduce.records.values.shown_keys import original_keys, shown_key
 from mapreduce.reports.traces.meter import Meter
+from mapreduce.system.failpoints import interruptible
 from mapreduce.tasks.attempts.damaged_inputs import damage_check
 from mapreduce.tasks.attempts.setup_hook import run_setup
 from mapreduce.tasks.attempts.skipped_records import Skipped, lenient_results
 from mapreduce.tasks.attempts.user_results import items_of, iterable_results, refuse_pairs
-from mapreduce.tasks.orders import MapOrder, Order, SampleOrder, StepSetup, TaskDone, TaskProgress, task_kind
+from mapreduce.tasks.orders import (
+    MapOrder,
+    Order,
+    ReduceOrder,
+    SampleOrder,
+    StepSetup,
+    TaskDone,
+    TaskProgress,
+    task_kind,
+)
 from mapreduce.tasks.task_files import stay_one
 
 if TYPE_CHECKING:
@@ -92,6 +102,7 @@ class AttemptInput:
         self._records_read = self._batch_records = 0
         self._meter = Meter()
         self._setup_s = 0.0
+        self._is_set_up = False
         self._failed_reads: list[Exception] = []
 
     @property
@@ -114,6 +125,20 @@ class AttemptInput:
         if isinstance(self._order, (MapOrder, SampleOrder)):
             return str(self._file or self._order.split)
         return ""
+
+    @property
+    def is_at_first_row(self) -> bool:
+        """Whether user code has got no more than one record or key."""
+        if isinstance(self._order, ReduceOrder):
+            if self._key_range is None:  # also if the reducer takes tables
+                return not self._is_set_up
+            return self._key_range[0] + self._keys_entered - length_hint(self._inside) <= 1
+        if self._file is None:
+            return True
+        if self._step.skip_limit or batch_kind(self._step.mapper) in ("text", "bytes"):
+            return False  # their records are not counted one by one
+        left = length_hint(self._inside) if self._batch is not None else 0
+        return self._records_read - left == 1
 
     def spot(self, *, is_frozen: bool = False) -> tuple[Any, ...]:
         """Return all that `position` and the progress depend on. A frozen spot does not follow the reader."""
@@ -174,7 +199,9 @@ class AttemptInput:
             return (items_of(call(chain.from_iterable(self._entered(batches)))) for batches in each)
         if kind is not None:
             held_as = {"text": "text", "bytes": "raw"}.get(kind, "records")
-            return (items_of(call(self._counted(getattr(batch, held_as)))) for batch in batches)
+            return (
+                items_of(call(self._counted(getattr(batch, held_as)))) for batch in self._for_user(batches)
+            )
         mapping = self._mapping()
         if self._divider is not None:
             mapping = partial(self._divider.through, mapping)
@@ -213,7 +240,13 @@ class AttemptInput:
     def _entered(self, batches: Iterator[Batch]) -> Iterator[Iterator[Any]]:
         for batch in batches:
             self._inside = iter(self._counted(batch.records))
-            yield self._inside
+            yield self._for_user(self._inside)
+
+    def _for_user(self, rows: Iterator[Any]) -> Iterator[Any]:
+        """Return rows on their way to user code, which `ringreduce chaos` may interrupt."""
+        has_retries = self._setup.max_attempts > 1 and not self._step.skip_limit
+        is_pool = getattr(self._planned_step.mapper, "runs_calls", False)
+        return interruptible(rows) if has_retries and not is_pool else rows
 
     def _mapped_leniently(self, batches: Iterator[Batch], results_of: Transform) -> Iterator[list[Pair]]:
         """Leave out the records that cannot be read or mapped, pairs and all; see `lenient_results`."""
@@ -301,6 +334,7 @@ class AttemptInput:
     def _set_up(self) -> None:
         if self._step.setup is not None:
             self._setup_s = run_setup(self._step.setup, task_kind(self._order), continues=self._continues())
+        self._is_set_up = True
 
     def _continues(self) -> bool:
         """Whether the attempt goes on with the work of another."""

@@ -160,7 +160,8 @@ class AttemptReduce(AttemptOutput):
         self._keys = keys
         self._inside = iter(keys)
         self._keys_entered += len(keys)
-        return self._inside
+        is_followed = getattr(self._step.then and self._step.then.mapper, "follows_reducer", False)
+        return self._inside if is_followed else self._for_user(self._inside)
 
     def _pass_on(self, ranges: Iterator[KeyRange], order: ReduceOrder) -> None:
         """Write the pairs of a step that only sorts. They are ours, and need no check."""

@@ -103,10 +103,10 @@ def missing_column_notices() -> list[str]:
 
 def _notice(function: str, name: str, present: Collection[str]) -> str:
     from mapreduce.records.columns.plain_rows import missing_column
-    from mapreduce.tasks.noticing.notices import COLUMN, Notice
+    from mapreduce.tasks.noticing.notices import URGENT, Notice
 
     text = (
         f"in one task, the rows of {function} have {missing_column(name, present)}. If no row has it, the "
         "job will fail; if it is optional, give it the value None"
     )
-    return Notice(COLUMN, text, repr(name)).line()
+    return Notice(URGENT, text, repr(name)).line()

@@ -56,8 +56,8 @@ def tell(lines: Iterable[str], began_at_s: float = 0.0) -> None:
     for listener in listeners:
         listener(notices)
     for notice in notices:
-        if notice.kind == kinds.COLUMN:
-            warn(notice.subject, kind=f"{kinds.COLUMN} {notice.mark}")
+        if notice.kind == kinds.URGENT:
+            warn(notice.subject, kind=f"{kinds.URGENT} {notice.mark}")
     present = {notice.kind for notice in notices}
     rules = Rules(
         rule.has_stand_in(),

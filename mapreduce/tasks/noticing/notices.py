@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 WARNING: Final = "warning"
-COLUMN: Final = "column"  # a warning that is shown while the job runs, once for the column that is its mark
+URGENT: Final = "column"  # a warning that is shown while the job runs, once for each mark, such as a column
 VARIABLE: Final = "variable"
 LIBRARY_VARIABLE: Final = "library variable"
 DEFAULT: Final = "default"  # a variable that the user's code has read after a library has filled it in
@@ -52,7 +52,7 @@ QUOTAS: Final = {
     PACKAGE_READ: 1_024,  # no record holds these
     **dict.fromkeys((VARIABLE, LIBRARY_VARIABLE, DEFAULT, READ, NAMED, GIVEN, MENTIONED), 64),
     **dict.fromkeys((WARNING, MODULE, GLOBBED, RESPELT, MAYBE_RESPELT), 16),
-    **dict.fromkeys((COLUMN, WROTE, RETURNED, PROGRAM, LIBRARY_PROGRAM), 8),
+    **dict.fromkeys((URGENT, WROTE, RETURNED, PROGRAM, LIBRARY_PROGRAM), 8),
     **dict.fromkeys((ALL_VARIABLES, STRICT, PROJECT, UNEDITED, EARLY), 1),
 }
 MAX_LINE_CHARS = 1_000
@@ -91,7 +91,7 @@ def parsed(lines: Iterable[str]) -> list[Notice]:
 
 def urgent(lines: Iterable[str]) -> tuple[str, ...]:
     """Return the lines that the user should see before the job has ended."""
-    return tuple(line for line in lines if line.startswith(f"{COLUMN}\t"))
+    return tuple(line for line in lines if line.startswith(f"{URGENT}\t"))
 
 
 def merged(*groups: Iterable[str]) -> tuple[str, ...]:

@@ -42,6 +42,7 @@ class HeldAttempts(ChildPool):
         child: Any = SimpleNamespace(
             orders=[],
             loads=[],
+            note_discarded=lambda _: None,
             output=SimpleNamespace(release_at=float("inf")),
             closed_at=None,
             is_leaving=False,
@@ -256,3 +257,15 @@ def test_children_without_news_are_looked_at_only_after_an_order_or_a_while(runn
     assert [does_look(), does_look()] == [True, False]
     monkeypatch.setattr(HeldAttempts, "has_news", lambda _: True)
     assert does_look()
+
+
+def test_the_children_of_its_job_are_told_of_a_cancelled_attempt(runner):
+    give_task(runner)
+    (child,) = [one for one in children(runner) if one.orders]
+    child.note_discarded = (told := []).append
+    attempt = child.orders[0].attempt
+    answer(runner, child)
+    runner.pump()
+    runner.cancel(JOBS[1], attempt)
+    runner.cancel(JOBS[0], attempt)
+    assert told == [attempt]

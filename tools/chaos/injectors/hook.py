@@ -25,7 +25,7 @@ import errno
 import os
 import signal
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -185,6 +185,16 @@ def moment_of_sending(message: Any) -> str:
 def moment_of_hearing(message: Any) -> str:
     """Return the failpoint at which a message was heard; "" of one that is in no table."""
     return _ON_HEARING.get(type(message), "")
+
+
+def passing(rows: Iterator[Any]) -> Iterator[Any]:
+    """Leave a task's rows as they are."""
+    return rows
+
+
+def retries_here() -> bool:
+    """Leave retries to the engine."""
+    return False
 
 
 def reporting(report: bytes) -> bytes:

@@ -15,6 +15,7 @@ from mapreduce.engines.protocol.messages import AttemptResult
 from mapreduce.engines.protocol.record import Failure, StageKind
 from mapreduce.engines.ring.worker.extra_slots import EXTRA_SLOTS
 from mapreduce.engines.ring.worker.worker import Worker
+from mapreduce.fragments import Restart
 from tools.simulation.jobs.engine import Made, Run, make
 from tools.simulation.jobs.store import SegmentMissing, Store, segment_of
 from tools.simulation.jobs.swarm import Life
@@ -71,7 +72,10 @@ class Attempts:
         if failure is not None:
             if failure.kind != NOT_BEGUN:
                 self.fetched.pop((job, order.attempt), None)
-            return self._worker.on_task_failed(job, order.attempt, failure, now)
+            # Half of the errors are those of a function with state, some of them in a warm process.
+            has_state = failure.kind == "UserCode" and order.task % 2
+            restart = Restart(took_s, was_warm=order.attempt % 3 == 0) if has_state else None
+            return self._worker.on_task_failed(job, order.attempt, failure, now, restart=restart)
         try:
             inputs = self._inputs(order)
         except SegmentMissing as missing:

@@ -45,6 +45,14 @@ class _Hook:
     def heard(self, message: Any) -> None:
         self.reached(hook.moment_of_hearing(message))
 
+    def passing(self, rows: Iterator[Any]) -> Iterator[Any]:
+        """Leave a task's rows as they are."""
+        return rows
+
+    def retries_here(self) -> bool:
+        """Leave retries to the engine."""
+        return False
+
     def reporting(self, report: bytes) -> bytes:
         return report
 

@@ -92,6 +92,7 @@ class Grants:
         self._fragments = fragments
         self._locality = suitability.locality
         self._reducers = suitability.reducers
+        self._streak = suitability.streak
         self._permits = permits
         self._pool = pool
         self._peers = peers
@@ -154,7 +155,7 @@ class Grants:
         most = self._most(peer)
         suits = self._suiting(peer, now)
         passed_over = self._pool.passed_over(peer.node, min(claim.tasks, default=0), most)
-        wanted = dict.fromkeys((*self.suspects, *passed_over, *claim.tasks))
+        wanted = dict.fromkeys((*self.suspects, *self._streak.first, *passed_over, *claim.tasks))
         tasks = [t for t in wanted if self._pool.waits(t) and suits(t)]
         if not tasks and all(map(self._pool.is_committed, claim.tasks)):
             # After a takeover it names its tasks from the first, and thousands of them may be done.
@@ -230,6 +231,8 @@ class Grants:
                 self._counts.moves += 1
             self._paces.granted_at = now
             item = GrantItem(task=task, attempt=attempt, number=tried, piece=self.piece(task, tried))
+            if self._streak.is_last_try(task):
+                item = replace(item, is_last_try=True)
             items.append(self._fragments.resuming(item) if self._fragments.is_in_use else item)
         return self._message(peer, number, items)
 
@@ -271,6 +274,7 @@ class Grants:
             self._fragments.due_at,
             self._locality.due_at,
             self._suitability.rests.next_deadline,
+            self._streak.next_deadline,
             steal_at,
             inf if self._reducers is None else self._reducers.due_at,
         )
@@ -279,6 +283,7 @@ class Grants:
         """Grant tasks whose pause has ended, or (`more_held`) whose input has new holders."""
         resumed = self._pool.resume(now)
         resumed |= self._suitability.rests.wake(now)
+        resumed |= self._streak.wake(now)
         resumed |= self._fragments.divisions.resume_quick()
         resumed |= self._permits.have_returned
         self._permits.have_returned = False

@@ -5,7 +5,8 @@ a task prefers those with room (`mapreduce.engines.ring.leader.full_peers`), the
 failed, then those that do not rest (`mapreduce.engines.protocol.rests`). A worker with a slow link gets it
 only if that delays nothing (`mapreduce.engines.ring.leader.weak_links`). A reduce task also needs its
 partition (`mapreduce.engines.ring.leader.reducers`). No worker gets a task whose input is on absent peers
-(`mapreduce.engines.ring.leader.absent_peers`).
+(`mapreduce.engines.ring.leader.absent_peers`), or that a streak of failures holds back
+(`mapreduce.engines.protocol.failure_streaks`).
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from functools import partial
 from typing import NamedTuple
 
 from mapreduce.engines.protocol.config import JobsConfig
+from mapreduce.engines.protocol.failure_streaks import FailureStreak
 from mapreduce.engines.protocol.failures import (
     is_discarded,
     is_for_lack_of_room,
@@ -39,6 +41,7 @@ from mapreduce.engines.ring.leader.weak_links import WeakLinks
 from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.engines.ring.replicas.eligibility import Eligibility
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
+from mapreduce.fragments import Restart
 from mapreduce.packing.specs.spec import JobPlan
 from membership.view import NodeId
 
@@ -88,6 +91,7 @@ class Suitability:
         self.eligible = eligible
         self.locality = Locality(pool, peers, now)
         self.rests: Rests[NodeId] = Rests()
+        self.streak = FailureStreak(pool, plan.steps[stage.step].max_attempts or plan.max_attempts)
         self.weak_links = WeakLinks(pool, plan.replicas, config.stall_s, now)
         self.reducers: Reducers | None = None
         if stage.kind is StageKind.REDUCE:
@@ -127,7 +131,7 @@ class Suitability:
         """Whether a worker may have a task: it has what the task reads, and has not failed on it."""
         if self.reducers is not None and not self.reducers.may_take(node, task):
             return False
-        return task not in self._held and self._is_preferred(node, task)
+        return task not in self._held and self.streak.admits(task) and self._is_preferred(node, task)
 
     def _is_welcome(self, node: NodeId, task: int) -> bool:
         """Whether a worker may have a reduce task, once it holds the partition."""
@@ -195,6 +199,9 @@ class Suitability:
             self.rests.rest(node, now)
         elif counts and report.task not in self._pool.failures:
             self.rests.strike(node, now)
+        if counts and report.restart is not None:
+            slots = sum(peer.slots for peer in self._peers if peer.node in self.workers)
+            counts = self.streak.failed(report.task, Restart(*report.restart), slots, now)
         if missing.moves or is_returned or is_refused:
             self._pool.avoid(report.attempt)
         moves = lacked_room or is_discarded(failure)
@@ -220,6 +227,7 @@ class Suitability:
         if self.reducers is not None:
             self.reducers.finished(node, result, now)
         self._returned.finished(task)
+        self.streak.end()
         self.rests.clear(node)
         self.locality.finished(node, now)
         self.weak_links.finished(result.size_bytes, now)

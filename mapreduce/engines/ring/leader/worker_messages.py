@@ -175,6 +175,6 @@ class WorkerMessages:
             self.out.event("failed", peer.node, f"{name}: {message.failure.message}", now)
             if (failure := run.failed(peer, message, now)) is not None:
                 self.fail(failure, now)
-            elif message.call is not None and may_grant:
+            elif (message.call or message.restart) and may_grant:
                 self.out.send_all(run.grants.grant_to_all(now))
         self.out.send(peer.node, run.settled(peer.node, [message.attempt])[1])

@@ -55,7 +55,7 @@ class Held:
         reported_at: It was last reported to the leader at this time.
         pushed_at: At this time its targets had first acknowledged the whole output.
         batch: An attempt of a carrier job runs these calls.
-        tapes, rows, first_row, failed_calls, offers_rest: See `GrantItem` and `HeldAttempt`.
+        tapes, rows, first_row, failed_calls, is_last_try, offers_rest: See `GrantItem` and `HeldAttempt`.
         unfetched, fetching: These inputs wait for their fetch, and so many fetches are under way.
         saved_by: It is a save of this attempt, and is counted in no phase. An attempt has 0.
         has_dropped_save: One of its saves will never be in the record.
@@ -86,6 +86,7 @@ class Held:
     fetching: int = 0
     first_row: int = 0
     failed_calls: tuple[CallFailure, ...] = ()
+    is_last_try: bool = False
     saved_by: int = 0
     has_dropped_save: bool = False
     saved_stop: int = 0

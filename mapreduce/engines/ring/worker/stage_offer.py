@@ -128,6 +128,7 @@ class StageOffer:
             tapes=held.tapes,
             fragment=held.rows.fragment if held.rows else None,
             failed_calls=tuple([one.call for one in held.failed_calls]),
+            is_last_try=held.is_last_try,
         )
 
     def targets_of(self, held: Held) -> dict[NodeId, Partitions] | None:

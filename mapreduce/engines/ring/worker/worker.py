@@ -69,7 +69,7 @@ from mapreduce.engines.ring.worker.held import Held, InputWait
 from mapreduce.engines.ring.worker.slots import WorkerSlots
 from mapreduce.engines.ring.worker.worker_job import WorkerJob
 from mapreduce.errors import Cause
-from mapreduce.fragments import FailedCall
+from mapreduce.fragments import FailedCall, Restart
 from mapreduce.packing.specs.spec import JobPlan
 from membership.view import NodeId, View
 
@@ -364,6 +364,7 @@ class Worker:
         *,
         missing: Sequence[int] = (),
         call: FailedCall | None = None,
+        restart: Restart | None = None,
     ) -> list[WorkerEffect]:
         """`RunTask` failed; nothing of it is left.
 
@@ -375,7 +376,9 @@ class Worker:
         """
         if failure.kind == NOT_BEGUN:
             return self._answer(job, now, lambda known: known.attempts.not_begun(attempt))
-        return self._answer(job, now, lambda known: known.task_failed(attempt, failure, missing, now, call))
+        return self._answer(
+            job, now, lambda known: known.task_failed(attempt, failure, missing, now, call, restart)
+        )
 
     def on_locks(self, news: PauseJob | ResumeJob, now: float) -> list[WorkerEffect]:
         """A job's locks cannot be reached from here, or can again."""

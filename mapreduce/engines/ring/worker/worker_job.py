@@ -84,7 +84,7 @@ from mapreduce.engines.ring.worker.reports import Reports, inventory_parts
 from mapreduce.engines.ring.worker.saves import LACKS_ROOM, NOT_COPIED, Saves
 from mapreduce.engines.ring.worker.stage_offer import StageOffer
 from mapreduce.errors import Cause
-from mapreduce.fragments import FailedCall, RestRequest
+from mapreduce.fragments import FailedCall, Restart, RestRequest
 from mapreduce.needs import Amounts, most_at_once
 from mapreduce.packing.specs.job_sizes import is_small
 from mapreduce.packing.specs.spec import JobPlan
@@ -338,6 +338,7 @@ class WorkerJob:
             held = Held(item.task, item.attempt, item.number, piece, tapes=item.tapes, rows=item.rows)
             held.first_row = item.first_row
             held.failed_calls = item.failed_calls
+            held.is_last_try = item.is_last_try
             held.unfetched = [*item.tapes, piece] if piece and not is_here else list(item.tapes)
             held.is_here = not held.unfetched
             self.attempts.take(held)
@@ -496,6 +497,7 @@ class WorkerJob:
         missing: Sequence[int],
         now: float,
         call: FailedCall | None = None,
+        restart: Restart | None = None,
     ) -> None:
         """An attempt failed; it is reported until that is settled."""
         held = self.attempts.by_number.get(attempt)
@@ -516,8 +518,12 @@ class WorkerJob:
         failure = reportable_failure(failure)
         failed = Failed(**self._head, task=held.task, attempt=attempt, failure=failure, missing=(*missing,))
         self.reports.settled(attempt)  # a doubled grant must not start it again meanwhile
-        self._saves.withhold(held, replace(failed, call=CallFailure(*call) if call else None), now)
+        failed = replace(failed, call=CallFailure(*call) if call else None, restart=restart and (*restart,))
+        self._saves.withhold(held, failed, now)
         self._release_failures(now)
+        if restart is not None:  # each may cost a process too, so the leader chooses anew
+            self.return_queued()
+            self.claiming.begin_stage()
 
     def _release_failures(self, now: float) -> None:
         for failed in self._saves.release(now):

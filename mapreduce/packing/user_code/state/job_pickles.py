@@ -5,9 +5,11 @@ Shell: looks at the modules of this process, and warns.
 
 from __future__ import annotations
 
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
+from dataclasses import replace
 from importlib import import_module
 from operator import getitem
 from typing import Any
@@ -32,6 +34,7 @@ is_revised: ContextVar[bool] = ContextVar("workers choose what they take of the 
 _collected: ContextVar[list[Capture] | None] = ContextVar("packed captures", default=None)
 _reseeds: ContextVar[bool] = ContextVar("reseeds", default=False)
 
+_CONTAINERS = (dict, list, set, deque, Counter, OrderedDict, defaultdict)
 _PASTE = (
     "to let each worker build its own, paste the lines below "
     "(each would also have its own lock, or open a file again)"
@@ -165,7 +168,7 @@ def _pickled(job: Job, capture: Capture, met: list[object] | None, named: dict[i
         taken = Deferred(updating.taken_values, values)
         settings = [Deferred(updating.apply_new_settings, capture.settings.values)] if settings else []
     # A pickle builds a tuple from left to right; `getitem` then takes the job from it.
-    content: object = job.without_inputs()
+    content: object = _with_empty_names(job.without_inputs(), found)
     # Only while a job is opened do imports protect the user's files, so none may wait for a call.
     imports_late = found.modules and any(uses_of(one.__code__).imports for one in found.functions)
     if values or settings or found.subclasses or capture.row_classes or imports_late:
@@ -177,6 +180,15 @@ def _pickled(job: Job, capture: Capture, met: list[object] | None, named: dict[i
     if _reseeds.get():
         content = Deferred(getitem, (reseeding_call(seeds=capture.seeds), content), 1)
     return packed_value(content, met, _sentinels(found) | named)
+
+
+def _with_empty_names(job: Job, found: Reach) -> Job:
+    """An empty container is a sign of state, but a worker looks for such signs only after its calls."""
+    containers = (one for one in found.named if one.role and type(one.value) in _CONTAINERS)
+    names = tuple(sorted({one.name for one in containers if not one.value}))
+    if not names or is_revised.get():  # a pool's workers keep their state
+        return job
+    return replace(job, steps={name: replace(step, empty_names=names) for name, step in job.steps.items()})
 
 
 def _sentinels(found: Reach) -> dict[int, tuple[Any, ...]]:

@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import builtins
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sized
+from collections.abc import Callable, Collection, Iterable, Iterator, Sized
 from io import IOBase
 from pathlib import PurePath
 from re import Pattern
@@ -68,14 +68,22 @@ def may_carry_state(functions: Iterable[object], *, is_broad: bool = False) -> b
     return bool(found.names & _TELLING_NAMES) or _may_change_state(given, found, is_own, is_broad)
 
 
-def may_change_state(functions: Iterable[object], *, is_broad: bool = False) -> bool:
+def may_change_state(
+    functions: Iterable[object], *, is_broad: bool = False, once_empty: Collection[str] = ()
+) -> bool:
     """The same, but without two needless reasons for a warning.
 
     To ask for the task or its file does not count, since all workers answer alike. Nor does a call into a
     library that only the function imports.
+
+    Args:
+        once_empty: The containers with these names count as empty, although calls may have filled them.
     """
     given = list(functions)
-    return _may_change_state(given, reach(given), _is_users_import, is_broad)
+    found = reach(given)
+    if any(named.name in once_empty and isinstance(named.value, _CONTAINERS) for named in found.named):
+        return True
+    return _may_change_state(given, found, _is_users_import, is_broad)
 
 
 def empty_container_of(function: object) -> str | None:

@@ -1,5 +1,7 @@
 """The tasks of an embedded stage: their order, retries, and the limit of records."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from mapreduce.engines.local.stage import LocalStage
@@ -9,9 +11,8 @@ from mapreduce.tasks.orders import MapOrder, TaskDone
 
 def stage_of(count, limit=0):
     split = Split(path="in", name="in")
-    return LocalStage(
-        None, [MapOrder(task=n, attempt=0, split=split, out_path="") for n in range(count)], limit
-    )
+    orders = [MapOrder(task=n, attempt=0, split=split, out_path="") for n in range(count)]
+    return LocalStage(SimpleNamespace(max_attempts=3), orders, limit)
 
 
 def test_failed_tasks_are_retried_last_and_by_another_child_if_possible():

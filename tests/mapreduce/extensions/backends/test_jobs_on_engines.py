@@ -22,6 +22,8 @@ from mapreduce.examples.wordcount import job as wordcount
 from mapreduce.packing.user_code import code, finding
 from tests.mapreduce.conftest import COUNTS, TEXT, Place, line_of, once, totals
 from tests.mapreduce.extensions.backends.conftest import ENGINE
+from tests.mapreduce.tasks.state_programs import Program
+from tests.seeds import seeds
 from tests.test_reference_examples import EXAMPLES
 from tools.checks.engines.clusters import WORKERS, RunningCluster
 from tools.checks.engines.samples import KINDS, sample_input
@@ -383,3 +385,10 @@ def test_async_calls_are_dealt_to_one_task(on: Any) -> None:
         rows, loops = zip(*rr.items(range(6)).map(begun, per_minute=1e6).collect(), strict=True)
     assert (rows, len(set(loops))) == (tuple(range(6)), 1)
     assert session.reports[-1]["map_tasks"] == 6 + 1 + 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(range(20)))
+def test_a_fault_leaves_the_answer_of_a_function_with_state(seed: int, on: Any, tmp_path: Path) -> None:
+    program = Program.drawn(seed, ("exception", "two exceptions", "crash", "sample"))
+    assert program.run(tmp_path, on=on) == program.expected(tmp_path), program

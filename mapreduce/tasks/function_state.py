@@ -1,0 +1,91 @@
+"""Says whether the functions of a task may have state, so that its process remembers the rows it has passed.
+
+The first row of this table that applies decides for a function. One function with state is enough.
+
+======================================================  =============
+the function                                            may have state
+======================================================  =============
+is in a step with `divisible=False`                     yes
+has `divisible=True` itself                             no
+runs beside `whole_files=True` or one partition         yes
+is declared by the session or the run                   no
+has code that shows state, or that cannot be read       yes
+otherwise                                               no
+======================================================  =============
+
+The check of the code cannot see state that only a library holds. The first and the third row are how a user
+says that there is some. They do not apply to combiners and partitioners, which may run any number of times.
+
+Pools keep their workers' state, as standard ones do. Commands and scripts have processes of their own.
+
+Shell: looks at the user's functions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from mapreduce.concurrency import dataset_stages
+from mapreduce.job import Step
+from mapreduce.packing.specs.whole_tasks import OF_STATE
+from mapreduce.packing.user_code.state.row_state import may_change_state
+from mapreduce.tasks.division.task_functions import calls_of
+from mapreduce.tasks.division.whole_reasons import DATASETS, JOBS, interface_of, is_ours
+
+__all__ = ["may_have_state"]
+
+
+class _Function(NamedTuple):
+    """A function of the user's. `is_declared` is its own option, and `gets_rows` is False for a combiner."""
+
+    function: Any
+    is_declared: bool = False
+    gets_rows: bool = True
+
+
+def may_have_state(step: Step, kind: str) -> bool:
+    """Whether a task of this kind ("map", "reduce" or "sample") may leave its rows behind in memory."""
+    unclear = []
+    for one, functions, whole in _sides(step, kind):
+        for function, is_declared, gets_rows in functions:
+            if one.divisible is False and gets_rows:
+                return True
+            if is_declared or (one.divisible and not one.is_declared_by_run):
+                continue
+            if whole in OF_STATE and gets_rows:
+                return True
+            if not one.divisible:
+                unclear.append(function)
+    try:
+        return bool(unclear) and may_change_state(unclear, once_empty=step.empty_names)
+    except Exception:  # any object may have a class that raises anything
+        return True
+
+
+def _sides(step: Step, kind: str) -> Iterator[tuple[Step, list[_Function], str]]:
+    """Yield each step that such a task runs, with its functions and the option that keeps the task whole."""
+    hooks = _users(step.setup, step.teardown)
+    if kind == "reduce":
+        yield step, _users(step.reducer, step.sort_values) + hooks, step.whole_reduces
+        if step.then is not None:
+            yield step.then, _users(step.then.mapper), step.whole_reduces or step.then.whole_maps
+        return
+    for one in (step, *(step.sides or {}).values()):
+        shuffling = _users(one.combiner, one.partitioner, one.sort_values)
+        functions = _users(one.mapper) + [_Function(user.function, gets_rows=False) for user in shuffling]
+        if one.reader is not None and not is_ours(type(one.reader)):
+            functions.append(_Function(one.reader))
+        yield one, functions + hooks, one.whole_maps
+
+
+def _users(*functions: Any) -> list[_Function]:
+    """Return the user's functions in these fields of a step."""
+    users = []
+    for function in filter(callable, functions):
+        if stages := dataset_stages(function):
+            calls = (stage.call for stage in stages if not stage.call.is_ours)
+            users += [_Function(one.function, bool(one.divisible), one.method != "fold") for one in calls]
+        elif interface_of(function) == DATASETS or (interface_of(function) == JOBS and not is_ours(function)):
+            users += map(_Function, calls_of(function).users)
+    return users

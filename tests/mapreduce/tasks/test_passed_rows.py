@@ -1,0 +1,234 @@
+"""A process does not go on with what discarded rows have left in its functions' state."""
+
+import gzip
+import os
+import sqlite3
+from dataclasses import replace
+from functools import cache
+
+import pytest
+import ringreduce as rr
+
+from mapreduce.tasks.child_pool import ChildDied
+from mapreduce.tasks.orders import SampleOrder, TaskDone, TaskError
+from mapreduce.tasks.passed_rows import PassedRows
+from tests.mapreduce.tasks.test_executor import Pool
+
+pytestmark = pytest.mark.usefixtures("without_sampling")
+
+
+@pytest.fixture
+def without_sampling(monkeypatch):
+    monkeypatch.setenv("RINGREDUCE_SAMPLING", "off")
+
+
+def counting(fails_at=()):
+    """Return a mapper with state. Its counter says how many rows its process has seen."""
+    seen = []
+
+    def mapper(line):
+        seen.append(line)
+        rr.task.counters["seen"] = len(seen)
+        if (line, len(seen)) in fails_at:
+            raise ConnectionError
+        yield line, 1
+
+    return mapper
+
+
+def stateless(line):
+    yield line, 1 / (line != "bad")
+
+
+def run(pool, *orders):
+    """Give one child all orders at once, and return its reports."""
+    child = pool.executor.child_with_room(1)
+    before = len(pool.until(TaskDone | TaskError | ChildDied, 0))
+    for order in orders:
+        pool.executor.submit(child, order)
+    return pool.until(TaskDone | TaskError | ChildDied, before + len(orders))[before:]
+
+
+def seen_in(reports):
+    return [report.counters["seen"] for report in reports]
+
+
+def test_a_failed_attempt_ends_its_process_and_returns_the_orders_behind_it(place):
+    with Pool(place, counting({("b", 2)})) as pool:
+        behind = pool.order(1)
+        error, died = run(pool, pool.order(0, "a\nb\n"), behind)
+    assert (error.is_spent, error.restart.was_warm, died.order, died.unbegun) == (
+        True,
+        False,
+        None,
+        (behind,),
+    )
+
+
+def test_a_task_that_has_ended_with_a_tape_goes_on_in_its_process(place):
+    with Pool(place, counting()) as pool:
+        passed, order = PassedRows(pool.job), pool.order(0)
+        passed.note(pool.job.last_step, order, is_whole=False)
+        assert not passed.would_show(pool.setup(), order)
+        passed.note(pool.job.last_step, order, is_whole=True)
+        assert passed.would_show(pool.setup(), order)
+
+
+def test_a_process_without_state_goes_on(place):
+    with Pool(place, stateless) as pool:
+        error, done = run(pool, pool.order(0, "bad\n"), pool.order(1))
+    assert (error.is_spent, error.restart, type(done)) == (False, None, TaskDone)
+
+
+def test_only_a_task_that_comes_again_gets_a_new_process(place):
+    with Pool(place, counting()) as pool:
+        first, second = pool.order(0), pool.order(1)
+        assert seen_in(run(pool, first, second, replace(first, attempt=2), pool.order(2))) == [1, 2, 1, 2]
+
+
+def test_samples_share_a_process_that_no_other_task_gets(place):
+    with Pool(place, counting({("b", 1)})) as pool:
+        samples = [SampleOrder(task=n, attempt=1, split=pool.order(n, "ab"[n]).split, keys=1) for n in (0, 1)]
+        *sampled, mapped = run(pool, *samples, pool.order(2))
+    assert (list(map(type, sampled)), seen_in([mapped])) == ([TaskDone, TaskDone], [1])
+
+
+@pytest.mark.parametrize(("discarded", "expected"), [(5, [1, 1, 2]), (6, [1, 2, 1]), (9, [1, 2, 3])])
+def test_a_discarded_attempt_is_the_last_of_its_process(place, discarded, expected):
+    with Pool(place, counting()) as pool:
+        pool.executor.begin_step(replace(pool.setup(), peer="here"))
+        orders = [replace(pool.order(number), attempt=5 + number) for number in range(3)]
+        reports = run(pool, orders[0])
+        (child,) = pool.executor.children
+        child.attempts.add(6)  # as if it were queued
+        child.note_discarded(discarded)
+        assert seen_in(reports + run(pool, *orders[1:])) == expected
+
+
+def test_a_new_process_gets_the_params_as_they_were_submitted(place):
+    def mapper(line):
+        rr.task.params["seen"].append(line)
+        rr.task.counters["seen"] = len(rr.task.params["seen"])
+
+    with Pool(place, mapper) as pool:
+        pool.executor.begin_step(replace(pool.setup(), params={"seen": []}))
+        assert seen_in(run(pool, pool.order(0), replace(pool.order(0), attempt=2))) == [1, 1]
+
+
+def test_a_last_attempt_that_fails_at_the_first_row_of_a_new_process_runs_again_and_warns(place):
+    with Pool(place, counting({("a", 1)})) as pool:
+        (done,) = run(pool, pool.order(0, "a\nb\n", is_last_try=True))
+    (notice,) = done.notices
+    assert seen_in([done]) == [3]
+    assert ("in-0.txt, line 1" in notice, "twice" in notice, "divisible=True" in notice) == (True, True, True)
+
+
+@pytest.mark.parametrize(
+    ("fails_at", "is_last_try", "warms_up"),
+    [
+        ({("a", 1)}, False, False),
+        ({("b", 2)}, True, False),
+        ({("a", 2)}, True, True),
+        ({("a", 1), ("a", 2)}, True, False),
+    ],
+)
+def test_no_other_attempt_runs_again_in_its_process(place, fails_at, is_last_try, warms_up):
+    with Pool(place, counting(fails_at)) as pool:
+        orders = [pool.order(1, "c\n")] * warms_up + [pool.order(0, "a\nb\n", is_last_try=is_last_try)]
+        error = run(pool, *orders)[-1]
+    assert (type(error), error.restart.was_warm) == (TaskError, warms_up or len(fails_at) == 2)
+
+
+# -- whole jobs ---------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def rows(tmp_path):
+    with gzip.open(path := tmp_path / "rows.gz", "wt") as file:
+        file.writelines(f"{number % 5}\n" for number in range(10))
+    return str(path)
+
+
+def dropping_repeats(bad_row):
+    seen = set()
+
+    def is_new(row):
+        if row in seen:
+            return False
+        seen.add(row)
+        return 1 / (row != bad_row)
+
+    return is_new
+
+
+@pytest.mark.parametrize(
+    "job_of",
+    [
+        lambda f: rr.Job(lambda row: [(row, 1)] * bool(f(row))),
+        lambda f: rr.Job(rr.batch(lambda rows: [(row, 1) for row in rows if f(row)])),
+        lambda f: rr.Job(rr.batch("text")(lambda text: [(row, 1) for row in text.split() if f(row)])),
+        lambda f: rr.Job(lambda row: [(row, 1)], lambda row, _: [(row, 1)] * bool(f(row))),
+        lambda f: rr.Job(lambda row: [(row, 1)], rr.identity, combiner=lambda row, _: [(row, f(row))]),
+    ],
+)
+def test_state_never_hides_a_later_row_that_always_fails(rows, job_of):
+    with pytest.raises(rr.TaskFailed, match="attempt 3 of 3"):
+        job_of(dropping_repeats("1")).run(rows, workers=1)
+
+
+def test_nor_does_it_behind_a_shuffle(rows):
+    with pytest.raises(rr.TaskFailed, match="attempt 3 of 3"), rr.session(workers=1):
+        rr.read(rows).repartition(1).filter(dropping_repeats("1")).collect()
+
+
+@pytest.mark.parametrize("is_reducer", [False, True])
+def test_a_function_that_renews_a_token_and_raises_finishes_with_one_warning(rows, is_reducer, capfd):
+    token = {"is_valid": False}
+
+    def ask(row, *_):
+        if not token["is_valid"]:
+            token["is_valid"] = True
+            raise PermissionError
+        return [(row, 1)]
+
+    job = rr.Job(lambda row: [(row, 1)], ask, partitions=2) if is_reducer else rr.Job(lambda row: ask(row))  # noqa: PLW0108
+    assert len(list(job.run(rows, workers=2))) == (5 if is_reducer else 10)
+    assert capfd.readouterr().err.count("twice in one process") == 1
+
+
+@pytest.mark.parametrize("word", ["whole_files", "one partition", "divisible"])
+def test_the_users_word_covers_state_that_only_a_library_holds(rows, tmp_path, word):
+    mark = str(tmp_path / "failed")
+
+    def is_new(row):
+        was_added = database().execute("insert or ignore into seen values (?)", [row]).rowcount
+        if row == "3" and not os.path.exists(mark):
+            os.mkdir(mark)
+            raise ConnectionError
+        return was_added
+
+    with rr.session(workers=1):
+        lines = rr.read(rows, whole_files=word == "whole_files")
+        lines = lines.repartition(1) if word == "one partition" else lines
+        assert lines.filter(is_new, divisible=False if word == "divisible" else None).count() == 5
+
+
+@cache
+def database():
+    connection = sqlite3.connect(":memory:")
+    connection.execute("create table seen (row text primary key)")
+    return connection
+
+
+def test_an_inline_sample_leaves_no_state(rows):
+    is_new = dropping_repeats("")
+    job = rr.Job(lambda row: [(row, 1)] * bool(is_new(row)), rr.identity, partitioner=rr.TotalOrder())
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("mapreduce.tasks.inline.can_be_copied", lambda: True)  # pytest has threads
+        assert len(list(job.run(rows, partitions=2, inline=True))) == 5
+
+
+def test_an_inline_sample_warns_if_its_process_cannot_be_copied(rows, monkeypatch, capfd):
+    monkeypatch.setattr("mapreduce.tasks.inline.can_be_copied", lambda: False)
+    rr.Job(counting(), rr.identity, partitioner=rr.TotalOrder()).run(rows, partitions=2, inline=True)
+    assert "passes some rows twice" in capfd.readouterr().err
