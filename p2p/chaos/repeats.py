@@ -1,4 +1,4 @@
-"""Which finished work is discarded, so that it runs again, and which work is divided.
+"""Which finished work is discarded, so that it runs again, which work is divided, and which raises.
 
 Theory
 ------
@@ -13,6 +13,10 @@ shared files are undone, and another peer is preferred, whose workers remember n
 A task stays whole until its result has been discarded, so all its records are repeated. It also does in a
 calm run. Its next attempt must divide, if its function may, until `DIVIDED_TASKS` of its stage have. So the
 answer with faults comes from divided tasks, and the calm one from whole ones.
+
+An exception can leave half a task in a function's state. So one task of each stage raises at its middle row,
+which its discarded attempt has found. That counts as a lost attempt too. If its process goes on, the task
+runs again right there, and *that* result counts. A fault may lose it, so such a task raises in each attempt.
 
 Calls have no names, so all batches of one job count as one task, and that job as one stage. The worker that
 finishes the first batch exits instead of reporting it.
@@ -47,6 +51,10 @@ class Repeats:
     _discarded: set[TaskKey] = field(default_factory=set)
     _repeated: set[TaskKey] = field(default_factory=set)
     divided: set[TaskKey] = field(default_factory=set)
+    rows: dict[TaskKey, int] = field(default_factory=dict)  # that each task has passed to user code
+    raised: set[TaskKey] = field(default_factory=set)
+    _raising: dict[tuple[str, str], TaskKey] = field(default_factory=dict)  # by job and stage
+    _ended_by_raising: set[TaskKey] = field(default_factory=set)
 
     def imposed_on(self, key: TaskKey) -> Imposed:
         """Decide for an attempt that begins at its task's first record."""
@@ -54,6 +62,22 @@ class Repeats:
             return Imposed.STAY_WHOLE
         count = sum((one.job, one.stage) == (key.job, key.stage) for one in self.divided)
         return Imposed.DIVIDE if count < DIVIDED_TASKS else Imposed.NOTHING
+
+    def raises_after(self, key: TaskKey) -> int:
+        """Return after how many rows such an attempt raises, or 0."""
+        middle = self.rows.get(key, 0) // 2
+        if not middle or key not in self._discarded or key in self._ended_by_raising:
+            return 0
+        return middle if self._raising.setdefault((key.job, key.stage), key) == key else 0
+
+    def note_raised(self, key: TaskKey) -> None:
+        """An attempt has raised. Unless `note_retried` follows, it has ended there."""
+        self.raised.add(key)
+        self._ended_by_raising.add(key)
+
+    def note_retried(self, key: TaskKey) -> None:
+        """It runs again in its process."""
+        self._ended_by_raising.discard(key)
 
     def discards(self, key: TaskKey) -> bool:
         """Note that an attempt has succeeded, and return whether its result is discarded."""

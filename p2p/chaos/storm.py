@@ -35,7 +35,7 @@ from p2p.client.local_peers import PeerProcess, how_it_ended
 from p2p.messages.jobs import JobView
 from p2p.storage.segments import DamagedSegment, read_header
 
-__all__ = ["RingStuck", "Storm", "counted"]
+__all__ = ["RingStuck", "Storm", "counted", "listed"]
 
 ID_CHARS = 8
 POLL_S = 0.03
@@ -216,7 +216,7 @@ class Storm:
         with self.ring.turnstile.passages() as passages:
             moved = {work.key for work in own if work.task and passages.begun_on[work.key][-1] != data}
         names = [work.task or "its calls" for work in own if is_killed or work.key in moved]
-        return [f"repeated: {_listed(names)}"] if names else []
+        return [f"repeated: {listed(names)}"] if names else []
 
     # ---- waiting -------------------------------------------------------------------------------------------
 
@@ -270,7 +270,8 @@ def _name(peer: PeerProcess) -> str:
     return peer.id[:ID_CHARS]
 
 
-def _listed(names: Sequence[str]) -> str:
+def listed(names: Sequence[str]) -> str:
+    """Return the first few names, and how many follow."""
     distinct = list(dict.fromkeys(names))
     more = len(distinct) - MAX_NAMED_TASKS
     return ", ".join(distinct[:MAX_NAMED_TASKS]) + (f" and {more} more" if more > 0 else "")
@@ -279,7 +280,7 @@ def _listed(names: Sequence[str]) -> str:
 def _described(roles: set[Role], own: list[Work]) -> str:
     texts = [role.value for role in (Role.LEADER, Role.TAKER, Role.HOLDER) if role in roles]
     if own:
-        texts.append(f"runs {_listed([work.task or 'calls' for work in own])}")
+        texts.append(f"runs {listed([work.task or 'calls' for work in own])}")
     if not texts:
         return "which is idle"
     return "which " + " and ".join(filter(None, [", ".join(texts[:-1]), texts[-1]]))

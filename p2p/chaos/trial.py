@@ -3,8 +3,8 @@
 Theory
 ------
 A calm run gives the expected answer, and the amount of work over which the faults are spread. Then comes the
-run with faults, which also repeats and divides work in every stage (`p2p.chaos.repeats`). Each run has a new
-ring, so that none reuses what another has computed or uploaded.
+run with faults, which also repeats, divides and interrupts work in every stage (`p2p.chaos.repeats`). Each
+run has a new ring, so that none reuses what another has computed or uploaded.
 
 If the answers differ, the program may be to blame without any loss. So it runs calmly again, `RECHECKS`
 times. Those runs come last, because a clock or a growing file then has moved at least as far as in the run
@@ -46,7 +46,7 @@ from p2p.chaos.programs import Program, Run
 from p2p.chaos.repeats import Repeats
 from p2p.chaos.ring import ChaosRing
 from p2p.chaos.scratch import Scratch
-from p2p.chaos.storm import RECOVERY_LIMIT_S, RingStuck, Storm, counted
+from p2p.chaos.storm import RECOVERY_LIMIT_S, RingStuck, Storm, counted, listed
 from p2p.errors import PeerError
 
 __all__ = ["Trial"]
@@ -72,6 +72,7 @@ class _Outcome:
     stages: int
     repeated_stages: int
     divided: int
+    raised: list[str]  # the tasks
 
     @property
     def units(self) -> int:
@@ -141,6 +142,8 @@ class Trial:
         except RingStuck as error:
             self.say(f"FAIL: the {noun} does not go on after a loss: {error}")
             return FAILED
+        if stormy.raised:
+            self.say(f"  raised an exception at the middle row of {listed(stormy.raised)}")
         self.say(f"  ended in {stormy.took_s:.1f} s{_repeats(stormy)}")
         if not stormy.answer.exit_code:  # else `_blame` shows its last messages
             self._show_warnings(stormy.answer, known=calm.answer)
@@ -198,6 +201,7 @@ class Trial:
                 stages=repeats.stages,
                 repeated_stages=repeats.repeated_stages,
                 divided=len(repeats.divided),
+                raised=[key.task for key in passages.begun_on if key in repeats.raised],
             )
 
     def _blame(self, differences: list[Difference], expected: Answer, stormy: _Outcome) -> None:
@@ -228,6 +232,8 @@ class Trial:
             f"FAIL: the {noun} {what} after a loss, and not without one; --seed {self.seed} repeats the plan"
         )
         self.say(_advice(differences) or _OF_A_LOSS)
+        if stormy.raised:
+            self.say(_OF_EXCEPTIONS)
         if stormy.divided:
             self.say(_OF_DIVISION)
 
@@ -261,6 +267,10 @@ _OF_A_LOSS = (
     "that a worker keeps, and for measured times. If there is none, this is a bug in ringreduce."
 )
 _OF_DIVISION = "Tasks were also divided. A function that needs earlier rows must not have divisible=True."
+_OF_EXCEPTIONS = (
+    "Some tasks also raised, and ran again. If a library holds your function's state, pass divisible=False, "
+    "so that they get a new process."
+)
 _OF_NO_ANSWER = "If its results go elsewhere, as to a database, let a script read them back and print them."
 _OF_PRINTS = (
     "A lost call runs again, and so prints again. If those lines only show progress, add --repeated-prints. "

@@ -84,6 +84,7 @@ class Passages:
     takers: list[int] = field(default_factory=list)
     lost: set[Path] = field(default_factory=set)
     before_last_stage: int = 0
+    _raised: dict[int, Work] = field(default_factory=dict)
     _calls_of_lost_batches: int = 0
     _stages: set[tuple[str, str]] = field(default_factory=set)
 
@@ -112,6 +113,28 @@ class Passages:
         if work is None or self.repeats is None:
             return Imposed.STAY_WHOLE
         return self.repeats.imposed_on(work.key)
+
+    def raises_after(self, child: int) -> int:
+        """Return after how many rows that attempt raises, or 0."""
+        work = self.open.get(child)
+        return 0 if work is None or self.repeats is None else self.repeats.raises_after(work.key)
+
+    def note_rows(self, child: int, rows: int) -> None:
+        """Note how many rows a child's attempt has passed."""
+        if (work := self.open.get(child)) is not None and self.repeats is not None:
+            self.repeats.rows.setdefault(work.key, rows)
+
+    def raised(self, child: int) -> None:
+        """Note that a child's attempt has raised, and is over unless it is `retried`."""
+        if (work := self.open.pop(child, None)) is not None and self.repeats is not None:
+            self._raised[child] = work
+            self.repeats.note_raised(work.key)
+
+    def retried(self, child: int) -> None:
+        """Note that a child runs that attempt again."""
+        if (work := self._raised.pop(child, None)) is not None and self.repeats is not None:
+            self.repeats.note_retried(work.key)
+            self.begin(child, work)
 
     def taped(self, child: int) -> None:
         """Note that a child has ended with a tape. Its task passes with a later attempt."""
@@ -243,6 +266,14 @@ class Turnstile:
                 passages.begin(child, Work(self._root / peer, job, stage, task))
             case [hook.DIVIDES]:
                 self._answer(child, passages.imposed_on(child).value.encode())
+            case [hook.RAISES]:
+                self._answer(child, hook.NUMBER.pack(passages.raises_after(child)))
+            case [hook.ROWS, int(rows)]:
+                passages.note_rows(child, rows)
+            case [hook.RAISED]:
+                passages.raised(child)
+            case [hook.RETRIED]:
+                passages.retried(child)
             case [hook.TAPED]:
                 passages.taped(child)
             case [hook.SUCCEEDED, int(units)]:

@@ -64,9 +64,44 @@ def test_a_discarded_attempt_brings_no_fault_nearer() -> None:
 
 
 def test_a_child_discards_a_success_but_hides_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hook, "_tell", lambda *_words, waits: hook.DISCARD)
+    monkeypatch.setattr(hook, "_tell", lambda *_words, **_: hook.DISCARD)
     error = pack_report(TaskError(3, 7, FailureKind.USER_CODE.value, "division by zero"))
     assert hook.reporting(error) == error
     report = unpack_report(hook.reporting(pack_report(TaskDone(3, 7))))
     assert isinstance(report, TaskError)
     assert (report.task, report.attempt, report.kind) == (3, 7, FailureKind.DISCARDED)
+
+
+def test_one_task_of_each_stage_raises_at_its_middle_once_its_first_result_is_discarded() -> None:
+    keys = [TaskKey("job", stage, task) for stage in "01" for task in "xyz"]
+    repeats = Repeats(rows=dict(zip(keys, (1, 9, 8, 0, 1, 1), strict=True)))
+    assert not any(map(repeats.raises_after, keys))
+    assert all(map(repeats.discards, keys))
+    assert list(map(repeats.raises_after, keys)) == [0, 4, 0, 0, 0, 0]
+
+
+def test_a_task_raises_again_only_if_its_process_has_gone_on() -> None:
+    work = Work(Path("a"), "job", "0", "map-0")
+    passages = Passages(repeats=Repeats())
+    passages.begin(1, work)
+    passages.note_rows(1, 10)
+    assert passages.discards(1, units=1)
+    passages.begin(2, work)
+    passages.raised(2)
+    assert not passages.open
+    passages.retried(2)
+    assert passages.raises_after(2) == 5
+    passages.raised(2)
+    passages.begin(3, work)
+    assert passages.raises_after(3) == 0
+
+
+def test_a_raised_exception_uses_no_attempt_even_if_user_code_swallows_it(monkeypatch) -> None:
+    monkeypatch.setattr(hook, "_tell", lambda *_words, **_: hook.GO_ON)
+    monkeypatch.setattr(hook._Process, "rows", 0)
+    monkeypatch.setattr(hook._Process, "raises_after", 2)
+    rows = hook.passing(iter("abcd"))
+    assert [next(rows), next(rows)] == ["a", "b"]
+    with pytest.raises(hook.ChaosError):
+        next(rows)
+    assert unpack_report(hook.reporting(pack_report(TaskDone(3, 7)))).kind == FailureKind.DISCARDED

@@ -99,6 +99,20 @@ def mapper(line):
 
 job = Job(mapper=mapper, setup=lambda: seen.clear(), divisible=True)
 """
+COMBINES = """
+from ringreduce import Job, batch
+
+counts = {"rows": 0}
+
+@batch("split")
+def mapper(lines):
+    for line in lines:
+        counts["rows"] += 1
+    yield "rows", counts["rows"]
+    counts["rows"] = 0
+
+job = Job(mapper=mapper, reducer=lambda key, values: [(key, sum(values))])
+"""
 STAMPS = """
 import time, ringreduce as rr
 rr.items(range(2)).map(lambda n: str(time.time())).write("ring:stamped")
@@ -211,6 +225,17 @@ def test_a_planted_bug_of_the_ring_differs_after_a_loss(user: User, bug: str, si
     user.environment |= {"PYTHONPATH": str(Path(__file__).parent / "planted"), "PLANTED": bug}
     code, printed = user.job("--kills", "2", "--seed", "5")
     assert (code, "FAIL: the job differs after a loss" in printed, sign in printed) == (1, True, True)
+
+
+@pytest.mark.parametrize("is_planted", [False, True])
+def test_an_exception_shows_if_its_process_goes_on_with_state(user: User, is_planted: bool) -> None:
+    if is_planted:
+        planted = str(Path(__file__).parent / "planted")
+        user.environment |= {"PYTHONPATH": planted, "PLANTED": "failed_process_goes_on"}
+    (user.project / "job.py").write_text(COMBINES)
+    code, printed = user.chaos("--kills", "1", "job.py", "in/0.txt")
+    assert "raised an exception at the middle row of main/map-00000" in printed.replace("job/", "main/")
+    assert (code, "differs after a loss" in printed) == (is_planted, is_planted)
 
 
 def test_one_fault_is_enough_to_show_an_effect_of_one_key_in_a_middle_stage(user: User) -> None:

@@ -1,4 +1,4 @@
-"""Plants the bug that `PLANTED` names into peers. None shows unless a peer is lost."""
+"""Plants the bug that `PLANTED` names into peers. None shows in a calm run."""
 
 import os
 import sys
@@ -28,5 +28,11 @@ def _retry_reads_one_record() -> None:
     ChildPool.submit = truncating  # type: ignore[method-assign]
 
 
-if "peer" in sys.orig_argv:
+def _failed_process_goes_on() -> None:
+    from mapreduce.tasks.passed_rows import PassedRows
+
+    PassedRows.may_have_state = lambda *_: False  # type: ignore[method-assign]
+
+
+if "peer" in sys.orig_argv or os.environ["PLANTED"] == "failed_process_goes_on":
     globals()[f"_{os.environ['PLANTED']}"]()
