@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, cast
 from mapreduce.errors import JobDefinitionError
 
 if TYPE_CHECKING:
-    from mapreduce.tasks.division.window import Window
-    from mapreduce.tasks.division.witnesses import Witnesses
+    from mapreduce.tasks.calls.window import Window
+    from mapreduce.tasks.calls.witnesses import Witnesses
 
 MAX_COUNTERS = 4_096  # of one task; on a ring, of a job too
 MAX_COUNTER_CHARS = 256

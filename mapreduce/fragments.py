@@ -39,7 +39,7 @@ class TapeExtent(NamedTuple):
 
 
 class Trial(IntEnum):
-    """How far a failed row is with its witness; see `mapreduce.tasks.division.witnesses`.
+    """How far a failed row is with its witness; see `mapreduce.tasks.calls.witnesses`.
 
     The values travel between peers. The first three are said of the row's own call. The others say how an
     attempt has ended that has called only other rows.

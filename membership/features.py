@@ -96,7 +96,7 @@ DIVISION_LEVEL: Final = 30
 SAVING_LEVEL: Final = 31
 """A slow task saves its progress, and attempts count for a call (`mapreduce.tasks.division`)."""
 WITNESS_LEVEL: Final = 32
-"""A row that crashes is skipped only where another succeeds (`mapreduce.tasks.division.witnesses`)."""
+"""A row that crashes is skipped only where another succeeds (`mapreduce.tasks.calls.witnesses`)."""
 
 MAX_NAMED = 4
 

@@ -418,7 +418,7 @@ def test_pickles_are_opened_in_child_processes_only() -> None:
         "mapreduce.tasks.caching.result_pickles",  # and the results in its caches
         "mapreduce.tasks.division.replaying",
         "mapreduce.tasks.division.tape_files",
-        "mapreduce.tasks.division.witnesses",
+        "mapreduce.tasks.calls.witnesses",
         "mapreduce.tasks.order_stream",
         "mapreduce.packing.user_code.pickles",
         "mapreduce.system.changes.locks",  # between a script and its helper; a peer has no helper

@@ -1,6 +1,6 @@
 """Chooses the machine on which a row that keeps crashing or hanging meets its witness.
 
-`mapreduce.tasks.division.witnesses` says what a witness is. For one row, a machine is in one of these states:
+`mapreduce.tasks.calls.witnesses` says what a witness is. For one row, a machine is in one of these states:
 
 =========  ================================================================  =========
 it is      until                                                             then

@@ -127,7 +127,7 @@ class Stage:
         """Return the call and its prepared function, or what stands for them to space and retry it."""
         standing = function = self.prepared()
         if self.call.per_minute is not None and not self.call.overlap:
-            from mapreduce.tasks.division.inner_calls import spaced
+            from mapreduce.tasks.calls.inner_calls import spaced
 
             standing = spaced(self.call, standing)
         if task._inner_call is not None and self._is_plain_call(function):

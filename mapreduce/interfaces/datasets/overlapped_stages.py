@@ -1,4 +1,4 @@
-"""The stage of a function that is async or has `threads=True`; see `mapreduce.tasks.division.window`.
+"""The stage of a function that is async or has `threads=True`; see `mapreduce.tasks.calls.window`.
 
 Other programs import none of this.
 
@@ -22,10 +22,10 @@ from mapreduce.errors import InputError
 from mapreduce.instances import instance_of
 from mapreduce.interfaces.datasets.chains import BATCH_ROWS, Stage, as_csv_rows
 from mapreduce.records.values.memory_sizes import next_chunk
-from mapreduce.tasks.division.call_runners import loop_of_process
-from mapreduce.tasks.division.row_copies import NOT_KEPT, plain_copy
+from mapreduce.tasks.calls.call_runners import loop_of_process
+from mapreduce.tasks.calls.row_copies import NOT_KEPT, plain_copy
+from mapreduce.tasks.calls.window import Window
 from mapreduce.tasks.division.task_functions import Transform
-from mapreduce.tasks.division.window import Window
 
 __all__ = ["StageCalls", "overlapped_rows", "overlapping"]
 

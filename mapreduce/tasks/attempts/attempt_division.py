@@ -30,9 +30,9 @@ from mapreduce.tasks.attempts.idle_advice import Wholeness
 from mapreduce.tasks.attempts.task_errors import is_of_debugger
 from mapreduce.tasks.attempts.watching import taken_input
 from mapreduce.tasks.call_marks import CallMark
+from mapreduce.tasks.calls.inner_calls import timed_results
 from mapreduce.tasks.division.divider import Divider, TapeFull
 from mapreduce.tasks.division.forcing import is_kept_whole
-from mapreduce.tasks.division.inner_calls import timed_results
 from mapreduce.tasks.division.input_stamps import Stamp, is_unchanged, stamp_of
 from mapreduce.tasks.division.more_tasks import REPARTITION, more_map_tasks, more_reduce_tasks
 from mapreduce.tasks.division.rest_requests import request_path

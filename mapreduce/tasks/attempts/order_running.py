@@ -23,7 +23,7 @@ from mapreduce.tasks.attempts.outgrown import warn_if_outgrown
 from mapreduce.tasks.attempts.task_errors import describe
 from mapreduce.tasks.attempts.watching import AttemptWatch
 from mapreduce.tasks.call_marks import CallMark
-from mapreduce.tasks.division.failed_frames import clear_frames, collect_cycles
+from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
 from mapreduce.tasks.division.tape_files import TapeReader
 from mapreduce.tasks.noticing.surroundings import take_notices
 from mapreduce.tasks.orders import (

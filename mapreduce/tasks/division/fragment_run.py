@@ -27,7 +27,7 @@ from mapreduce.tasks.division.task_functions import Transform
 from mapreduce.tasks.division.whole_reasons import undeclared
 
 if TYPE_CHECKING:
-    from mapreduce.tasks.division.witnesses import RowTrial
+    from mapreduce.tasks.calls.witnesses import RowTrial
 
 __all__ = ["FragmentRun", "last_tape"]
 

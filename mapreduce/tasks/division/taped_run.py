@@ -41,24 +41,24 @@ from mapreduce.fragments import FailedCall, TapeExtent, Trial
 from mapreduce.tasks.attempts.task_errors import error_line
 from mapreduce.tasks.attempts.user_results import checked_counters
 from mapreduce.tasks.call_marks import AT, INSIDE, CallMark
+from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
+from mapreduce.tasks.calls.inner_calls import InnerCall, InnerTries
+from mapreduce.tasks.calls.service_limits import free_wait_s, waiting_line
+from mapreduce.tasks.calls.tries import Tries, pause_s
 from mapreduce.tasks.division.call_counters import added_since
-from mapreduce.tasks.division.failed_frames import clear_frames, collect_cycles
 from mapreduce.tasks.division.forcing import forcing
-from mapreduce.tasks.division.inner_calls import InnerCall, InnerTries
 from mapreduce.tasks.division.saving import SavePoint, SavePoints
-from mapreduce.tasks.division.service_limits import free_wait_s, waiting_line
 from mapreduce.tasks.division.tape_files import Summary, TapeWriter
 from mapreduce.tasks.division.taping import Taping
 from mapreduce.tasks.division.task_functions import TaskFunction, Transform
-from mapreduce.tasks.division.tries import Tries, pause_s
 from mapreduce.tasks.division.whole_reasons import DATASETS, interface_of
 from mapreduce.tasks.starting.memory_limit import use_memory_reserve
 from mapreduce.tasks.task_files import stay_one
 
 if TYPE_CHECKING:
+    from mapreduce.tasks.calls.window import Window
+    from mapreduce.tasks.calls.witnesses import RowTrial, Witnesses
     from mapreduce.tasks.division.purity import Purity
-    from mapreduce.tasks.division.window import Window
-    from mapreduce.tasks.division.witnesses import RowTrial, Witnesses
 
 __all__ = ["RunSetup", "TapedAttempt", "TapedRun", "why_not_taped"]
 
@@ -172,7 +172,7 @@ class TapedRun(ABC):
             self._begin_witnessing(start)
         self.window: Window | None = None
         if (overlapped := setup.function.calls.overlapped) is not None:
-            from mapreduce.tasks.division import window, window_rules
+            from mapreduce.tasks.calls import window, window_rules
 
             self.window = window.Window(overlapped(), window_rules.WindowRules(self))
 
@@ -243,7 +243,7 @@ class TapedRun(ABC):
             numbers[INSIDE] = was_inside
 
     def _begin_witnessing(self, start: int) -> None:
-        from mapreduce.tasks.division.witnesses import RowTrial, Witnesses
+        from mapreduce.tasks.calls.witnesses import RowTrial, Witnesses
 
         setup = self._setup
         is_chain = interface_of(setup.function.owner) == DATASETS

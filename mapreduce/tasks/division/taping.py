@@ -25,14 +25,14 @@ from mapreduce.errors import BadValue
 from mapreduce.records.values.keeping import kept_pairs
 from mapreduce.tasks.attempts.skipped_records import Skipped
 from mapreduce.tasks.call_marks import AT, INSIDE, ROW, CallMark
+from mapreduce.tasks.calls.row_copies import RowCopies
+from mapreduce.tasks.calls.tries import Tries
 from mapreduce.tasks.division.call_counters import CallCounters
 from mapreduce.tasks.division.own_time import STALL_S
 from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, VALUE_COST_S, Pace
-from mapreduce.tasks.division.row_copies import RowCopies
 from mapreduce.tasks.division.tape_files import TapeWriter
 from mapreduce.tasks.division.tape_values import ResultPickler, small_copy
 from mapreduce.tasks.division.task_functions import RowFunction, StoredResults, Transform
-from mapreduce.tasks.division.tries import Tries
 from mapreduce.tasks.ranges.guards import readable_counters
 
 __all__ = ["Judge", "Taping"]

@@ -45,7 +45,7 @@ EXAMPLES_FOLDER = "examples/"
 ROW_LOOPS = (
     "interfaces/datasets/keyed_rows.py",
     "interfaces/datasets/row_loops.py",
-    "tasks/division/inner_calls.py",
+    "tasks/calls/inner_calls.py",
 )
 COMMAND_LISTENER = "tasks/noticing/started_programs.py"
 # These stand between a call and whoever hears of it.

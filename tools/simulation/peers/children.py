@@ -20,8 +20,9 @@ from mapreduce.tasks import child, child_state
 from mapreduce.tasks import child_pool as executor
 from mapreduce.tasks.attempts import order_running
 from mapreduce.tasks.call_marks import Marked, mark_path, read_mark
+from mapreduce.tasks.calls import inner_calls, witnesses
 from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.division import divider, inner_calls, own_time, taped_run, taping, witnesses
+from mapreduce.tasks.division import divider, own_time, taped_run, taping
 from mapreduce.tasks.task_files import SharedRuns
 from p2p.tasks import preloading
 from tools.simulation.peers.interception import Interception

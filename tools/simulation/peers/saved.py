@@ -18,7 +18,8 @@ from enum import StrEnum
 
 from mapreduce.engines.protocol.divisions import Divisions
 from mapreduce.plan import DEFAULT_SPLIT_BYTES
-from mapreduce.tasks.division import saving, tries
+from mapreduce.tasks.calls import tries
+from mapreduce.tasks.division import saving
 from p2p.storage import late_syncs
 from tools.simulation.chance import child_random
 from tools.simulation.peers import jobs, slow_jobs

@@ -7,7 +7,8 @@ import pytest
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.engines.local.local_fragments import LocalFragments
-from mapreduce.tasks.division import divider, inner_calls, own_time, taped_run, taping, witnesses
+from mapreduce.tasks.calls import inner_calls, witnesses
+from mapreduce.tasks.division import divider, own_time, taped_run, taping
 from tests.mapreduce.tasks.division.scenes import Scene
 
 

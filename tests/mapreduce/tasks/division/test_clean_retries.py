@@ -7,8 +7,9 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.fragments import FailedCall
-from mapreduce.tasks.division import failed_frames, taped_run
-from mapreduce.tasks.division.failed_frames import clear_frames
+from mapreduce.tasks.calls import failed_frames
+from mapreduce.tasks.calls.failed_frames import clear_frames
+from mapreduce.tasks.division import taped_run
 from tests.mapreduce.tasks.division.scenes import PAIRS, ROWS
 from tests.mapreduce.tasks.division.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.division.test_retries import failing

@@ -13,9 +13,9 @@ from mapreduce.engines.protocol.failed_calls import MAX_TOLD, FailedCalls
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.fragments import FailedCall
 from mapreduce.tasks.call_marks import AT, INSIDE, ROW, CallMark, mark_path, read_mark
+from mapreduce.tasks.calls.tries import Tries
 from mapreduce.tasks.child_process import Child
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
-from mapreduce.tasks.division.tries import Tries
 from mapreduce.tasks.loads import Load
 
 
@@ -177,7 +177,7 @@ def test_among_many_threads_only_the_guilty_row_is_skipped(tmp_path, hangs):
 @pytest.mark.slow
 def test_the_stacks_of_many_threads_fit_the_memory_limit_and_other_programs_import_no_window():
     with rr.session(workers=1, memory_bytes=512 << 20):
-        assert not any(rr.items([1]).map(lambda _: "mapreduce.tasks.division.window" in sys.modules))
+        assert not any(rr.items([1]).map(lambda _: "mapreduce.tasks.calls.window" in sys.modules))
         assert rr.items(range(300)).map(Meeting, threads=True, concurrency=300, max_attempts=1).count() == 300
 
 

@@ -3,7 +3,7 @@
 import pytest
 import ringreduce as rr
 
-from mapreduce.tasks.division.row_copies import contents_of, restore
+from mapreduce.tasks.calls.row_copies import contents_of, restore
 from tests.mapreduce.tasks.division.scenes import ROWS
 from tests.mapreduce.tasks.division.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.division.test_retries import failing

@@ -22,6 +22,7 @@ COUNTED = (
     "engines/protocol/",
     "engines/ring/",
     "tasks/division/",
+    "tasks/calls/",
 )
 # The event log has a fixed length, which so few rows do not fill.
 LEFT_OUT = "engines/protocol/changes.py _log"

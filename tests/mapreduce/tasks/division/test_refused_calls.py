@@ -9,8 +9,9 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.tasks.call_marks import AT
-from mapreduce.tasks.division import inner_calls, service_limits, taped_run
-from mapreduce.tasks.division.service_limits import interval_s
+from mapreduce.tasks.calls import inner_calls, service_limits
+from mapreduce.tasks.calls.service_limits import interval_s
+from mapreduce.tasks.division import taped_run
 from tests.mapreduce.tasks.division.scenes import PAIRS, ROWS
 from tests.mapreduce.tasks.division.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.division.test_retries import either as either  # noqa: PLC0414 - a fixture

@@ -9,10 +9,10 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.fragments import RestRequest
-from mapreduce.tasks.division.row_copies import RowCopies
+from mapreduce.tasks.calls.row_copies import RowCopies
+from mapreduce.tasks.calls.tries import FIRST_PAUSE_S, pause_s
 from mapreduce.tasks.division.saving import SavePoint, SavePoints
 from mapreduce.tasks.division.tape_files import TapeWriter
-from mapreduce.tasks.division.tries import FIRST_PAUSE_S, pause_s
 from tests.mapreduce.tasks.division.scenes import PAIRS, ROWS
 
 

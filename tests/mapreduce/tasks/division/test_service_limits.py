@@ -11,7 +11,7 @@ import pytest
 
 from mapreduce.context import task
 from mapreduce.instances import step_end
-from mapreduce.tasks.division.service_limits import (
+from mapreduce.tasks.calls.service_limits import (
     CATCH_UP_S,
     CallGate,
     free_wait_s,

@@ -11,10 +11,11 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.tasks.attempts.attempt_input import AttemptInput
-from mapreduce.tasks.division import service_limits, taping, window, window_rules
+from mapreduce.tasks.calls import service_limits, window, window_rules
+from mapreduce.tasks.calls.window import Window
+from mapreduce.tasks.division import taping
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 from mapreduce.tasks.division.taped_run import TapedRun
-from mapreduce.tasks.division.window import Window
 
 ROWS = 60
 NUMBERS = list(range(ROWS))

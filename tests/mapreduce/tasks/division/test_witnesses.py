@@ -8,7 +8,7 @@ import ringreduce as rr
 
 from mapreduce.fragments import FailedCall, Trial
 from mapreduce.tasks.call_marks import ROW, CallMark
-from mapreduce.tasks.division.tries import Tries
+from mapreduce.tasks.calls.tries import Tries
 from tests.mapreduce.tasks.division.scenes import PAIRS, ROWS
 from tests.mapreduce.tasks.division.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.division.test_retries import either as either  # noqa: PLC0414 - a fixture

@@ -22,9 +22,9 @@ from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from mapreduce.context import task
+from mapreduce.tasks.calls.row_copies import Contents, contents_of, restore
+from mapreduce.tasks.calls.service_limits import gate_of
 from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, VALUE_COST_S
-from mapreduce.tasks.division.row_copies import Contents, contents_of, restore
-from mapreduce.tasks.division.service_limits import gate_of
 from mapreduce.tasks.division.taping import Taping
 from mapreduce.tasks.ranges.guards import readable_counters
 

@@ -69,13 +69,13 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.context import task
 from mapreduce.errors import BadValue
 from mapreduce.records.values.memory_sizes import weight_of
-from mapreduce.tasks.division.call_runners import Try, loop_of_process, own_contexts, threads_of_step
-from mapreduce.tasks.division.failed_frames import clear_frames, collect_cycles
-from mapreduce.tasks.division.inner_calls import CallTimeout
-from mapreduce.tasks.division.row_copies import NOT_KEPT, plain_copy
-from mapreduce.tasks.division.service_limits import gate_of
+from mapreduce.tasks.calls.call_runners import Try, loop_of_process, own_contexts, threads_of_step
+from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
+from mapreduce.tasks.calls.inner_calls import CallTimeout
+from mapreduce.tasks.calls.row_copies import NOT_KEPT, plain_copy
+from mapreduce.tasks.calls.service_limits import gate_of
+from mapreduce.tasks.calls.window_rules import WindowRules
 from mapreduce.tasks.division.tape_values import opened, pickle_of_row
-from mapreduce.tasks.division.window_rules import WindowRules
 from mapreduce.tasks.starting.memory_limit import memory_limit_bytes
 
 if TYPE_CHECKING:

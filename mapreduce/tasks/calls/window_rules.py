@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from mapreduce.context import task
 from mapreduce.tasks.attempts.task_errors import error_line
-from mapreduce.tasks.division.tries import pause_s
+from mapreduce.tasks.calls.tries import pause_s
 
 if TYPE_CHECKING:
     from mapreduce.tasks.division.taped_run import TapedRun

@@ -1,0 +1,1 @@
+"""Makes the calls of a task: repeats those that fail, and overlaps those that wait."""
