@@ -9,14 +9,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, ExitStack, nullcontext
+from contextlib import AbstractContextManager, ExitStack
 from typing import TYPE_CHECKING, Any, cast
 
 from mapreduce.errors import JobDefinitionError
 
 if TYPE_CHECKING:
-    from mapreduce.tasks.calls.window import Window
-    from mapreduce.tasks.calls.witnesses import Witnesses
+    from mapreduce.tasks.calls.caller import Caller
 
 MAX_COUNTERS = 4_096  # of one task; on a ring, of a job too
 MAX_COUNTER_CHARS = 256
@@ -75,13 +74,7 @@ class TaskContext:
         self._origin: tuple[int, ...] = ()  # of the current row; see `datasets.slicing.dealing`
         self._urgent_warning = ""  # see `Live.warning`
         self._note_failed_read: Callable[[Exception], None] | None = None
-        self._through: Callable[..., Any] | None = None  # see `AttemptDivision`
-        self._inner_call: Callable[..., Any] | None = None  # see `TapedRun.inner_call`
-        self._timed_results: Callable[..., Any] | None = None  # see `inner_calls.timed_results`
-        self._wait: Callable[[float], None] | None = None  # see `TapedRun.wait`
-        self._building: Callable[[], AbstractContextManager[None]] = nullcontext  # see `TapedRun.building`
-        self._witnesses: Witnesses | None = None  # of an attempt that may skip rows
-        self._window: Window | None = None  # of an attempt whose function has many calls at once
+        self._caller: Caller | None = None  # of the running attempt
         self._input: Any = None  # the running `AttemptInput`
         self._at_end = ExitStack()  # it is closed when an attempt ends in any way
 

@@ -5,7 +5,16 @@ from __future__ import annotations
 from enum import Enum, IntEnum
 from typing import NamedTuple
 
-__all__ = ["FailedCall", "Fragment", "Imposed", "RestRequest", "Restart", "TapeExtent", "Trial"]
+__all__ = [
+    "FailedCall",
+    "Fragment",
+    "Imposed",
+    "RestRequest",
+    "Restart",
+    "TapeExtent",
+    "Trial",
+    "gets_new_process",
+]
 
 
 class TapeExtent(NamedTuple):
@@ -41,8 +50,8 @@ class TapeExtent(NamedTuple):
 class Trial(IntEnum):
     """How far a failed row is with its witness; see `mapreduce.tasks.calls.witnesses`.
 
-    The values travel between peers. The first three are said of the row's own call. The others say how an
-    attempt has ended that has called only other rows.
+    The values travel between peers. The first three and the last are said of the row's own call. The others
+    say how an attempt has ended that has called only other rows.
     """
 
     NONE = 0
@@ -54,6 +63,7 @@ class Trial(IntEnum):
     NO_WITNESS = 6
     NO_OTHER_ROW = 7
     FOUND_IN_TASK = 8
+    RAISED = 9  # in a step with a fallback, where an error needs no witness
 
 
 class FailedCall(NamedTuple):
@@ -87,11 +97,16 @@ class FailedCall(NamedTuple):
     @property
     def is_of_trial(self) -> bool:
         """Whether the attempt has sought a witness, instead of trying this row."""
-        return self.trial > Trial.WITNESSED
+        return Trial.WITNESSED < self.trial < Trial.RAISED
 
     def needs_new_process(self, max_attempts: int) -> bool:
-        """Whether its next try is the third or the last. Its process may hold a dead connection."""
-        return self.tries < max_attempts and self.tries in (2, max_attempts - 1)
+        """See `gets_new_process`."""
+        return gets_new_process(self.tries, max_attempts)
+
+
+def gets_new_process(failures: int, max_attempts: int) -> bool:
+    """Whether a call's next try is the third or the last. Its process may hold a dead connection."""
+    return failures < max_attempts and failures in (2, max_attempts - 1)
 
 
 class Restart(NamedTuple):

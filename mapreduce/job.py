@@ -18,6 +18,7 @@ from dataclasses import dataclass, field, fields, replace
 from math import inf
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
+from mapreduce.concurrency import dataset_stages
 from mapreduce.equality import equal_values
 from mapreduce.errors import JobDefinitionError, TaskFailed, note_details
 from mapreduce.stored_by_name import stored_by_name
@@ -303,6 +304,12 @@ class Step:
         """Whether its mapper stems from a dataset with `cache=`."""
         mapper: Any = self.mapper
         return hasattr(type(mapper), "with_caches") and bool(mapper.caches)
+
+    @property
+    def has_fallback(self) -> bool:
+        """Whether its mapper stems from a dataset with `fallback=`."""
+        mappers = (self.mapper, *(side.mapper for side in (self.sides or {}).values()))
+        return any(stage.call.fallback for mapper in mappers for stage in dataset_stages(mapper))
 
     @property
     def map_only(self) -> bool:

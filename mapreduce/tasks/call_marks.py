@@ -28,7 +28,8 @@ _OLDEST_ROW, _OLDEST_AT = 11, 12
 
 _NUMBERS = struct.Struct("13d")
 _PLACE = struct.Struct("920s")
-_EMPTY = bytes(_NUMBERS.size + _PLACE.size)
+_ADVICE = struct.Struct("512s")
+_EMPTY = bytes(_NUMBERS.size + _PLACE.size + _ADVICE.size)
 _MOST = 2**53
 
 
@@ -58,6 +59,14 @@ class CallMark:
         self.numbers[_LIMITS_CALLS] = limits_calls
         self.numbers[_IS_RESUMABLE] = is_resumable
         self.numbers[_MAY_SKIP] = may_skip
+
+    def limit_calls(self) -> None:
+        """Set only the first of these rules."""
+        self.numbers[_LIMITS_CALLS] = True
+
+    def set_advice(self, advice: str) -> None:
+        """See `Marked`."""
+        _ADVICE.pack_into(self._memory, _NUMBERS.size + _PLACE.size, advice.encode(errors="backslashreplace"))
 
     def set_call(self, failed_tries: int, place: str) -> None:
         """Say how often the next call has failed, and where its row comes from."""
@@ -99,12 +108,14 @@ class Marked(NamedTuple):
         place: Its row comes from here. It is "" unless this may be its last try.
         at: See `AT`.
         limits_calls: The time limit counts from then, and not from the start of the attempt.
+        advice: It says why a crash repeats the whole task. It is "" unless this may be the last attempt.
     """
 
     call: FailedCall | None = None
     place: str = ""
     at: float = 0.0
     limits_calls: bool = False
+    advice: str = ""
 
 
 def read_mark(path: str) -> Marked:
@@ -112,12 +123,14 @@ def read_mark(path: str) -> Marked:
     try:
         with open(path, "rb") as file:
             numbers = _NUMBERS.unpack(file.read(_NUMBERS.size))
-            place = file.read(_PLACE.size).rstrip(b"\0").decode(errors="replace")
+            place, advice = (
+                file.read(text.size).rstrip(b"\0").decode(errors="replace") for text in (_PLACE, _ADVICE)
+            )
     except (OSError, struct.error):
         return Marked()
     if not all(0 <= number < _MOST for number in numbers):
         return Marked()
-    marked = Marked(None, "", numbers[_OLDEST_AT] or numbers[AT], bool(numbers[_LIMITS_CALLS]))
+    marked = Marked(None, "", numbers[_OLDEST_AT] or numbers[AT], bool(numbers[_LIMITS_CALLS]), advice)
     if numbers[_OLDEST_ROW] >= 1:  # it is a suspect, so it is neither named nor skipped
         return marked._replace(
             call=FailedCall(int(numbers[_OLDEST_ROW]) - 1, 1, bool(numbers[_IS_RESUMABLE]), False)

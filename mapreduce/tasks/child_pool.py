@@ -496,7 +496,7 @@ class ChildPool:
         died = ChildDied(
             order=running,
             unbegun=tuple(orders),
-            reason=child.killed_for or how_it_ended(child.process.returncode or 0),
+            reason=(child.killed_for or how_it_ended(child.process.returncode or 0)) + fatal.advice,
             output="\n".join([*child.output.last_lines(), *child.last_frames()]),
             call=fatal.call,
             place=fatal.place,

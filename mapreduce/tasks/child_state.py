@@ -169,7 +169,7 @@ class ChildState:
         self.prepare()
         if self._mark is None:
             self._mark = CallMark()
-            if self.imports is not None and self.setup.may_divide and self.setup.max_attempts:
+            if self.imports is not None and self.setup.max_attempts:
                 with suppress(OSError):  # some file systems cannot map files; a crash then names no row
                     self._mark = CallMark(mark_path(self.setup.work_dir, os.getpid()))
         return self._mark

@@ -27,13 +27,17 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from mapreduce.concurrency import dataset_stages
+from mapreduce.context import task
+from mapreduce.instances import is_mapper_class
 from mapreduce.job import Step
 from mapreduce.packing.specs.whole_tasks import OF_STATE
+from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.state.row_state import may_change_state
+from mapreduce.tasks.calls.snapshots import can_change
 from mapreduce.tasks.division.task_functions import calls_of
 from mapreduce.tasks.division.whole_reasons import DATASETS, JOBS, interface_of, is_ours
 
-__all__ = ["may_have_state"]
+__all__ = ["may_have_state", "may_hold_objects"]
 
 
 class _Function(NamedTuple):
@@ -59,6 +63,20 @@ def may_have_state(step: Step, kind: str) -> bool:
                 unclear.append(function)
     try:
         return bool(unclear) and may_change_state(unclear, once_empty=step.empty_names)
+    except Exception:  # any object may have a class that raises anything
+        return True
+
+
+def may_hold_objects(step: Step, kind: str) -> bool:
+    """Whether such a task's functions may have a client or a model, whatever the user has declared."""
+    sides = list(_sides(step, kind))
+    functions = [one.function for _, some, _ in sides for one in some]
+    if any(one.setup is not None for one, _, _ in sides) or any(map(is_mapper_class, functions)):
+        return True
+    try:
+        values = (named.value for named in reach(functions, through_data=False).named)
+        of_libraries = (one for one in values if type(one).__module__ not in ("builtins", "logging"))
+        return any(one is not task and can_change(one) for one in of_libraries) or may_change_state(functions)
     except Exception:  # any object may have a class that raises anything
         return True
 

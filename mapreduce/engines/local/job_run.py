@@ -26,7 +26,8 @@ from mapreduce.engines.local.local_limits import free_runs, is_disk_tight
 from mapreduce.engines.local.recorder import Recorder
 from mapreduce.engines.local.stage import LocalStage
 from mapreduce.engines.local.warm import warm_executor
-from mapreduce.errors import TooManyBadRecords
+from mapreduce.engines.protocol.fallback_counts import why_nothing_works
+from mapreduce.errors import TaskFailed, TooManyBadRecords
 from mapreduce.job import UNNAMED, Job, Step, TotalOrder
 from mapreduce.needs import MEMORY, amounts_of
 from mapreduce.packing.specs.options import RunOptions, output_style
@@ -410,6 +411,8 @@ class JobRun:
             self._totals.spilled_bytes += done.spilled_bytes
             self._totals.bad_records += done.bad_records
             self._totals.retried_calls += done.retried_calls
+        if problem := why_nothing_works(self._totals.counters):
+            raise TaskFailed(problem)
         limit = self._job.steps[setup.step].skip_limit
         if stage.kind == "map" and sum(done.bad_records for done in reports) > limit > 0:
             raise TooManyBadRecords(f"step {setup.step!r}: more than {limit} bad records")
@@ -485,7 +488,8 @@ class JobRun:
 
     def open_stage(self, setup: StepSetup, orders: list[Order], limit: int) -> LocalStage:
         """Return a stage whose tasks have not begun."""
-        return LocalStage(setup, orders, limit, self._job.steps[setup.step].skip_limit)
+        step = self._job.steps[setup.step]
+        return LocalStage(setup, orders, limit, step.skip_limit, has_fallback=step.has_fallback)
 
     def task_committed(self, stage: LocalStage, done: TaskDone) -> None:  # noqa: ARG002  # for subclasses
         """Take note of a task's winning attempt."""

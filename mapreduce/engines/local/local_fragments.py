@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, cast
 
 from mapreduce.engines.local.held_inputs import HeldInputs
 from mapreduce.engines.protocol.divisions import Divisions
-from mapreduce.engines.protocol.failed_calls import FailedCalls
+from mapreduce.engines.protocol.failed_calls import FailedCalls, given_up_limit
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.fragments import RestRequest, TapeExtent
 from mapreduce.plan import Split
@@ -39,9 +39,11 @@ class LocalFragments:
         numbers: It maps the task and attempt of each running fragment to its number in the pool.
     """
 
-    def __init__(self, setup: StepSetup, kind: str, pool: TaskPool, skip_limit: int) -> None:
+    def __init__(
+        self, setup: StepSetup, kind: str, pool: TaskPool, skip_limit: int, has_fallback: bool
+    ) -> None:
         self.divisions = Divisions(pool, skip_limit)
-        self.calls = FailedCalls(pool, setup.max_attempts, skip_limit)
+        self.calls = FailedCalls(pool, setup.max_attempts, given_up_limit(skip_limit, has_fallback))
         self.numbers: dict[tuple[int, int], int] = {}
         self._setup = setup
         self._kind = kind

@@ -21,6 +21,7 @@ from mapreduce.engines.local.job_run import JobRun
 from mapreduce.engines.local.local_limits import task_resources
 from mapreduce.engines.local.notebook import shown_in_notebook
 from mapreduce.engines.local.results import LocalResult
+from mapreduce.engines.protocol.fallback_counts import fallback_warnings
 from mapreduce.errors import ClusterUnavailable, EnvironmentFailed, InputError, UsageError, describe_os_error
 from mapreduce.job import Job
 from mapreduce.packing.specs.configuring import configured
@@ -214,7 +215,8 @@ def _run_in(
         finally:
             secrets = variables_of(options["env"] or {}).values()
             engine.recorder.publish(options, [*engine.params.values(), *secrets], tell)
-    for line in [*layout_warnings(report["counters"]), *damage_warnings(report["counters"])]:
+    counters = report["counters"]
+    for line in [*layout_warnings(counters), *damage_warnings(counters), *fallback_warnings(counters)]:
         tell(line)
     tell_retried_calls(report["retried_calls"], tell)
     report["counters"] = without_layouts(report["counters"])

@@ -49,9 +49,19 @@ class LocalStage:
         limit: The tasks run one after another, and read at most this many records in all. With 0, they run in
             parallel and read everything.
         skip_limit: The step may skip so many bad records.
+        has_fallback: See `Step`.
     """
 
-    def __init__(self, setup: StepSetup, orders: list[Order], limit: int = 0, skip_limit: int = 0) -> None:
+    def __init__(
+        self,
+        setup: StepSetup,
+        orders: list[Order],
+        limit: int = 0,
+        skip_limit: int = 0,
+        *,
+        has_fallback: bool = False,
+    ) -> None:
+        self._has_fallback = has_fallback
         self._skip_limit = skip_limit
         self._resuming: set[int] = set()  # these tasks are to retry a call
         self.setup = setup
@@ -116,7 +126,9 @@ class LocalStage:
         from mapreduce.engines.local.local_fragments import LocalFragments
 
         if self.fragments is None:
-            self.fragments = LocalFragments(self.setup, self.kind, self.pool, self._skip_limit)
+            self.fragments = LocalFragments(
+                self.setup, self.kind, self.pool, self._skip_limit, self._has_fallback
+            )
             for report in filter(None, self.reports):
                 self.fragments.done(report)
         return self.fragments
@@ -171,7 +183,9 @@ class LocalStage:
             self.pool.returned(task)
         else:
             # Meanwhile an outage may end, and the first call of another task is a witness.
-            needs_witness = self._skip_limit > 0 and tried == self.setup.max_attempts - 1
+            needs_witness = (
+                self._skip_limit > 0 or self._has_fallback
+            ) and tried == self.setup.max_attempts - 1
             is_deferred = (error.is_spent or needs_witness) and self.pool.waiting_count > 0
             self.pool.failed(task, _HERE, counts=False, resume_at=now + LAST_TRY_S if is_deferred else 0.0)
         self._resuming.add(task)

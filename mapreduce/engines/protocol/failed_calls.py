@@ -1,4 +1,4 @@
-"""Decides what becomes of a call that has ended an attempt, for both engines; see `mapreduce.tasks.division`.
+"""Decides what becomes of a call that has ended an attempt, for both engines; see `mapreduce.tasks.calls`.
 
 An attempt retries most calls by itself. The engine hears only of one that has killed its process, is due for
 a new one, or has failed after it had yielded something. The first line that holds decides:
@@ -41,14 +41,21 @@ from mapreduce.engines.protocol.row_trials import RowTrials
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.fragments import FailedCall, TapeExtent, Trial
 
-__all__ = ["MAX_REASON_CHARS", "MAX_TOLD", "FailedCalls"]
+__all__ = ["MAX_REASON_CHARS", "MAX_TOLD", "FailedCalls", "given_up_limit"]
 
 MAX_REASON_CHARS = 200
 MAX_TOLD = 256  # to one attempt
 MOST_EXTRA_TRIES = 100  # a try may land on another peer than it should, or fail in another function
+# A fallback takes any number of rows. This one only bounds the search for a witness.
+FALLBACK_ROWS = 100
 
 HAS_SUCCEEDED = "; the row is not skipped, since it has succeeded before"
 NO_WITNESS = "; the row is not skipped, since no other row succeeds either"
+
+
+def given_up_limit(skip_limit: int, has_fallback: bool) -> int:
+    """Return how many rows a step may give up after a crash. To a fallback, a row is "skipped" too."""
+    return max(skip_limit, FALLBACK_ROWS if has_fallback else 0)
 
 
 @dataclass(slots=True)
@@ -240,7 +247,9 @@ class FailedCalls:
         last = self._max_attempts - 1
         tries = self._max_attempts if row.is_skipped else min(row.call.tries, last)
         call = FailedCall(row.call.row, tries, row.call.is_resumable, row.is_skipped, row.call.reason)
-        if tries != last or not self._needs_witness or self._has_succeeded(task, row):
+        call = call._replace(function=row.call.function)
+        needs_witness = self._needs_witness and row.call.trial != Trial.RAISED
+        if tries != last or not needs_witness or self._has_succeeded(task, row):
             return call
         return row.trials.told(node, call)
 

@@ -18,7 +18,7 @@ from mapreduce.interfaces.datasets.chains import Stage, as_csv_rows
 from mapreduce.stored_by_name import stored_by_name
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.caching.cached import Cached
-from mapreduce.tasks.division.task_functions import Transform
+from mapreduce.tasks.calls.fallbacks import Fallback
 
 if TYPE_CHECKING:
     from mapreduce.tasks.caching.cached_calls import CachedCalls
@@ -39,10 +39,10 @@ class CachedStage(Stage):
 
     def applied(self, rows: Iterator[Any]) -> Iterator[Any]:
         """See `Stage.applied`."""
-        if task._witnesses is not None:
-            if task._witnesses.repeated is self.call.function:  # a stored result would prove nothing
+        if task._caller is not None and (witnesses := task._caller.witnesses) is not None:
+            if witnesses.repeated is self.call.function:  # a stored result would prove nothing
                 return Stage.applied(self, rows)
-            rows = task._witnesses.reaching(self.call.function, rows, is_called=False)
+            rows = witnesses.reaching(self.call.function, rows, is_called=False)
         calls = self.open_cache()
         if self.takes_csv_rows:
             rows = as_csv_rows(rows)
@@ -63,15 +63,18 @@ class CachedStage(Stage):
         from mapreduce.tasks.caching.cached_calls import CachedCalls
 
         call = self.call
+        fallback = Fallback(call, task._caller) if call.fallback and task._caller else None
         calls = CachedCalls(
             self.cached,
             call.method,
             call.place,
             call.function,
-            self._transform,
+            partial(replace(self, spans_files=False)._transform, is_cached=True),
             takes_csv_rows=self.takes_csv_rows,
             redo=self.redo,
             difference=self._difference if self.cached.settings else None,
+            fallback=fallback,
+            fall_back=None if fallback is None else partial(self.fallen_back, fallback),
         )
         _open_calls[id(self)] = calls
         task._at_end.callback(lambda: _open_calls.pop(id(self)).close())
@@ -81,6 +84,3 @@ class CachedStage(Stage):
         from mapreduce.engines.kept.versions.imported_objects import difference_from
 
         return difference_from(self.cached.settings)
-
-    def _transform(self) -> Transform:
-        return partial(replace(self, spans_files=False)._passed, *self._callable())

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from inspect import isgeneratorfunction
-from itertools import chain, islice, repeat
+from itertools import chain, islice, repeat, takewhile
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from mapreduce.context import task
@@ -21,6 +21,7 @@ from mapreduce.interfaces.datasets.chain_outputs import FORMS, Gives, fields_of_
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.keyed_rows import keyed_rows, rows_by_key
 from mapreduce.interfaces.datasets.pair_joins import looked_up_rows, shortcut_of
+from mapreduce.interfaces.datasets.reused_rows import as_given
 from mapreduce.interfaces.datasets.row_loops import (
     filtered_rows,
     lazy_rows,
@@ -29,7 +30,14 @@ from mapreduce.interfaces.datasets.row_loops import (
     suits_core,
 )
 from mapreduce.interfaces.datasets.table_stages import applied_to_tables, watched_tables
-from mapreduce.interfaces.datasets.verb_functions import Keyed, by_key, counted, task_number, with_path
+from mapreduce.interfaces.datasets.verb_functions import (
+    Keyed,
+    Reducing,
+    by_key,
+    counted,
+    task_number,
+    with_path,
+)
 from mapreduce.job import ARROW, batch_kind
 from mapreduce.plan import Split
 from mapreduce.records.columns.plain_rows import rows_among_pairs, rows_of_block
@@ -46,12 +54,14 @@ from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.attempts.dataset_rows import plain_pair
 from mapreduce.tasks.attempts.user_results import iterable_results
+from mapreduce.tasks.calls.inner_calls import InnerCall, inner_call, timed_results
 from mapreduce.tasks.division.task_functions import RowFunction, StoredResults, Transform, calls_of
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.overlapped_stages import StageCalls
     from mapreduce.tasks.caching.cached import Cached
     from mapreduce.tasks.caching.cached_calls import CachedCalls
+    from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
 
 __all__ = [
     "DEALT",
@@ -113,26 +123,31 @@ class Stage:
             warn(self.state_warning)
         return self.call.prepared()
 
-    def _is_plain_call(self, function: object) -> bool:
-        """Whether it is a user's function that has done its work when it returns."""
+    def _may_repeat(self, function: object) -> bool:
+        """Whether it is a user's function of rows, and not that of a key or a fold."""
         is_users = not self.call.is_ours and type(function) is not Keyed
-        is_mapping = self.call.method in ("map", "flat_map", "filter", "map_batches")
-        return is_users and is_mapping and not isgeneratorfunction(function)
+        return is_users and self.call.method in ("map", "flat_map", "filter", "map_batches")
 
     def applied(self, rows: Iterator[Any]) -> Iterator[Any]:
         """Return the stage's rows, given those before it."""
-        return self._passed(*self._callable(), as_csv_rows(rows) if self.takes_csv_rows else rows)
+        return self._transform()(as_csv_rows(rows) if self.takes_csv_rows else rows)
 
-    def _callable(self) -> tuple[Call, Callable[[Any], Any]]:
-        """Return the call and its prepared function, or what stands for them to space and retry it."""
-        standing = function = self.prepared()
-        if self.call.per_minute is not None and not self.call.overlap:
-            from mapreduce.tasks.calls.inner_calls import spaced
+    def _transform(self, *, is_cached: bool = False) -> Transform:
+        """Return what passes rows to the prepared function, and spaces and repeats its calls."""
+        call, function = self.call, self.prepared()
+        may_repeat = self._may_repeat(function)
+        if call.per_minute is not None and not call.overlap:
+            from mapreduce.tasks.calls.rate_limits import spaced
 
-            standing = spaced(self.call, standing)
-        if task._inner_call is not None and self._is_plain_call(function):
-            standing = task._inner_call(standing)
-        return (self.call if standing is function else replace(self.call, arguments=1)), standing
+            call, function = replace(call, arguments=1), spaced(call, function)
+        inner = inner_call(self.call, function, is_cached=is_cached) if may_repeat else None
+        return partial(self._passed, call, function, inner)
+
+    def fallen_back(self, fallback: Fallback, rows: list[Any], given_up: GivenUp) -> Iterator[Any]:
+        """Return the stage's rows for those of one call, which has failed for good."""
+        argument = rows if self.call.method == "map_batches" else rows[0]
+        function = partial(fallback.result, given_up=given_up)
+        return self.results_of(replace(self.call, arguments=1), function, iter((argument,)))
 
     def open_cache(self) -> CachedCalls | None:
         """Return its cache for the running attempt, which only a `CachedStage` has."""
@@ -146,11 +161,20 @@ class Stage:
             return _batches_across_files(self.call, rows, self.size)
         return _batches(rows, self.size) if self.size else chunks(rows, BATCH_ROWS)
 
-    def _passed(self, call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
-        if task._witnesses is not None and not call.is_ours:
+    def _passed(
+        self, call: Call, function: Callable[[Any], Any], inner: InnerCall | None, rows: Iterator[Any]
+    ) -> Iterator[Any]:
+        caller = task._caller
+        if caller is not None and caller.witnesses is not None and not call.is_ours:
             users = function.key.function if type(function) is Keyed and function.key else call.function
-            rows = task._witnesses.reaching(users, rows, is_called=True)
-        return self.results_of(call, function, self.batched(rows) if call.method == "map_batches" else rows)
+            rows = caller.witnesses.reaching(users, rows, is_called=True)
+        if call.method == "map_batches":
+            rows = self.batched(rows)
+        if inner is None:
+            return self.results_of(call, function, rows)
+        rows = iter(rows)
+        followed = self.results_of(replace(call, arguments=1), inner, inner.while_followed(rows))
+        return chain(followed, self.results_of(call, function, rows))
 
     def results_of(self, call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:
         """Call a prepared function for each of these rows or batches."""
@@ -170,8 +194,8 @@ class Stage:
         # A generator function neither runs nor returns anything when it is called.
         is_plain = isgeneratorfunction(function) and suits_core(function)
         results = map(function, rows) if is_plain else _collections(call, function, rows)
-        if task._timed_results is not None and not call.is_ours:
-            results = map(partial(task._timed_results, call.place), results)
+        if task._caller is not None and task._caller.generator_limit_s and not call.is_ours:
+            results = map(partial(timed_results, task._caller.generator_limit_s, call.place), results)
         return chain.from_iterable(results)
 
 
@@ -261,12 +285,13 @@ class Chain:
 
     def __call__(self, records: Iterator[Any]) -> Iterator[Any]:
         rows = self._rows_of(records)
-        if task._through is None:
+        run = None if task._caller is None else task._caller.run
+        if run is None:
             rows = self._applied(slice(None), rows)
         else:
             span = self._users_span()
             rows = self._applied(slice(span.start), rows)
-            rows = task._through(self, partial(self._applied, span), rows)
+            rows = run.through_mapper(self, partial(self._applied, span), rows)
             rows = self._applied(slice(span.stop, None), rows)
         if self.gives == "fields" and self.reads and not self.stages:
             return chain.from_iterable(map(fields_of_stored, chunks(rows, CACHED_ROWS)))
@@ -285,6 +310,8 @@ class Chain:
             if stage.call.method == "map_batches" and stage is not self.stages[0]:
                 # A function may change a row and yield it again, while the batch still holds it.
                 rows = (type(row)(row) if type(row) in (dict, list, Row) else row for row in rows)
+            if self._holds_users_rows(stage):
+                rows = as_given(iter(rows), stage.size)
             if stage.call.overlap:
                 from mapreduce.interfaces.datasets.overlapped_stages import overlapped_rows
 
@@ -294,6 +321,12 @@ class Chain:
             if stage.expected_columns:
                 rows = watch_of(stage.call.place, stage.expected_columns).passed(rows)
         return rows
+
+    def _holds_users_rows(self, stage: Stage) -> bool:
+        """Whether a stage holds several rows at once, which come from a function of the user's."""
+        if stage.call.method != "map_batches" and type(stage.call.function) is not Reducing:
+            return False
+        return any(not one.call.is_ours for one in takewhile(lambda one: one is not stage, self.stages))
 
     def _users_span(self) -> slice:
         """Return the stages from the user's first function to the last. A fold counts as a combiner."""

@@ -25,7 +25,7 @@ from mapreduce.packing.specs.whole_tasks import (
     inherited,
 )
 
-__all__ = ["hinders_cache", "with_chosen_tasks", "with_declarations"]
+__all__ = ["hinders_cache", "hinders_fallback", "with_chosen_tasks", "with_declarations"]
 
 # These have one partition without the user's asking.
 _GATHERING_VERBS = ("limit", "sample")
@@ -62,6 +62,18 @@ def hinders_cache(stages: tuple[Stage, ...], added: Stage) -> bool:
         return True
     step = with_declarations(Step(mapper=chain))
     return not (step.divisible or step.is_sliceable)
+
+
+def hinders_fallback(stages: tuple[Stage, ...], added: Stage) -> bool:
+    """Whether a crash would not name the row of a function with a fallback if all these were in one step."""
+    joined = (*stages, added)
+    multiple = Chain(joined).row_function.multiple
+    for at, stage in enumerate(joined):
+        if stage.call.fallback and (stage.size or stage.call.method != "map_batches"):
+            follows_many = any(one.call.method in ("flat_map", "map_batches") for one in joined[:at])
+            if follows_many or multiple != (stage.size or 1):
+                return any(not one.call.is_ours for one in joined if one is not stage)
+    return False
 
 
 def with_chosen_tasks(verb: str, step: Step, earlier: Mapping[str, Step]) -> Step:

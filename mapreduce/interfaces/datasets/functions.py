@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from types import FunctionType, ModuleType
@@ -35,7 +36,7 @@ from mapreduce.system.annotations import (
 )
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["Call", "Definition", "caller"]
+__all__ = ["Call", "Definition", "accepts", "caller"]
 
 Variable = tuple[int, str]  # the id of a cell or of a module's globals, and a name
 
@@ -65,6 +66,7 @@ class Call:
             function with neither `overlap` nor `per_minute`. See `mapreduce.concurrency`.
         in_flight: One attempt may have so many calls at once.
         per_minute: One attempt may begin so many calls in a minute; None means any number.
+        fallback: It gives the result of a call that has failed for good.
     """
 
     method: str
@@ -79,6 +81,7 @@ class Call:
     shares: int = field(default=0, compare=False)
     in_flight: int = field(default=1, compare=False)
     per_minute: float | None = field(default=None, compare=False)
+    fallback: Callable[[Any, Any], Any] | None = field(default=None, compare=False)
 
     __not_fingerprinted__: ClassVar[tuple[str, ...]] = ("where",)
 
@@ -90,7 +93,7 @@ class Call:
         overlap = _overlap_of(method, function, awaits)
         if unpacks and batch_kind(function) is not None:
             raise JobDefinitionError(f"{method} passes single rows; give a @batch function to map_batches")
-        if type(function) is partial and is_mapper_class(function.func) and _accepts(function, 0):
+        if type(function) is partial and is_mapper_class(function.func) and accepts(function, 0):
             function = Constructor(function.func, *function.args, **function.keywords)
         count = _required_arguments(function.func if isinstance(function, Constructor) else function)
         if count is None or (count > 1 and not unpacks):
@@ -101,7 +104,7 @@ class Call:
     @classmethod
     def of_two(cls, method: str, function: Any) -> Call:
         """Check a function that combines two values, or raise `JobDefinitionError`."""
-        if not callable(function) or async_kind(function) == "coroutine" or not _accepts(function, 2):
+        if not callable(function) or async_kind(function) == "coroutine" or not accepts(function, 2):
             raise JobDefinitionError(f"{method}({short_repr(function)}): expected a function of two values")
         return cls(method, function, 2, caller())
 
@@ -128,8 +131,9 @@ class Call:
 
     def prepared(self) -> Callable[[Any], Any]:
         """Return a function of one argument. Call this in the task."""
+        building = nullcontext if task._caller is None else task._caller.building
         try:
-            function: Callable[..., Any] = instance_of(self.function, task._building)
+            function: Callable[..., Any] = instance_of(self.function, building)
         except Exception as error:
             vars(error)["is_of_job"] = True  # no bad record
             raise
@@ -164,7 +168,8 @@ def _overlap_of(method: str, function: Any, awaits: bool) -> Literal["", "async"
     return "async"
 
 
-def _accepts(function: Callable[..., Any], count: int) -> bool:
+def accepts(function: Callable[..., Any], count: int) -> bool:
+    """Whether a function can be called with so many arguments."""
     try:
         signature_of(function).bind(*[None] * count)
     except TypeError:
@@ -183,7 +188,7 @@ def _required_arguments(function: Callable[..., Any]) -> int | None:
         most = len(signature_of(function).parameters)
     except (TypeError, ValueError):  # a builtin without a signature
         return 1
-    return next((count for count in range(1, most + 1) if _accepts(function, count)), None)
+    return next((count for count in range(1, most + 1) if accepts(function, count)), None)
 
 
 class Definition:

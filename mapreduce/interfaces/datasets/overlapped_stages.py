@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
-from copy import deepcopy
 from dataclasses import replace
 from functools import partial
 from inspect import isasyncgen
@@ -23,14 +21,11 @@ from mapreduce.instances import instance_of
 from mapreduce.interfaces.datasets.chains import BATCH_ROWS, Stage, as_csv_rows
 from mapreduce.records.values.memory_sizes import next_chunk
 from mapreduce.tasks.calls.call_runners import loop_of_process
-from mapreduce.tasks.calls.row_copies import NOT_KEPT, plain_copy
+from mapreduce.tasks.calls.snapshots import Snapshot, held
 from mapreduce.tasks.calls.window import Window
 from mapreduce.tasks.division.task_functions import Transform
 
 __all__ = ["StageCalls", "overlapped_rows", "overlapping"]
-
-# Of a running attempt that has no tape, by the id of their stage.
-_windows: dict[int, Window] = {}
 
 
 class StageCalls:
@@ -63,7 +58,7 @@ class StageCalls:
                 return None
             counters, task.counters = task.counters, Counter()  # the record counts when it has its turn
             try:
-                rows = list(islice(self._before(map(_snapshot, rows)), 2))
+                rows = list(islice(self._before(Snapshot(row).copy() for row in rows), 2))
             except Exception:  # it is raised again then
                 return None
             finally:
@@ -90,7 +85,8 @@ class StageCalls:
     def _build_on_loop(self) -> None:
         """A client that `__init__` builds belongs to the loop that is running then."""
         try:
-            with task._building():
+            assert task._caller is not None
+            with task._caller.building():
                 loop_of_process().call(partial(instance_of, self.call.function))
         except Exception as error:
             vars(error)["is_of_job"] = True  # no bad record
@@ -98,48 +94,39 @@ class StageCalls:
 
     def _called(self, function: Callable[[Any], Any], argument: Any) -> list[Any]:
         results = self.stage.results_of(self._of_one, function, iter((argument,)))
-        return list(results if self.call.method == "filter" else map(_snapshot, results))
+        return list(results if self.call.method == "filter" else map(held, results))
 
     async def _awaited(self, function: Callable[[Any], Any], argument: Any) -> list[Any]:
         try:
             given = function(argument)
-            result = [_snapshot(row) async for row in given] if isasyncgen(given) else await given
+            result = [held(row) async for row in given] if isasyncgen(given) else await given
         except Exception as error:
             error.add_note(f"in {self.call.place}")
             raise
         if self.call.method == "map":
-            return [_snapshot(result)]
+            return [held(result)]
         if isasyncgen(given):
             return list(result)
         return self._called(lambda _: result, argument)
 
 
-def _snapshot(row: Any) -> Any:
-    """A function may change a row and give it again, while the first still waits for its turn."""
-    copy = plain_copy(row)
-    if copy is not NOT_KEPT:
-        return copy
-    with suppress(Exception):  # a user's class may fail in any way
-        return deepcopy(row)
-    return row
-
-
 def overlapped_rows(stage: Stage, rows: Iterator[Any], limit: int | None) -> Iterator[Any]:
     """Return the stage's rows, given those before it. The chain stops after `limit` of its own."""
-    window = task._window
-    if window is None or window.calls.stage is not stage:  # the attempt has no tape
-        if id(stage) not in _windows:
-            _windows[id(stage)] = Window(StageCalls(stage), limit=limit)
-            task._at_end.callback(_windows.pop, id(stage))
-        window = _windows[id(stage)]
+    caller = task._caller
+    assert caller is not None, "only a task calls it"
+    if id(stage.call) not in caller.windows:
+        caller.windows[id(stage.call)] = Window(StageCalls(stage), caller, limit)
+    window = caller.windows[id(stage.call)]
+    if caller.run is None and not window.calls.is_lenient:  # otherwise it has been given the rows
         rows = window.ahead(rows)
     return _taken(window, stage, as_csv_rows(rows) if stage.takes_csv_rows else rows)
 
 
 def overlapping(calls: StageCalls, transform: Transform, records: Iterator[Any]) -> Iterator[Any]:
     """Stand for the `transform` of an attempt that skips bad records, and has no tape."""
-    task._window = window = Window(calls)
-    task._at_end.callback(setattr, task, "_window", None)
+    caller = task._caller
+    assert caller is not None, "only a task calls it"
+    window = caller.windows[id(calls.call)] = Window(calls, caller)
     return transform(window.ahead(records))
 
 

@@ -14,6 +14,7 @@ from mapreduce.interfaces.datasets.table_layouts import count_layout
 from mapreduce.records.readers.rows import columns_like
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.column_watch import watch_of
+from mapreduce.tasks.calls.inner_calls import inner_call
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.chains import Stage
@@ -40,12 +41,13 @@ def applied_to_tables(stage: Stage, tables: Iterator[Any]) -> Iterator[Any]:
 
     call = stage.call
     prepared = stage.prepared()
+    repeated = (call.method == "map_tables" and not call.is_ours and inner_call(call, prepared)) or prepared
     # Actions that need its rows have refused such a function, so it runs for its side effects.
     counts = call.takes_tables and not can_only_return_none(call.function)
 
     @wraps(prepared, updated=())
     def function(table: Any) -> Any:
-        result = prepared(table)
+        result = repeated(table)
         if counts:
             count_result(task.counters, call.place, result)
         index: Any = getattr(result, "index", None)

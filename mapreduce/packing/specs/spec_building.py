@@ -214,6 +214,7 @@ def _step(
         map_concurrency=limit_of_maps(step),
         reduce_concurrency=limit_of_reduces(step),
         width=step.width,
+        has_fallback=step.has_fallback,
     )
 
 

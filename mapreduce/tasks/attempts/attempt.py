@@ -1,8 +1,8 @@
 """One attempt of a task: user code between a reader and a writer.
 
 `AttemptInput` reads and maps the records, `AttemptOutput` writes a part, `AttemptReduce` calls the reducer,
-`AttemptSample` samples a sort's keys, and `AttemptDivision` lets idle slots share the rows. This module adds
-the map side of the shuffle, and runs the order.
+`AttemptSample` samples a sort's keys, `AttemptCalls` repeats failed calls, and `AttemptDivision` lets idle
+slots share the rows. This module adds the map side of the shuffle, and runs the order.
 
 Shell: runs user code on files.
 """
@@ -142,7 +142,7 @@ class Attempt(AttemptDivision):
                 self._bad.commit()
         finally:
             class_lookup.in_task = was_in_task
-            context._note_failed_read = context._input = None
+            context._note_failed_read = context._input = context._caller = None
             self._close_input()
             self._files.close()
             self._bad.close()
@@ -317,6 +317,7 @@ class Attempt(AttemptDivision):
         context._row_place = self.row_place
         context._note_failed_read = self._failed_reads.append
         context._input = self
+        context._caller = self.caller
         context._directory = setup.work_dir
         context._map_tasks = setup.map_tasks
         context._has_other_machines = setup.has_other_machines

@@ -5,32 +5,27 @@ Shell: runs user code on files.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import chain
 from operator import length_hint
-from typing import Any, NamedTuple
+from typing import Any
 
 from mapreduce.concurrency import limit_of_reduces
 from mapreduce.context import task as context
-from mapreduce.errors import JobError
 from mapreduce.fragments import Fragment, TapeExtent
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split, wide_tasks
 from mapreduce.records.inputs.names import is_url
 from mapreduce.records.readers.batches import Batch
 from mapreduce.records.readers.line_numbers import LineNumbers
-from mapreduce.records.shuffle.run_format import DamagedRun
 from mapreduce.records.values.keys import normal_key
 from mapreduce.system.whole_files import discard
+from mapreduce.tasks.attempts.attempt_calls import AttemptCalls
 from mapreduce.tasks.attempts.attempt_output import check_pair
-from mapreduce.tasks.attempts.attempt_sample import AttemptSample
 from mapreduce.tasks.attempts.column_watch import add_seen_columns, seen_columns
 from mapreduce.tasks.attempts.idle_advice import Wholeness
-from mapreduce.tasks.attempts.task_errors import is_of_debugger
 from mapreduce.tasks.attempts.watching import taken_input
-from mapreduce.tasks.call_marks import CallMark
-from mapreduce.tasks.calls.inner_calls import timed_results
 from mapreduce.tasks.division.divider import Divider, TapeFull
 from mapreduce.tasks.division.forcing import is_kept_whole
 from mapreduce.tasks.division.input_stamps import Stamp, is_unchanged, stamp_of
@@ -49,7 +44,7 @@ from mapreduce.tasks.division.task_functions import (
     function_of_reduces,
     users_mapper,
 )
-from mapreduce.tasks.division.whole_reasons import Advised, undeclared
+from mapreduce.tasks.division.whole_reasons import JOBS, Advised, interface_of, undeclared
 from mapreduce.tasks.noticing.notices import WARNING, Notice
 from mapreduce.tasks.noticing.surroundings import take_notices
 from mapreduce.tasks.orders import (
@@ -62,7 +57,7 @@ from mapreduce.tasks.orders import (
     task_kind,
 )
 
-__all__ = ["AttemptDivision", "ParentLink"]
+__all__ = ["AttemptDivision"]
 
 # Quick tasks lose this much to their tapes: all of a stage together, and each for a byte of its input.
 STAGE_ALLOWANCE_S = 0.005
@@ -71,24 +66,14 @@ LEAST_ALLOWANCE_S = 1e-4
 USUAL_TASKS = 16  # where their number is not known
 
 
-class ParentLink(NamedTuple):
-    """How a running attempt marks its calls, hands in a save, and learns what it has used so far."""
-
-    mark: CallMark
-    tell: Callable[[TaskSaved], None]
-    uses: Callable[[], list[bytes] | None]
+WHOLE_TASKS = "; attempts count for whole tasks here, and not for each row: "
+UNDECLARED = "if the function needs no earlier rows, pass divisible=True to its map, Step or Job"
+FORBIDDEN = "divisible=False says that the function needs earlier rows; if it does not, pass True"
 
 
-def _disconnect_stages() -> None:
-    context._building = nullcontext
-    context._witnesses = context._inner_call = context._timed_results = context._wait = None
-    context._window = None
-
-
-class AttemptDivision(AttemptSample):
+class AttemptDivision(AttemptCalls):
     """A base of `mapreduce.tasks.attempts.attempt.Attempt`, which describes the arguments."""
 
-    link: ParentLink
     _tape: TapeWriter | None = None
     _summary: Summary | None = None
     _is_at_work = False
@@ -108,6 +93,8 @@ class AttemptDivision(AttemptSample):
         order = self._order
         function = self._function()
         self._is_at_work = True
+        if isinstance(function, str):
+            function = self._whole_function(function)
         if isinstance(order, SampleOrder) or not isinstance(function, TaskFunction):
             yield
             return
@@ -123,17 +110,13 @@ class AttemptDivision(AttemptSample):
         )
         for summary in divider.replay.summaries:
             add_seen_columns(summary.columns)
-        if function.calls.transform is not None:
-            context._through = self._through
-        self._connect_stages(divider)
         try:
             with suppress(TapeFull):
                 yield
         finally:
-            context._through = None
             divider.end()
-        if divider.trial is not None:
-            divider.trial.end()
+        if self.caller.trial is not None:
+            self.caller.trial.end()
         divider.replay.check_end(order.split.name if isinstance(order, MapOrder) else "a partition")
         self._done.tape, self._summary = divider.outcome() or (None, None)
 
@@ -156,7 +139,6 @@ class AttemptDivision(AttemptSample):
             check=partial(self._check_result, function.calls),
             watchers=given_records.watchers if isinstance(reader, given_records.Records) else (),
         )
-        self._connect_stages(run)
         extent, self._summary = run.run(function.calls.transform or self._transform(), TapeReader(source))
         self._done.tape = extent
         self._records_read = extent.stop - extent.start
@@ -175,7 +157,8 @@ class AttemptDivision(AttemptSample):
             if self._divider is not None:
                 summaries = self._divider.replay.summaries
                 done.notices = list(dict.fromkeys(chain(done.notices, *(one.notices for one in summaries))))
-                done.retried_calls = self._divider.tries.retried + sum(one.retried for one in summaries)
+                done.retried_calls = sum(one.retried for one in summaries)
+            done.retried_calls += self.caller.tries.retried
             return done
         assert self._tape is not None
         assert self._summary is not None
@@ -191,11 +174,24 @@ class AttemptDivision(AttemptSample):
         return report
 
     def retry_advice(self) -> str:
-        """After an error, say why a slow function's attempts count for its whole task, if an option helps."""
-        divider = self._divider
-        if divider is None or not divider.has_succeeded or not isinstance(divider.why_whole, Advised):
+        """After an error, say why a slow function's attempts count for its whole task, with the remedy."""
+        caller, divider = self.caller, self._divider
+        is_slow = caller.has_succeeded or (divider is None and self._has_slow_rows)
+        if not is_slow or (divider is not None and divider.is_resumable):
             return ""
-        return f"Attempts count for whole tasks here, and not for each row: {divider.why_whole}\n"
+        setup = caller.setup
+        if setup.declaration or (setup.calls and all(map(caller.is_declared, setup.calls))):
+            why = caller.why_repeats
+        elif divider is not None:
+            why = divider.why_whole if isinstance(divider.why_whole, Advised) else ""
+        else:
+            why = FORBIDDEN if setup.declaration is False else UNDECLARED
+        return why and f"{WHOLE_TASKS}{why}"
+
+    def crash_advice(self) -> str:
+        """See `CallingAttempt`."""
+        why = "" if self._fragment else self.wholeness().why
+        return why and f"{WHOLE_TASKS}{why}"
 
     def discard_tape(self) -> None:
         """Remove a tape that is not the attempt's output."""
@@ -296,11 +292,6 @@ class AttemptDivision(AttemptSample):
             TaskSaved(self._order.task, self._order.attempt, save.path, size_bytes, digest, extent)
         )
 
-    def may_pass(self, error: BaseException) -> bool:
-        """See `TapedAttempt`. Our own errors, and those of reading, have their rules."""
-        is_ours = isinstance(error, JobError | DamagedRun) or getattr(error, "is_of_job", False)
-        return not (is_ours or self._failed_reads or is_of_debugger(error))
-
     # -- inside ----------------------------------------------------------------------------------------
 
     def _repetition_notices(self) -> list[str]:
@@ -341,12 +332,16 @@ class AttemptDivision(AttemptSample):
         forks_suffice = self._may_fork and not self._setup.has_other_machines
         return is_reducer and forks_suffice and not self._planned_step.divisible
 
-    def _through(self, owner: object, transform: Transform, rows: Iterator[Any]) -> Iterator[Any]:
-        """A dataset's mapper is about to pass rows to the user's functions."""
-        assert self._divider is not None
-        if owner is self._divider.function.owner:
-            return self._divider.through(transform, rows)
-        return transform(rows)
+    def _whole_function(self, why: str) -> TaskFunction | str:
+        """Return a job's declared function of single records or keys, whose task stays whole."""
+        step, setup = users_mapper(self._planned_step), self.caller.setup
+        function = step.reducer if isinstance(self._order, ReduceOrder) else step.mapper
+        calls = calls_of(function)
+        is_repeated = setup.declaration and setup.max_attempts > 1 and not (setup.is_lenient or step.then)
+        is_of_job = calls.multiple and calls.users and interface_of(function) == JOBS and not step.sides
+        if not (is_repeated and is_of_job) or self._is_forking or isinstance(self._order, SampleOrder):
+            return why
+        return TaskFunction(function, calls, True, False, self._why_whole() or "their rows are limited")
 
     def _transform(self) -> Transform:
         return self._mapping() if isinstance(self._order, MapOrder) else self._reduced_stream
@@ -354,19 +349,6 @@ class AttemptDivision(AttemptSample):
     def _continues(self) -> bool:
         has_tapes = not isinstance(self._order, SampleOrder) and bool(self._order.tapes)
         return has_tapes and (self.taped_run is not None or isinstance(self._function(), TaskFunction))
-
-    def _connect_stages(self, run: TapedRun) -> None:
-        """Let the stages of a dataset's chain reach the run, until the attempt ends."""
-        context._at_end.callback(_disconnect_stages)
-        context._building = run.building
-        context._wait = run.wait
-        context._witnesses = run.witnesses
-        context._window = run.window
-        calls = run.function.calls
-        if calls.transform is not None and len(calls.users) > 1 and self._setup.max_attempts > 2:
-            context._inner_call = run.inner_call
-            if self._setup.task_timeout_s:
-                context._timed_results = partial(timed_results, self._setup.task_timeout_s)
 
     def _begin_file(self, file: Split) -> None:
         super()._begin_file(file)
@@ -419,16 +401,12 @@ class AttemptDivision(AttemptSample):
             function=function,
             task_number=order.task,
             tape=self._new_tape(),
-            mark=self.link.mark,
+            caller=self.caller,
             request_path=request_path(
                 setup.work_dir, setup.step, task_kind(order), order.task, order.attempt
             ),
-            stage_path=f"{setup.work_dir}/{setup.step}.{task_kind(order)}",
-            max_attempts=setup.max_attempts,
-            failed_calls=order.failed_calls,
             save_every_s=save_interval_s(setup.task_timeout_s),
             skip_limit=self._step.skip_limit if is_lenient else 0,
-            limit_s=setup.task_timeout_s or 0.0,
         )
 
     def _allowance_s(self, order: MapOrder | ReduceOrder) -> float:

@@ -37,6 +37,7 @@ from mapreduce.tasks.attempts.damaged_inputs import damage_check
 from mapreduce.tasks.attempts.setup_hook import run_setup
 from mapreduce.tasks.attempts.skipped_records import Skipped, lenient_results
 from mapreduce.tasks.attempts.user_results import items_of, iterable_results, refuse_pairs
+from mapreduce.tasks.calls.inner_calls import batch_call
 from mapreduce.tasks.orders import (
     MapOrder,
     Order,
@@ -199,6 +200,7 @@ class AttemptInput:
             return (items_of(call(chain.from_iterable(self._entered(batches)))) for batches in each)
         if kind is not None:
             held_as = {"text": "text", "bytes": "raw"}.get(kind, "records")
+            call = batch_call(call)
             return (
                 items_of(call(self._counted(getattr(batch, held_as)))) for batch in self._for_user(batches)
             )
@@ -267,6 +269,8 @@ class AttemptInput:
     def _skip(self, batch: Batch, error: Exception) -> None:
         self._done.bad_records += 1
         self._bad.add_record(batch, self._index, error)
+        if context._caller is not None:
+            context._caller.advise_fallback(error)
         if self._done.bad_records > self._step.skip_limit:
             raise TooManyBadRecords(
                 f"more than {self._step.skip_limit} bad records; the last at "

@@ -17,7 +17,7 @@ from mapreduce.records.inputs.planned import reading_split
 from mapreduce.records.shuffle.run_ranges import encoding_runs
 from mapreduce.reports.traces.sampler import sampler
 from mapreduce.tasks.attempts.attempt import Attempt
-from mapreduce.tasks.attempts.attempt_division import ParentLink
+from mapreduce.tasks.attempts.attempt_calls import ParentLink
 from mapreduce.tasks.attempts.initializers import initialize
 from mapreduce.tasks.attempts.outgrown import warn_if_outgrown
 from mapreduce.tasks.attempts.task_errors import describe
@@ -30,6 +30,7 @@ from mapreduce.tasks.orders import (
     MapOrder,
     Order,
     ReduceOrder,
+    SampleOrder,
     StepSetup,
     TaskError,
     TaskProgress,
@@ -108,8 +109,9 @@ def run_order(
 
             kind = attempt_class(job, setup.step)
         link = ParentLink(mark(), tell, recorder.end if recorder is not None else lambda: None)
-        attempt = kind(job, setup, order, shared(), watch.tell if watch else tell, ask_lock, cores)
-        attempt.link = link
+        made = kind(job, setup, order, shared(), watch.tell if watch else tell, ask_lock, cores)
+        made.connect(link)
+        attempt = made
         if watch is not None:
             watch.begin(attempt)
         split = None if isinstance(order, ReduceOrder) or fragment else order.split
@@ -150,20 +152,21 @@ def run_order(
 
 def _blame(report: TaskError, attempt: Attempt, error: BaseException, max_attempts: int) -> None:
     """Count an error for its row, or else say what would make that possible."""
-    call = None if attempt.taped_run is None else attempt.taped_run.failed_call(error)
+    call = None if isinstance(attempt._order, SampleOrder) else attempt.caller.failed_call(error)
     if call is not None:
         report.call = call
         report.is_spent = call.needs_new_process(max_attempts) or call.is_of_trial
-    elif report.traceback and max_attempts > 1:
-        report.traceback = attempt.retry_advice() + report.traceback
+    is_last = attempt.caller.tries.attempt >= max_attempts > 1
+    if is_last and report.kind == "UserCode" and (call is None or call.tries < max_attempts):
+        report.message += attempt.retry_advice()
     report.is_spent |= attempt._done.is_spent
 
 
 def _prepare_retry(attempt: Attempt | None) -> None:
     """The error of an attempt has been described and dropped."""
     collect_cycles()
-    if attempt is not None and attempt.taped_run is not None:
-        attempt.taped_run.pause()
+    if attempt is not None:
+        attempt.caller.pause()
 
 
 def _order_of_divided_task(order: MapOrder) -> MapOrder | ReduceOrder:

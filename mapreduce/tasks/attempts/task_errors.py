@@ -86,6 +86,7 @@ def describe(
     users = _users_part(error.__traceback__)
     kind = "UserCode"
     cause = Cause.OTHER
+    has_cause = False
     message = error_line(error)
     where = _quietly(attempt.position) if attempt is not None else ""
     if not inline and is_of_debugger(error):
@@ -102,7 +103,7 @@ def describe(
             if line:
                 message = f"{message}; yielded at {line}"
         if isinstance(error, TaskFailed) and error.__cause__ is not None:
-            error, where = error.__cause__, ""  # its message says where
+            error, where, has_cause = error.__cause__, "", True  # its message says where
             users = _users_part(error.__traceback__)
     elif isinstance(error, DamagedRun):
         kind = EnvironmentFailed.__name__
@@ -122,7 +123,7 @@ def describe(
         message = f"user code called sys.exit({short_repr(error.code)})"
     else:
         message += hint(error)
-    is_users = kind in _USERS_FAULT and not isinstance(error, InputNeedsMemory)
+    is_users = (kind in _USERS_FAULT or has_cause) and not isinstance(error, InputNeedsMemory)
     return TaskError(
         task=order.task,
         attempt=order.attempt,

@@ -12,6 +12,8 @@ filter       True or False; a list with the row, if the function has changed and
 A fresh result is opened from its pickle too. So later functions cannot tell it from a stored one, and a
 result that could never be reused fails the first call, and not the next run.
 
+What a fallback gives is never stored, so the next run calls the function for just those rows.
+
 `redo` tests only entries from before the run, so a result that fails the test again is not computed twice.
 
 No row is read before the results of the last call have passed on, which `division.taping` relies on.
@@ -42,6 +44,8 @@ from mapreduce.tasks.caching.result_pickles import ResultPickles
 from mapreduce.tasks.caching.result_store import Folders, Store, folders_of
 from mapreduce.tasks.caching.row_columns import Columns
 from mapreduce.tasks.caching.row_keys import row_key
+from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
+from mapreduce.tasks.calls.snapshots import Snapshot
 from mapreduce.tasks.division.task_functions import Transform
 from mapreduce.tasks.ranges.guards import readable_counters
 
@@ -92,6 +96,7 @@ class CachedCalls:
         takes_csv_rows: See `Stage`.
         redo: It is the user's test of a stored result.
         difference: It says in what this process differs from the version. It is asked at the first miss.
+        fallback: It is the function's, and `fall_back` returns the results that it gives for a call's rows.
     """
 
     def __init__(
@@ -105,8 +110,11 @@ class CachedCalls:
         takes_csv_rows: bool,
         redo: Callable[[Any], object] | None = None,
         difference: Callable[[], str] | None = None,
+        fallback: Fallback | None = None,
+        fall_back: Callable[[list[Any], GivenUp], Iterator[Any]] | None = None,
     ) -> None:
         self._difference = difference
+        self._fallback, self._fall_back = fallback, fall_back
         self._cached = cached
         self._redo = redo
         self._other_method = cached.other_method if cached.accepts_edits else ""
@@ -133,17 +141,16 @@ class CachedCalls:
             key = self._key_of(row)
             result, entries = self._stored(key, row)
             if result is _MISSING:
-                result = self._opened(self._compute({key: Miss(row, entries)})[key])
-                _count(self._computed, 1)
+                yield from self._computed_rows(Lookup([row], [key], [result], {key: Miss(row, entries)}))
             else:
-                _count(self._reused, 1)
-            yield from self._rows_of(row, result)
+                self.count_reused(1)
+                yield from self._rows_of(row, result)
 
     def of_batches(self, batches: Iterator[list[Any]]) -> Iterator[Any]:
         """Yield the result of each row. The function gets the missing rows of one batch at a time."""
         for batch in batches:
             lookup = self.looked_up(batch)
-            yield from self.results_of(lookup, self._compute(lookup.missing) if lookup.missing else {})
+            yield from self._computed_rows(lookup) if lookup.missing else self.results_of(lookup, {})
 
     # -- the steps of one call, which a window takes at different times ---------------------------------
 
@@ -181,9 +188,34 @@ class CachedCalls:
         if fresh:
             _count(self._computed, len(fresh))
         if self._method == "map_batches" or not fresh:
-            _count(self._reused, len(lookup.rows) - len(fresh))
+            self.count_reused(len(lookup.rows) - len(fresh))
         for row, key, result in zip(lookup.rows, lookup.keys, lookup.stored, strict=True):
             yield from self._rows_of(row, self._opened(fresh[key]) if result is _MISSING else result)
+
+    def fallen_back(self, lookup: Lookup, given_up: GivenUp) -> Iterator[Any]:
+        """Yield the results of a call that has failed for good. None is stored, and an old one wins."""
+        assert self._fallback is not None
+        assert self._fall_back is not None
+        old = {key: miss.replaced[0].result for key, miss in lookup.missing.items() if miss.replaced}
+        rows = {key: miss.row for key, miss in lookup.missing.items() if key not in old}
+        if rows and self._method != "map_batches":
+            yield from self._fall_back(list(rows.values()), given_up)
+            return
+        if not rows:
+            self._fallback.note_failure(len(old), given_up, "keeps its old result")
+        given = list(self._fall_back(list(rows.values()), given_up)) if rows else []
+        if len(given) != len(rows):
+            self._refuse(
+                f"has a fallback that got {counted(len(rows), 'row')}, and gave "
+                f"{counted(len(given), 'result')}; with cache= it must give one for each row, in order"
+            )
+        fallen = dict(zip(rows, map(Snapshot, given), strict=True))  # equal rows must not share an object
+        self.count_reused(sum(key not in fallen for key in lookup.keys))
+        for row, key, result in zip(lookup.rows, lookup.keys, lookup.stored, strict=True):
+            if key in fallen:
+                yield fallen[key].copy()
+            else:
+                yield from self._rows_of(row, self._opened(old[key]) if key in old else result)
 
     # -- stored results --------------------------------------------------------------------------------
 
@@ -199,6 +231,8 @@ class CachedCalls:
     def count_reused(self, rows: int) -> None:
         """See `StoredResults`."""
         _count(self._reused, rows)
+        if rows and self._fallback is not None:
+            self._fallback.has_result()
 
     def _rows_of(self, row: Any, result: Any) -> Sequence[Any]:
         if self._method in ("map", "map_batches"):
@@ -281,6 +315,12 @@ class CachedCalls:
         return [self._pickles.opened(one) for one in self._pickles.opened(pickled)]
 
     # -- fresh results ---------------------------------------------------------------------------------
+
+    def _computed_rows(self, lookup: Lookup) -> Iterator[Any]:
+        try:
+            return self.results_of(lookup, self._compute(lookup.missing))
+        except GivenUp as given_up:
+            return self.fallen_back(lookup, given_up)
 
     def _compute(self, misses: dict[bytes, Miss]) -> dict[bytes, bytes]:
         """Make one call, store its results, and return their pickles by key."""

@@ -1,140 +1,319 @@
-"""Repeats one function of a chain, so that the functions before it need not see their row again.
+"""Repeats one function of a step, so that the functions before it need not see their row again.
 
 To a tape, a dataset's functions are one. But `map(fetch).map_batches(embed, size=64)` makes 65 calls for each
-of its calls, and they must not share three tries. An error that cannot be handled here fails the whole call.
+of its calls, and they must not share three tries. And a task that must stay whole has no tape at all.
 
 A retry gets the same row, restored. A copy would not do: a filter passes its own row on, and rows may share
-their parts.
-
-A function with `per_minute=` waits for its turn here too, beneath its retries and its cache.
+their parts. A generator's call lasts until its first result, or until its last if it has a fallback.
 
 Each call has the whole time limit, so each renews it. A generator then never seems to take long,
 and is timed here instead.
 
-Shell: runs user code, reads the clock, and sleeps.
+Shell: runs user code, and reads the clock.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
-from time import monotonic, sleep
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from itertools import islice
+from math import inf
+from time import monotonic
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mapreduce.context import task
-from mapreduce.tasks.calls.row_copies import Contents, contents_of, restore
-from mapreduce.tasks.calls.service_limits import gate_of
-from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, VALUE_COST_S
-from mapreduce.tasks.division.taping import Taping
+from mapreduce.instances import step_end
+from mapreduce.tasks.attempts.task_errors import error_line
+from mapreduce.tasks.calls.caller import CANNOT_RESTORE, HAS_YIELDED, Caller
+from mapreduce.tasks.calls.decisions import Decision, Failure, Then
+from mapreduce.tasks.calls.failed_frames import clear_frames
+from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
+from mapreduce.tasks.calls.snapshots import Snapshot, held, released
+from mapreduce.tasks.calls.tries import Tried
+from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, SLOW_ROW_S, VALUE_COST_S
 from mapreduce.tasks.ranges.guards import readable_counters
+from mapreduce.tasks.task_files import stay_one
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call
 
-__all__ = ["InnerCall", "InnerTries", "spaced", "timed_results"]
+__all__ = ["CallTimeout", "InnerCall", "batch_call", "inner_call", "timed_results"]
 
-# Copies of its rows may cost a function this much, beyond `COST_SHARE` of its time.
+# Snapshots of its rows may cost a function this much, beyond `COST_SHARE` of its time.
 ALLOWANCE_S = 0.02
+# No outage raises these at once.
+_MISTAKES = (ArithmeticError, AssertionError, AttributeError, LookupError, NameError, TypeError, ValueError)
 
 
-@dataclass(slots=True)
-class InnerTries:
-    """How often one call of one function has failed, and how long it has waited for free."""
+class _Pace:
+    """The calls of one function that have returned in this process."""
 
-    failures: int = 0
-    waited_s: float = 0.0
+    __slots__ = ("calls", "long_calls", "took_s")
 
+    def __init__(self) -> None:
+        self.calls = self.long_calls = 0
+        self.took_s = 0.0
 
-class InnerJudge(Protocol):
-    """Decides for an `InnerCall`."""
-
-    taping: Taping
-
-    def repeats_inner(self, error: Exception, inner: InnerTries, *, is_slow: bool) -> bool:
-        """Count an error. Return True if the function is to be called again, after `pause`."""
-
-    def pause(self) -> None:
-        """Wait for the retry. The error is gone by then."""
-
-    def inner_returned(self, inner: InnerTries) -> None:
-        """A function has succeeded."""
+    def is_slow(self, long_calls: int) -> bool:
+        return self.calls > 0 and self.long_calls >= long_calls and self.took_s >= self.calls * SLOW_ROW_S
 
 
-class _Before(NamedTuple):
-    """The row and the counters before a try, and how many rows the task had reported as skipped."""
-
-    row: Contents | None
-    counts: dict[str, Any]
-    listed: int
+_paces: dict[int, _Pace] = {}  # of the running step, by the function's place in it
 
 
 class InnerCall:
-    """Stands for a function of one argument, until that proves too quick to pay for copies of its rows."""
+    """Stands for a function of one argument, until that proves too quick to pay for snapshots of its rows.
 
-    def __init__(self, function: Callable[[Any], Any], judge: InnerJudge) -> None:
+    Args:
+        is_cached: The cache above it decides what a fallback gives, and gets `GivenUp` for that.
+
+    Attributes:
+        is_followed: Its calls can be repeated.
+    """
+
+    def __init__(
+        self, call: Call, function: Callable[[Any], Any], caller: Caller, *, is_cached: bool = False
+    ) -> None:
+        self.is_followed = True
+        self.fallback = Fallback(call, caller) if call.fallback else None
         self._function = function
-        self._judge = judge
+        self._caller = caller
+        self._is_cached = is_cached
+        self._is_declared = caller.is_declared(call)
+        self._method = call.method
+        self._gives_many = call.method in ("flat_map", "map_batches", "map_tables")
+        self._place = caller.place_of(call)
+        self._calls = 0
         self._allowance_s = ALLOWANCE_S
-        self._long_calls = 0
+        if self._place not in _paces:
+            _paces[self._place] = _Pace()
+            step_end.callback(_paces.pop, self._place)
+        self._pace = _paces[self._place]
+        if self._is_declared:
+            caller.limit_each_call()
+
+    def while_followed(self, rows: Iterator[Any]) -> Iterator[Any]:
+        """Yield the next rows as long as their calls need it."""
+        if self.is_followed:
+            for row in rows:
+                yield row
+                if not self.is_followed:
+                    return
 
     def __call__(self, row: Any) -> Any:
         """Return the function's result."""
-        if self._allowance_s < 0:
+        if not self.is_followed:
             return self._function(row)
-        tries = InnerTries()
+        caller = self._caller
+        self._calls += 1
+        if caller.used_up is not None and self.fallback and (error := self.fallback.take_used_up()):
+            return self._fall_back(row, GivenUp(error))
+        tried = self._tried() if caller.tries.earlier or caller.tries.failures else None
+        earlier = tried.failures if tried and caller.run else 0  # the tape counts these
+        copying_at = monotonic()
+        snapshot, counts = Snapshot(row), dict(readable_counters())
+        copying_s = monotonic() - copying_at
+        shortest_s = inf
         while True:
-            copying_at = monotonic()
-            before = _Before(contents_of(row), dict(readable_counters()), self._judge.taping.listed)
+            listed: list[str] = []
+            report, task._report_skipped = task._report_skipped, listed.append
             began_at = monotonic()
             try:
-                result = self._function(row)
-            except Exception as error:
-                if not self._is_repeated(error, before, tries):
+                result = self._started(self._function(row)) if self._gives_many else self._function(row)
+            except (Exception, SystemExit) as error:
+                task._report_skipped = report
+                tried = tried or self._tried()
+                shortest_s = min(shortest_s, monotonic() - began_at)
+                decision = self._decided(error, tried, snapshot, shortest_s)
+                if decision is None:
                     raise
+                given_up = GivenUp(error, tried.answer) if decision.then is Then.FALL_BACK else None
             else:
-                self._settle(copying_s=began_at - copying_at, took_s=monotonic() - began_at)
-                self._judge.inner_returned(tries)
+                task._report_skipped = report
+                self._returned(copying_s, monotonic() - began_at, listed)
+                if tried is not None:
+                    self._count(tried.failures - earlier)
                 return result
-            self._prepare_retry(before)
+            if given_up is None:
+                with caller.outside():
+                    caller.pause(decision.pause_s)
+            readable_counters().clear()
+            readable_counters().update(counts)
+            row = snapshot.restored()
+            if given_up is not None:
+                earlier = earlier if snapshot.is_complete else caller.tries.failures
+                self._count(max(0, tried.failures - earlier - 1))
+                return self._fall_back(row, given_up)
+            caller.tries.show(tried.failures)
 
-    def _is_repeated(self, error: Exception, before: _Before, tries: InnerTries) -> bool:
-        if before.row is None:
-            return False
-        if self._judge.taping.listed > before.listed:  # only the whole call can take that off the tape
-            return False
-        return self._judge.repeats_inner(error, tries, is_slow=self._long_calls > 1)
+    def _started(self, results: Any) -> Any:
+        if type(results) is list or not isinstance(results, Iterator):
+            return results
+        if self.fallback:
+            return released([held(result) for result in results])
+        first = list(islice(results, 1))
+        return self._continued(first, results) if first else first
 
-    def _prepare_retry(self, before: _Before) -> None:
-        """Wait, and undo what the failed try has done to the counters and the row."""
-        with self._judge.taping.interrupted():
-            self._judge.pause()
-        readable_counters().clear()
-        readable_counters().update(before.counts)
-        restore(before.row or [])
+    def _continued(self, first: list[Any], rest: Iterator[Any]) -> Iterator[Any]:
+        yield first.pop()
+        try:
+            for result in rest:  # noqa: UP028 - `yield from` would close the user's iterator along with ours
+                yield result
+        except Exception:
+            self._caller.why_repeats = HAS_YIELDED
+            raise
 
-    def _settle(self, copying_s: float, took_s: float) -> None:
-        """The copy may only have waited for a core, so one call cannot use up the allowance."""
-        self._long_calls += took_s >= LONG_CALL_S
+    def _returned(self, copying_s: float, took_s: float, listed: list[str]) -> None:
+        """The snapshot may only have waited for a core, so one call cannot use up the allowance."""
+        caller, pace = self._caller, self._pace
+        caller.renew_limit()
+        caller.finished += 1
+        pace.calls += 1
+        pace.took_s += took_s
+        if took_s >= LONG_CALL_S:
+            pace.long_calls += 1
+            if pace.is_slow(long_calls=2):
+                caller.note_slow()
+            if self._is_declared and copying_s <= took_s:  # a large array is worth its copy
+                copying_s = 0.0
+        for reason in listed:
+            task.report_skipped(reason)
+        if self.fallback:
+            self.fallback.succeeded()
+            return
         self._allowance_s += COST_SHARE * took_s - VALUE_COST_S - min(copying_s, ALLOWANCE_S / 8)
+        self.is_followed = self._allowance_s >= 0
+
+    def _count(self, retried: int) -> None:
+        self._caller.tries.retried += retried
+        self._caller.tries.show(0)
+
+    def _fall_back(self, row: Any, given_up: GivenUp) -> Any:
+        assert self.fallback is not None
+        self._caller.renew_limit()
+        if self._is_cached:
+            raise given_up
+        return self.fallback.result(row, given_up)
+
+    # -- failures --------------------------------------------------------------------------------------
+
+    def _tried(self) -> Tried:
+        """Return what this call has been through in earlier attempts."""
+        caller = self._caller
+        if caller.run is None:
+            tried = caller.untaped(self._place, self._calls)
+        else:
+            told = caller.tries.told
+            tried = Tried(caller.row or 0, ended=told.tries if told else 0)
+            if told is not None and told.function == self._place and not self._has_many_calls:
+                tried.failures = told.tries
+        caller.tries.show(tried.failures)
+        return tried
+
+    @property
+    def _has_many_calls(self) -> bool:
+        """Whether one call on the tape may have several of this function."""
+        assert self._caller.run is not None
+        calls = self._caller.run.function.calls
+        before = self._caller.setup.calls[: self._place]
+        is_expanded = any(call.method in ("flat_map", "map_batches") for call in before)
+        return is_expanded or (calls.multiple > 1 and self._method != "map_batches")
+
+    def _decided(
+        self, error: BaseException, tried: Tried, snapshot: Snapshot, took_s: float
+    ) -> Decision | None:
+        """Return None if the error is to pass on."""
+        stay_one()
+        caller, run = self._caller, self._caller.run
+        if not caller.may_repeat(error) or (caller.row is None and not self._is_declared):
+            return None
+        can_stay = snapshot.is_complete and (self._method != "filter" or snapshot.restore())
+        with caller.outside():
+            if run is not None:
+                run.note_pace()
+            if took_s >= LONG_CALL_S and self._pace.is_slow(long_calls=1):
+                caller.note_slow()
+            if not (self._is_declared or (run is not None and run.goes_by_call())):
+                return None
+            is_resumable = run is not None and caller.row is not None and run.is_resumable
+            is_named = run is None or caller.row is not None  # so the engine can count its tries
+            is_slow = self._is_slow(error, took_s, tried)
+            if not can_stay:
+                caller.why_repeats = CANNOT_RESTORE
+                if not self.fallback:
+                    return None
+                tried.failures = self._failures_of_remade_row(
+                    is_counted=is_resumable and caller.has_succeeded
+                )
+            known = Failure(
+                is_slow=is_slow,
+                can_stay=can_stay,
+                is_alone=is_resumable and self._is_first_call,
+                may_be_stale=is_resumable or (is_named and not self.fallback),
+                has_fallback=self.fallback is not None and isinstance(error, Exception),
+            )
+            decision = caller.decided(error, tried, known)
+            if decision.then is Then.RETRY and is_slow:
+                caller.tell_retry(error_line(error))
+        if decision.then in (Then.WAIT, Then.RETRY, Then.FALL_BACK):
+            clear_frames(error)
+            return decision
+        if decision.then is not Then.MAKE_AGAIN:
+            caller.end_with(decision, tried.number, self._place)
+        return None
+
+    @property
+    def _is_first_call(self) -> bool:
+        """Whether no other call has been made for the running call on the tape."""
+        run = self._caller.run
+        assert run is not None
+        assert run.taping.first is not None
+        has_one_row = run.taping.number - run.taping.first == 1
+        return self._place == 0 and (has_one_row or self._method == "map_batches")
+
+    def _is_slow(self, error: BaseException, took_s: float, tried: Tried) -> bool:
+        """A function with a fallback is retried in any case, and only its pauses depend on this."""
+        caller = self._caller
+        if not self.fallback:
+            return caller.is_worth_a_retry(tried.failures + tried.ended, self._calls)
+        if caller.setup.is_forced or took_s >= LONG_CALL_S:
+            return True
+        return self._pace.is_slow(long_calls=1) if self._pace.calls else not isinstance(error, _MISTAKES)
+
+    def _failures_of_remade_row(self, *, is_counted: bool) -> int:
+        """Only a tape counts the tries of such a row. Elsewhere those of its task stand in for them."""
+        caller = self._caller
+        if caller.setup.is_lenient:  # it would be skipped before it is made again
+            return caller.tries.most
+        return max(caller.tries.failures, 0 if is_counted else caller.tries.attempt - 1)
 
 
-def spaced(call: Call, function: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    """Return what stands for the function of a call with `per_minute`.
+def inner_call(call: Call, function: Callable[[Any], Any], *, is_cached: bool = False) -> InnerCall | None:
+    """Return what stands for a prepared function in the running attempt, if it needs a loop of its own."""
+    caller = task._caller
+    if caller is None or not caller.has_inner_call(call):
+        return None
+    if id(call) not in caller.inner_calls:
+        caller.inner_calls[id(call)] = InnerCall(call, function, caller, is_cached=is_cached)
+    return caller.inner_calls[id(call)]
 
-    Its waits count as the function's time, so a task that waits much divides, and uses the other shares.
-    """
-    gate = gate_of(call, monotonic())
 
-    def in_turn(row: Any) -> Any:
-        while wait_s := gate.start(monotonic()):
-            (task._wait or sleep)(wait_s)
-        return function(row)
+class _OfBatches(NamedTuple):
+    """Stands for the `Call` of a job's mapper."""
 
-    return in_turn
+    method: str = "map_batches"
+    divisible: None = None
+    fallback: None = None
+
+
+def batch_call(mapper: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Return what stands for a job's mapper of batches in the running attempt."""
+    call: Any = _OfBatches()
+    caller = task._caller
+    return InnerCall(call, mapper, caller) if caller and caller.has_inner_call(call) else mapper
 
 
 class CallTimeout(Exception):
-    """A generator has run for longer than the time limit."""
+    """A call has run for longer than the time limit."""
 
 
 def timed_results(limit_s: float, place: str, results: Iterable[Any]) -> Iterable[Any]:

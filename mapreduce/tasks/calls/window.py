@@ -13,29 +13,30 @@ READ     all its rows have stored results                            DONE
 READ     another call is computing one of its rows for the cache     SHARING
 READ     otherwise                                                   READY
 SHARING  that call is over                                           READ
-READY    the gate lets it start (`service_limits`)                   RUNNING
+READY    the gate lets it start (`rate_limits`)                      RUNNING
 RUNNING  it returns; its results go to the cache at once             DONE
-RUNNING  it is refused, with a free wait                             READY
 RUNNING  it raises, or is cancelled at the time limit                PAUSING
 RUNNING  likewise, but it has no try left, or `skip:N` takes errors  FAILED
-PAUSING  its pause is over                                           DOUBTED
+PAUSING  its pause or its free wait is over                          DOUBTED
 DOUBTED  it needs no witness, or has one                             READY
 DOUBTED  no call is left that could be one                           FAILED
 =======  ==========================================================  =======
 
 A READY, RUNNING, PAUSING or DOUBTED call holds one of `in_flight` *places*. So an outage fails only so many
-rows. A FAILED call raises its error at its turn, and `taped_run` ends the attempt as for any other.
+rows. At its turn, a FAILED call goes to its fallback, or raises its error. If two rows are refused with no
+success between, no call starts until that wait is over.
 
-In a slot, some tries get a new process, since the old one may hold a dead connection. Here that would lose
-the results behind the row. So such a try stays if it has a *witness*: a call that has begun after the
-failure, and succeeded. At the end of the rows none may come, and a call that has ended after the row's first
-failure serves. A function that has never succeeded needs any success before it is retried.
+Some tries are due for a new process (`decisions`), since the old one may hold a dead connection. Here that
+would lose the results behind the row. So such a try stays if it has a *witness*: a call that has begun after
+the failure, and succeeded. At the end of the rows none may come, and it stays if any call has ended since the
+row's first failure, or waits behind it. A function that has never succeeded needs any success before it is
+retried, unless it has a fallback.
 
 Why it is safe
 --------------
-1. *Nothing shows before its turn.* A try gets copies of its rows, and has its own counters and listed
-   records. Those of the last try join the task's at its turn. An error of the reader waits for its turn too,
-   and the reader's position is set back to the row whose turn it is. So a tape is that of a slot.
+1. *Nothing shows before its turn.* A try gets a copy of its rows (`snapshots`), and has its own counters and
+   listed records. Those of the last try join the task's at its turn. An error of the reader waits for its
+   turn too, and the reader's position is set back to the row whose turn it is. So a tape is that of a slot.
 2. *A save holds only calls that have had their turn*, like any other.
 3. *No row runs here and elsewhere.* Before an attempt gives up its rest, it reads no further, and all calls
    have their turn. It gives up no rows for idle slots, since each small fragment would empty a window.
@@ -63,19 +64,20 @@ from itertools import count
 from math import inf
 from queue import Empty, SimpleQueue
 from time import monotonic
-from time import time as unix_time
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.context import task
-from mapreduce.errors import BadValue
 from mapreduce.records.values.memory_sizes import weight_of
+from mapreduce.tasks.attempts.task_errors import error_line
 from mapreduce.tasks.calls.call_runners import Try, loop_of_process, own_contexts, threads_of_step
+from mapreduce.tasks.calls.caller import CANNOT_RESTORE, Caller
+from mapreduce.tasks.calls.decisions import Decision, Failure, Then
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
+from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
 from mapreduce.tasks.calls.inner_calls import CallTimeout
-from mapreduce.tasks.calls.row_copies import NOT_KEPT, plain_copy
-from mapreduce.tasks.calls.service_limits import gate_of
-from mapreduce.tasks.calls.window_rules import WindowRules
-from mapreduce.tasks.division.tape_values import opened, pickle_of_row
+from mapreduce.tasks.calls.rate_limits import gate_of
+from mapreduce.tasks.calls.snapshots import Snapshot, released
+from mapreduce.tasks.calls.tries import Tried
 from mapreduce.tasks.starting.memory_limit import memory_limit_bytes
 
 if TYPE_CHECKING:
@@ -94,6 +96,8 @@ MEMORY_SHARE = 0.125
 UNLIMITED_BYTES = 256 << 20
 # An attempt that ends early waits so long for its running calls.
 LAST_CALLS_S = 5.0
+# A cancelled call may take this share of the time limit to end. After that its worker is replaced.
+CANCELLING_SHARE = 0.5
 
 
 class _State(Enum):
@@ -115,48 +119,53 @@ class _Call:
         number: Its first row has this number on the tape.
         read: These are the rows that were read, and `spots` has the reader's position at each.
         rows: The function's stage gets these.
-        earlier: It had failed so often before this attempt.
+        snapshot: It is that of the rows which the function gets.
         witness_from: Its next try needs a witness that has begun after this time; None if it needs none.
         last: It is its latest try.
+        decision: It follows from its latest `error`, unless that allows no other try in this process.
     """
 
     number: int
+    tried: Tried
     read: list[Any] = field(default_factory=list)
     spots: list[Any] = field(default_factory=list)
     state: _State = _State.READ
     rows: list[Any] = field(default_factory=list)
     path: tuple[str | None, Callable[[], str]] = ("", str)
     lookup: Lookup | None = None
+    snapshot: Snapshot | None = None
     weight_bytes: int = 0
-    failures: int = 0
-    earlier: int = 0
-    waited_s: float = 0.0
     first_failed_at: float = inf
     witness_from: float | None = None
-    is_copied: bool = True
     last: Try | None = None
     error: BaseException | None = None
+    decision: Decision | None = None
 
 
 class Window:
     """The calls of one function in one attempt, which closes it.
 
     Args:
-        rules: Without them no call is repeated or timed, as in any attempt that has no tape.
         limit: Only so many rows are wanted.
 
     Attributes:
         is_idle: No try is running, and the attempt waits for a pause or the gate. Any thread may ask.
     """
 
-    def __init__(self, calls: StageCalls, rules: WindowRules | None = None, limit: int | None = None) -> None:
+    def __init__(self, calls: StageCalls, caller: Caller, limit: int | None = None) -> None:
         self.calls = calls
         self.is_idle = False
-        self._rules = rules or WindowRules()
+        self._caller = caller
         self._limit = limit
+        self._place = caller.place_of(calls.call)
         self._places = calls.call.in_flight
         self._is_async = calls.call.overlap == "async"
+        self._fallback = Fallback(calls.call, caller) if calls.call.fallback else None
+        self._skips_errors = calls.is_lenient and self._fallback is None
+        self._repeats = caller.run is not None or caller.is_declared(calls.call)
         self._gate = gate_of(calls.call, monotonic())
+        self._closed_until = -inf
+        self._refused: _Call | None = None  # the latest, unless a call has succeeded since
         self._room_bytes = int(MEMORY_SHARE * memory_limit_bytes()) or UNLIMITED_BYTES
         self._input = task._input
         self._cache = calls.stage.open_cache()  # so it is closed after the window
@@ -167,7 +176,8 @@ class Window:
         self._next_number = 0
         self._waiting: deque[_Call] = deque()  # for their turn
         self._turn: _Call | None = None  # it has not been taken yet
-        self._blamed: float = -inf  # the latest row that has ended an attempt
+        self._suspects = frozenset(caller.tries.earlier if caller.run else ())  # they have ended attempts
+        self._blamed: float = -inf  # the latest of them
         self._held = 0  # places
         self._order = count()
         self._ready: list[tuple[int, int, _Call]] = []
@@ -179,20 +189,22 @@ class Window:
         self._ended: SimpleQueue[Try] = SimpleQueue()
         self._good_from = self._good_until = -inf  # the latest start and the latest end of a success
         self._owes_witness = self._is_draining = self._is_doomed = self._is_dropping = self._is_over = False
+        if self._repeats:
+            caller.limit_each_call()
         task._at_end.enter_context(own_contexts())
         task._at_end.push(self._close)
 
     # -- what the tape and the stage see -----------------------------------------------------------------
 
-    def ahead(self, rows: Iterator[Any], number: int = 0) -> Iterator[Any]:
-        """Yield rows, of which the first has this number. Later calls start while `take` waits."""
+    def ahead(self, rows: Iterator[Any], number: int | None = None) -> Iterator[Any]:
+        """Yield rows, of which the first has this number on a tape. Later calls start while `take` waits."""
         if self._waiting:  # the last file has given enough rows
             self._drop_calls(LAST_CALLS_S)
-        self._rows, self._next_number = rows, number
+        self._rows, self._next_number = rows, self._next_number if number is None else number
         self._reader_spot = self._input.spot()
         while not self._is_over and (self._waiting or self._read_for_turn()):
             call = self._turn = self._waiting.popleft()
-            if call.number in self._rules.blamed:
+            if call.number in self._suspects:
                 self._blamed = call.number
             for row, spot in zip(call.read, call.spots, strict=True):
                 self._input.return_to(spot)
@@ -209,14 +221,16 @@ class Window:
     def take(self, rows: list[Any]) -> Iterable[Any]:
         """Return the results of the call whose turn it is, or raise its error."""
         call, self._turn = self._turn, None
+        caller = self._caller
         if call is None:  # it is a trial's, or its record has become several rows
-            call = _Call(self._rules.number)
+            call = self._new_call(caller.row or 0)
         if call.state is _State.READ:
-            call.failures = call.earlier = self._rules.failures
+            if caller.row is not None:
+                call.tried.failures = call.tried.ended = caller.tries.failures
             self._begin(call, rows, (vars(task).get("input_path"), task._part_path))
-        if task._witnesses is not None:
+        if caller.witnesses is not None:
             is_called = call.lookup is None or bool(call.lookup.missing)
-            next(task._witnesses.reaching(self.calls.call.function, iter((None,)), is_called=is_called))
+            next(caller.witnesses.reaching(self.calls.call.function, iter((None,)), is_called=is_called))
         self._wait_for(call)
         return self._results(call)
 
@@ -231,21 +245,46 @@ class Window:
         self._is_over = True
 
     def _results(self, call: _Call) -> Iterable[Any]:
-        self._rules.count_failures(call.failures - (call.state is _State.FAILED))
+        self._count_failures(call)
+        if call.decision is not None and call.decision.then is Then.FALL_BACK:
+            return self._fall_back(call)
         if call.last is not None:
             task.counters.update(call.last.counters)
             for reason in call.last.listed:
                 task.report_skipped(reason)
         if call.error is not None:
+            if call.decision is not None and not (self._skips_errors and call.decision.then is Then.FAIL):
+                self._caller.end_with(call.decision._replace(pause_s=0.0), call.tried.number, self._place)
             try:
                 raise call.error
             finally:
                 call.error = call.last = None  # its traceback has this frame
+        if call.last is not None and self._fallback is not None:
+            self._fallback.succeeded()
         results = None if call.last is None else call.last.results
         if call.lookup is None:
-            return results or ()
+            return released(results or ())
         assert self._cache is not None
         return self._cache.results_of(call.lookup, results or {})
+
+    def _count_failures(self, call: _Call) -> None:
+        """Count those that were followed by another try here."""
+        tries = self._caller.tries
+        failures = call.tried.failures - (call.decision is not None and call.error is not None)
+        if self._caller.row is None:
+            tries.retried += max(0, failures)
+        else:
+            tries.failures = max(tries.failures, failures)
+
+    def _fall_back(self, call: _Call) -> Iterable[Any]:
+        assert self._fallback is not None
+        assert call.error is not None
+        if call.snapshot is not None:
+            call.snapshot.restore()
+        given_up = GivenUp(call.error, call.tried.answer)
+        if self._cache is not None and call.lookup is not None:
+            return self._cache.fallen_back(call.lookup, given_up)
+        return self.calls.stage.fallen_back(self._fallback, call.rows, given_up)
 
     def _wait_for(self, call: _Call) -> None:
         """Even if the call is over, the others get one round."""
@@ -271,9 +310,16 @@ class Window:
         self.is_idle = turn is not None and not self._running
         for one, call in self._running.items():
             is_alone = call is turn and len(self._running) == 1
-            self._rules.mark_running(None if is_alone else call.number, one.began_at, self._may_cancel(call))
+            grace_s = CANCELLING_SHARE * self._caller.setup.limit_s if self._may_cancel(call) else 0.0
+            row = None if is_alone or self._caller.run is None else call.number
+            self._caller.setup.mark.set_oldest(row, one.began_at + grace_s)
             return
-        self._rules.mark_idle(wait_s)
+        self._mark_idle(wait_s)
+
+    def _mark_idle(self, wait_s: float) -> None:
+        """No try is running, and none is expected for so long."""
+        self._caller.renew_limit(min(wait_s, 1e9))
+        self._caller.setup.mark.set_oldest(None, 0.0)
 
     # -- reading -----------------------------------------------------------------------------------------
 
@@ -287,7 +333,7 @@ class Window:
         if not self._may_read(turn):
             return
         path = vars(task).get("input_path"), task._part_path
-        with self._rules.outside():
+        with self._caller.outside():
             spot = self._input.spot()
             while self._may_read(turn):
                 self._input.return_to(self._reader_spot)
@@ -304,17 +350,18 @@ class Window:
         if self._held >= self._places or self._rows is None or self._is_draining or self._is_doomed:
             return False
         number = self._next_number
-        if number in self._rules.blamed or number - turn.number > turn.number - self._blamed:
+        if number in self._suspects or number - turn.number > turn.number - self._blamed:
             return False
         if self._limit is not None and number >= max(self._limit, 2 * turn.number):
             return False
-        has_room = len(self._waiting) < self._most_calls and self._room_bytes > 0
+        is_refused = turn.state is _State.PAUSING and turn.tried.answer.is_refusal  # that may take minutes
+        has_room = (is_refused or len(self._waiting) < self._most_calls) and self._room_bytes > 0
         return has_room or self._owes_witness
 
     def _read(self) -> _Call | None:
         if self._rows is None:
             return None
-        call = _Call(self._next_number)
+        call = self._new_call(self._next_number)
         try:
             call.read = self.calls.next_rows(self._spotted(self._rows, call.spots))
         except Exception as error:
@@ -327,6 +374,10 @@ class Window:
         self._weigh(call, call.read, CALL_BYTES)
         self._waiting.append(call)
         return call
+
+    def _new_call(self, number: int) -> _Call:
+        caller = self._caller
+        return _Call(number, Tried(number) if caller.run else caller.untaped(self._place, number))
 
     def _spotted(self, rows: Iterator[Any], spots: list[Any]) -> Iterator[Any]:
         for row in rows:
@@ -343,8 +394,8 @@ class Window:
 
     def _begin(self, call: _Call, rows: list[Any], path: tuple[str | None, Callable[[], str]]) -> None:
         call.rows, call.path = rows, path
-        cache = self._cache
-        is_trial = task._witnesses is not None and task._witnesses.repeated is self.calls.call.function
+        cache, witnesses = self._cache, self._caller.witnesses
+        is_trial = witnesses is not None and witnesses.repeated is self.calls.call.function
         if cache is not None and not is_trial:  # a stored result would prove nothing
             call.path = None, cache.refuse_path
             try:
@@ -355,6 +406,10 @@ class Window:
                 return
         self._held += 1
         self._make_ready(call)
+        if self._fallback is not None and (used_up := self._fallback.take_used_up()):
+            self._ready.clear()  # such a row runs alone
+            call.decision = Decision(Then.FALL_BACK, call.tried.failures)
+            self._fail(call, used_up)
 
     def _has_misses(self, call: _Call) -> bool:
         assert self._cache is not None
@@ -384,12 +439,13 @@ class Window:
         while self._ready and len(self._running) + len(started) < self._places:
             call = self._ready[0][2]
             self.calls.prepare()
-            if closed_s := self._gate.start(monotonic()):
+            now = monotonic()
+            if closed_s := max(0.0, self._closed_until - now) or self._gate.start(now):
                 wait_s = closed_s
                 break
             heappop(self._ready)
             call.state = _State.RUNNING
-            attempt = max(self._rules.attempt, call.failures + 1)
+            attempt = max(self._caller.tries.attempt, call.tried.failures + 1)
             work = self.calls.work(self._copies(call))
             started[Try(work, self._ended, attempt, *call.path, began_at=monotonic())] = call
         if started:
@@ -406,17 +462,17 @@ class Window:
 
     def _copies(self, call: _Call) -> list[Any]:
         """A call may change its rows, while the tape reads them and a retry needs them."""
-        rows = call.rows if call.lookup is None else [miss.row for miss in call.lookup.missing.values()]
-        copies: Any = plain_copy(rows)
-        if copies is NOT_KEPT:
-            try:
-                copies = opened(pickle_of_row(rows))
-            except BadValue:
-                call.is_copied, copies = False, list(rows)
-        return copies  # type: ignore[no-any-return]
+        if call.snapshot is None:
+            misses = () if call.lookup is None else call.lookup.missing.values()
+            call.snapshot = Snapshot([miss.row for miss in misses] or call.rows)
+        copies: list[Any] = call.snapshot.copy()
+        return copies
 
     def _may_cancel(self, call: _Call) -> bool:
-        return self._is_async and self._rules.may_cancel(call.earlier)
+        """Once a hang has ended an attempt, only a kill can give the evidence against its row."""
+        caller = self._caller
+        needs_kill = caller.witnesses is not None and (call.tried.ended or caller.trial)
+        return bool(self._is_async and self._repeats and caller.setup.limit_s and not needs_kill)
 
     def _cancel_overdue(self, now: float) -> float:
         """Return when the next try is due, in s."""
@@ -424,7 +480,7 @@ class Window:
             if one not in self._cancelled:
                 if not self._may_cancel(call):
                     break
-                if (left_s := one.began_at + self._rules.limit_s - now) > 0:
+                if (left_s := one.began_at + self._caller.setup.limit_s - now) > 0:
                     return left_s
                 self._cancelled.add(one)
                 loop_of_process().cancel(one)
@@ -448,7 +504,7 @@ class Window:
         call.last, error = one, one.error
         one.error, one.work = None, list
         if one.is_cancelled:  # whatever it has made of that
-            text = f"{self.calls.call.place} ran longer than {self._rules.limit_s:g} s for one row"
+            text = f"{self.calls.call.place} ran longer than {self._caller.setup.limit_s:g} s for one row"
             error = CallTimeout(text).with_traceback(None if error is None else error.__traceback__)
         if error is None:
             self._returned(call, one)
@@ -459,52 +515,82 @@ class Window:
         if call.lookup is not None:
             assert self._cache is not None
             try:
-                one.results = self._cache.store(call.lookup.missing, iter(one.results), one.listed)
+                one.results = self._cache.store(call.lookup.missing, iter(released(one.results)), one.listed)
             except Exception as error:
                 self._fail(call, error)
                 return
-        self._weigh(call, one.results)
+            self._weigh(call, one.results)
+        else:
+            self._weigh(call, [held.row if type(held) is Snapshot else held for held in one.results])
+        call.snapshot = self._refused = None
         self._leave_place(call, _State.DONE)
-        self._rules.succeeded()
+        self._caller.finished += 1
+        self._caller.note_slow()  # ready results look quick to the tape
         self._good_from, self._good_until = max(self._good_from, one.began_at), monotonic()
         doubted, self._doubted = self._doubted, []
         for other in doubted:
             self._doubt(other)
 
     def _raised(self, call: _Call, error: BaseException, *, is_overdue: bool) -> None:
-        rules, now = self._rules, monotonic()
-        if self._is_dropping or not rules.may_repeat(error) or (self.calls.is_lenient and not is_overdue):
+        caller, now = self._caller, monotonic()
+        may_repeat = self._repeats and caller.tries.most > 0 and caller.may_repeat(error)
+        if self._is_dropping or not may_repeat or (self._skips_errors and not is_overdue):
             self._fail(call, error, ends_attempt=is_overdue)
             return
-        if call.is_copied and (wait_s := self._gate.refused(error, call.waited_s, now, unix_time())):
-            call.waited_s += wait_s
-            rules.tell_wait(wait_s, error)
-            clear_frames(error)
-            self._make_ready(call)
+        is_new = call.first_failed_at == inf
+        call.first_failed_at = min(call.first_failed_at, now)
+        decision = caller.decided(error, call.tried, self._known_of(call, error, is_overdue=is_overdue))
+        call.decision, then = decision, decision.then
+        is_last = then is Then.NEW_PROCESS and not self._is_resumable
+        if is_last or then in (Then.FALL_BACK, Then.FAIL) or decision.tries >= caller.tries.most:
+            self._fail(call, error, ends_attempt=is_last or (is_overdue and not self._is_given_up(call)))
             return
-        if call.failures + 1 >= rules.most_tries:
-            self._fail(call, error)
-            return
-        call.failures += 1
-        call.error, call.first_failed_at = error, min(call.first_failed_at, now)
-        if not call.is_copied:
-            call.witness_from = inf
-        elif not rules.is_worth_a_retry(call.earlier):
-            call.witness_from = -inf
-        else:
-            call.witness_from = now if rules.needs_new_process(call.failures, call.earlier) else None
-        self._owes_witness |= call.witness_from == now
-        call.state = _State.PAUSING
-        heappush(self._pausing, (now + rules.pause_s(call.failures, call.number), next(self._order), call))
+        if then is Then.WAIT:
+            if is_new and self._refused is not None:
+                self._closed_until = max(self._closed_until, now + decision.pause_s)
+            self._refused = call
+        call.witness_from = {Then.MAKE_AGAIN: inf, Then.FAIL_TASK: -inf, Then.NEW_PROCESS: now}.get(then)
+        self._owes_witness |= then is Then.NEW_PROCESS
+        call.error, call.state = error, _State.PAUSING
+        heappush(self._pausing, (now + decision.pause_s, next(self._order), call))
         clear_frames(error)
-        if call.witness_from != -inf:
+        if then not in (Then.WAIT, Then.FAIL_TASK):
             self._tell_error(call)
+
+    def _known_of(self, call: _Call, error: BaseException, *, is_overdue: bool) -> Failure:
+        assert call.snapshot is not None
+        caller = self._caller
+        # A hang may be an outage, and then every row would fall back.
+        has_evidence = not is_overdue or (call.tried.failures > 0 and call.first_failed_at < self._good_until)
+        has_fallback = self._fallback is not None and isinstance(error, Exception) and has_evidence
+        if not call.snapshot.is_complete:
+            caller.why_repeats = CANNOT_RESTORE
+            if has_fallback and not self._is_resumable:  # the tries of its task stand in for its own
+                call.tried.failures = max(call.tried.failures, caller.tries.attempt - 1)
+        failures = call.tried.ended or (call.witness_from == -inf)  # then another call has succeeded
+        return Failure(
+            is_slow=self._fallback is not None or caller.is_worth_a_retry(failures, call.number),
+            can_stay=call.snapshot.is_complete,
+            is_alone=self._is_resumable,
+            may_be_stale=not (self._is_resumable or has_fallback or self._good_from > call.first_failed_at),
+            has_fallback=has_fallback,
+        )
+
+    @property
+    def _is_resumable(self) -> bool:
+        return self._caller.run is not None and self._caller.run.is_resumable
+
+    def _is_given_up(self, call: _Call) -> bool:
+        """Whether its fallback or `skip:N` takes a call that has failed in its last try."""
+        assert call.decision is not None
+        has_evidence = self._skips_errors and self._is_resumable and self._caller.tries.most > 1
+        return call.decision.then is Then.FALL_BACK or has_evidence
 
     def _tell_error(self, call: _Call) -> None:
         assert call.error is not None
         spot = self._input.spot()
         self._input.return_to(call.spots[-1] if call.spots else spot)
-        self._rules.tell_error(call.error)
+        self._caller.tell_retry(error_line(call.error))
         self._input.return_to(spot)
 
     def _end_pause(self, call: _Call) -> None:
@@ -522,27 +608,39 @@ class Window:
     def _retry(self, call: _Call) -> None:
         if call.witness_from == -inf:
             self._tell_error(call)
-        call.error = None
+        call.error = call.decision = None
         self._make_ready(call)
 
     def _settle_doubts(self) -> None:
         """No witness can come. But the process works if a call has returned since all these failed."""
         doubted, self._doubted = self._doubted, []
-        may_stay = all(call.is_copied and call.first_failed_at < self._good_until for call in doubted)
+        may_stay = all(self._may_stay(call) for call in doubted)
         for call in doubted:
             if may_stay:
                 self._retry(call)
             else:
                 assert call.error is not None
-                call.failures -= 1
                 self._fail(call, call.error, ends_attempt=True)
 
+    def _may_stay(self, call: _Call) -> bool:
+        if call.witness_from in (inf, -inf):
+            return False
+        if call.first_failed_at < self._good_until:
+            return True
+        if type(call.error) is CallTimeout:  # only a new process can give the evidence against it
+            return False
+        if self._fallback is not None and self._good_until == -inf:  # a new process would be no better
+            return True
+        return self._rows is None and any(one.state is _State.DONE for one in self._waiting)
+
     def _fail(self, call: _Call, error: BaseException, *, ends_attempt: bool = False) -> None:
-        call.failures += 1
         call.error = error
-        if ends_attempt and self.calls.is_lenient:
+        falls_back = call.decision is not None and call.decision.then is Then.FALL_BACK
+        if falls_back:
+            clear_frames(error)
+        elif self.calls.is_lenient and (ends_attempt or self._fallback is not None):
             vars(error)["ends_attempt"] = True  # see `lenient_results`
-        self._is_doomed |= ends_attempt or not self.calls.is_lenient
+        self._is_doomed |= ends_attempt or not (falls_back or self._skips_errors)
         self._leave_place(call, _State.FAILED)
 
     def _leave_place(self, call: _Call, state: _State) -> None:
@@ -563,7 +661,7 @@ class Window:
             self._input.leave_calls_running()
 
     def _drop_calls(self, wait_s: float) -> None:
-        self._rules.mark_idle(2 * LAST_CALLS_S)
+        self._mark_idle(2 * LAST_CALLS_S)
         self._is_dropping = True
         if self._cache is not None or not self._is_async:
             self._await_running(wait_s)

@@ -23,6 +23,7 @@ import os
 import pickle
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
+from itertools import chain, islice
 from time import monotonic
 from typing import Any, NoReturn
 
@@ -62,11 +63,12 @@ class _Successes:
 
 
 class Witnesses:
-    """Follows the calls of an attempt that may skip rows, each of which has one result.
+    """Follows the calls of an attempt that may skip rows, or give them to a fallback.
 
     Args:
-        stage_path: See `RunSetup`.
+        stage_path: See `CallSetup`.
         users: The user's functions are known by their places in this list.
+        multiple: A call takes so many rows.
         is_chain: They are a dataset's, whose stages call `reaching`. Any other mapper gets every row.
         outside: It encloses what is no work of the function's.
 
@@ -80,6 +82,7 @@ class Witnesses:
         users: Sequence[Any],
         mark: CallMark,
         outside: Callable[[], AbstractContextManager[None]],
+        multiple: int,
         *,
         is_chain: bool,
     ) -> None:
@@ -89,6 +92,7 @@ class Witnesses:
         self._numbers = {id(function): number for number, function in enumerate(users)}
         self._mark = mark
         self._outside = outside
+        self._multiple = multiple
         self._always = () if is_chain else (0,)
         self._earlier: _Successes = instance_of(_Successes)
         self._reached: set[int] = set()  # by the running call
@@ -110,7 +114,7 @@ class Witnesses:
         functions = len(self._numbers)
         while len(self._earlier.called) < functions:
             for row in rows:
-                yield from self.watched(transform, row)
+                yield from self.watched(transform, row, islice(rows, self._multiple - 1))
                 break
             else:
                 return
@@ -126,29 +130,36 @@ class Witnesses:
         found = self._read(f"good.{function}")
         return None if found is None else (found[0], opened(found[1]))
 
-    def watched(self, transform: Transform, row: Any) -> Iterator[Any]:
-        """Make one call. Afterwards `called` has its functions, unless it has failed."""
+    def fell_back(self) -> None:
+        """The running call's row has gone to a fallback, so it proves nothing."""
+        self._reached.clear()
+        self.called.clear()
+
+    def watched(self, transform: Transform, row: Any, more: Iterable[Any] = ()) -> Iterator[Any]:
+        """Make one call, which may take `more` rows. Afterwards `called` has its functions that succeeded."""
         pickled = None
         if len(self._earlier.reached) < len(self._numbers):
             with self._outside(), suppress(BadValue, MemoryError):
                 pickled = pickle_of_row(row)  # the function may change it
-        input_path = vars(task).get("input_path", "")
+        good_row = pickled and (vars(task).get("input_path", ""), pickled)
         self._reached, self.called = set(self._always), set(self._always)
         began_at = monotonic()
-        for result in transform(iter((row,))):
+        for result in transform(chain((row,), more)):
             if type(result) is Skipped:
-                self.called.clear()
-            elif not (self._reached <= self._earlier.reached and self.called <= self._earlier.called):
-                with self._outside():
-                    self._leave_word(began_at, pickled and (input_path, pickled))
+                self.fell_back()
+            self._leave_word(began_at, good_row)
             yield result
+        self._leave_word(began_at, good_row)
 
     def _leave_word(self, began_at: float, good_row: object) -> None:
-        for number in self._reached - self._earlier.reached:
-            if good_row:
-                self._write(f"good.{number}", good_row)
-        for number in self.called - self._earlier.called:
-            self._write(f"witness.{number}", began_at)
+        if self._reached <= self._earlier.reached and self.called <= self._earlier.called:
+            return
+        with self._outside():
+            for number in self._reached - self._earlier.reached:
+                if good_row:
+                    self._write(f"good.{number}", good_row)
+            for number in self.called - self._earlier.called:
+                self._write(f"witness.{number}", began_at)
         self._earlier.reached |= self._reached
         self._earlier.called |= self.called
 

@@ -33,12 +33,8 @@ Failures
 An attempt *saves* about once a minute: it hands in a copy of its latest results as a tape, and goes on
 (`saving`). If it ends well, its saves were never read. Otherwise the next attempt begins behind them.
 
-A call that raises is mostly repeated where it is (`taped_run`, `tries`, `inner_calls`). One that crashes or
-hangs has been marked for the parent (`mapreduce.tasks.call_marks`). The engine counts that for its row
-(`mapreduce.engines.protocol.failed_calls`). The next attempt saves before that row, and tries or skips it.
-It is skipped only if another row succeeds where it fails (`witnesses`).
-
-A function that is async, or runs in threads, has many calls at once beneath its tape (`window`).
+A call that raises is mostly repeated where it is (`mapreduce.tasks.calls`). One that crashes or hangs ends
+its attempt. The next attempt saves before that row, and then tries it or gives it up.
 
 Why it is safe
 --------------
@@ -53,16 +49,15 @@ Why it is safe
    all copies are lost, its rows run again. Tapes are dropped when their task's input is made anew,
    and ignored if its file has been replaced (`input_stamps`). A peer syncs a tape within seconds, and at once
    if it replaces others (`mapreduce.engines.ring.worker.saves`).
-6. *A failed call leaves nothing.* Its counts and its entries on the tape are taken back, and its retry gets a
-   copy of its rows. If a result has reached the task's output, that attempt fails, and its output with it.
-   Its frames are released before the retry (`failed_frames`).
+6. *A failed call leaves nothing.* Its counts and its entries on the tape are taken back, and its rows are
+   restored (`row_copies`). If a result has reached the task's output, that attempt fails, and its output with
+   it.
 7. *A save ends between two calls*, and only a function that could be divided makes one. So it is a tape
    like any other, and points 1 to 3 hold for it.
 8. *A row is skipped only if its own call has failed in all its attempts.* The mark shows whether the function
    was running, and for how long. The last try is the first call of a new process, so no earlier row can have
    caused it. It follows a witness, so neither can the machine, the model or an outage. A lost machine leaves
    no mark to read.
-9. *Retries end.* A row has so many tries, and a failure that cannot resume counts for the task as well.
 
 The model is the dynamic work rebalancing of Google's Dataflow. That divides the input; we divide the calls,
 which also works for a compressed file, behind a shuffle, and before a combiner. The marks follow "Skipping

@@ -91,13 +91,14 @@ class Divider(TapedRun):
         may_fork: bool,
     ) -> None:
         function = setup.function
-        self.replay = Replay(tapes, function.calls.multiple, self._renew_limit)
-        self._why_whole = self.replay.summaries[-1].why_whole if tapes else ""
+        self.replay = Replay(tapes, function.calls.multiple, setup.caller.renew_limit)
+        self._why_whole = self.replay.summaries[-1].why_whole if tapes else function.why_whole
         if not attempt.has_input_of(self.replay.summaries):
             tapes = ()
-            self.replay = Replay((), function.calls.multiple, self._renew_limit)
+            self.replay = Replay((), function.calls.multiple, setup.caller.renew_limit)
             self._why_whole = Advised("their input has changed; leave it alone while the job runs")
-            setup = setup._replace(failed_calls=())
+            setup.caller.tries.earlier.clear()
+        has_failed = bool(setup.caller.tries.earlier)
         purity = None
         if function.is_checked:
             from mapreduce.tasks.division.purity import Purity
@@ -106,7 +107,7 @@ class Divider(TapedRun):
             if tapes and not self.replay.is_complete:
                 purity.compare(self.replay.summaries[0].state)
             if purity.problem:  # all rows must see one state
-                self.replay = Replay((), function.calls.multiple, self._renew_limit)
+                self.replay = Replay((), function.calls.multiple, setup.caller.renew_limit)
                 self._why_whole = self._why_whole or undeclared(purity.problem)
             elif task.counters and not tapes:  # the last attempt may find the instance built
                 self._why_whole = undeclared("their class adds to counters in __init__")
@@ -118,7 +119,7 @@ class Divider(TapedRun):
         self._earlier_bytes = sum(one.size_bytes for one in tapes)
         self._setup_s = setup_s
         self._may_fork = may_fork
-        self._keeps_failing = bool(setup.failed_calls) and task.attempt >= DIVIDES_AT_ATTEMPT
+        self._keeps_failing = has_failed and task.attempt >= DIVIDES_AT_ATTEMPT
         self._look_every_s = self.taping.pace.look_every_s
         if self._keeps_failing:  # its second row may be its last
             self.taping.pace.look_every_s = 0.0
@@ -132,7 +133,7 @@ class Divider(TapedRun):
         self._input_share: float | None = None  # where the reading has ended early
         if self._why_whole:
             self.taping.give_up()
-        self._mark_rules()
+        self.mark_rules()
 
     @property
     def why_whole(self) -> str:
@@ -149,6 +150,11 @@ class Divider(TapedRun):
         if self.is_passing:
             return transform(rows)
         return chain.from_iterable(self._stretches(transform, iter(rows)))
+
+    def through_mapper(self, owner: object, transform: Transform, rows: Iterator[Any]) -> Iterator[Any]:
+        """See `TapedRun`."""
+        is_taped = owner is self.function.owner and self.function.calls.transform is not None
+        return self.through(transform, rows) if is_taped else transform(rows)
 
     def outcome(self) -> tuple[TapeExtent, Summary] | None:
         """Describe the tape, if the attempt has ended with one."""
@@ -173,8 +179,8 @@ class Divider(TapedRun):
 
     def _stretches(self, transform: Transform, rows: Iterator[Any]) -> Iterator[Iterator[Any]]:
         taping = self.taping
-        if self.trial is not None:
-            self.trial.take(transform, rows)
+        if self.caller.trial is not None:
+            self.caller.trial.take(transform, rows)
             return
         if not self.replay.is_over:
             yield self.replay.results(rows)
@@ -233,7 +239,7 @@ class Divider(TapedRun):
         if self._must_begin_anew and not self.taping.is_given_up:
             self._answer(_AMPLE._replace(hands_over=True), row)
             return
-        if not self._is_resumable:
+        if not self.is_resumable:
             return
         request, self._put_off = self._put_off, None
         request = request or (self._request() if pays else take_request(self._setup.request_path))
@@ -267,12 +273,12 @@ class Divider(TapedRun):
             self.taping.give_up(error.with_traceback(None))
             return
         self._check_state()
-        if not self._is_resumable:
+        if not self.is_resumable:
             return
         self.handling = Handling.STORED
         if self.window is not None:
             self.window.pass_on()
-        self._mark_rules()
+        self.mark_rules()
         if request.hands_over:
             return
         share_of_rows = row_bytes / (row_bytes + self._result_bytes())
@@ -284,7 +290,7 @@ class Divider(TapedRun):
             most_bytes=self._tape.size_bytes + min(room_bytes, max(FIRST_REST_BYTES, self._earlier_bytes)),
             stop=self._forcing.rest_stop if self._forcing else inf,
             place=self._attempt.row_place,
-            advance=self._renew_limit,
+            advance=self.caller.renew_limit,
         )
 
     def _pays(self, request: RestRequest, row_bytes: int) -> bool:
@@ -327,7 +333,7 @@ class Divider(TapedRun):
     # -- undeclared functions --------------------------------------------------------------------------
 
     @property
-    def _is_resumable(self) -> bool:
+    def is_resumable(self) -> bool:
         return self._is_trusted and not self.taping.is_given_up
 
     @property
@@ -335,14 +341,14 @@ class Divider(TapedRun):
         """More slots trust a dataset's function whose code shows no state. It must not fail on fewer."""
         if (
             self._purity is None
-            or self._is_resumable
+            or self.is_resumable
             or (self.handling is Handling.REPLAYED and self.replay.stop)
         ):
             return True
         return interface_of(self.function.owner) == DATASETS and self._purity.shows_state is False
 
     @property
-    def _can_take_back(self) -> bool:
+    def can_take_back(self) -> bool:
         return not self.taping.has_given
 
     def _examine(self) -> None:
@@ -356,7 +362,7 @@ class Divider(TapedRun):
         if self._purity is None:
             return
         self._examine()
-        if self._is_resumable and not self._purity.verify():
+        if self.is_resumable and not self._purity.verify():
             self.state = self.state or self._purity.shared_digest()
         if self._purity.problem:
             self._stay_whole(self._purity.problem)

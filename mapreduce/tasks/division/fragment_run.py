@@ -78,8 +78,8 @@ class FragmentRun(TapedRun):
 
     def run(self, transform: Transform, source: TapeReader) -> tuple[TapeExtent, Summary]:
         """Pass the fragment's rows, or the first of them, and describe the tape."""
-        if self.trial is not None:
-            self._hold_trial(self.trial, transform, source)
+        if self.caller.trial is not None:
+            self._hold_trial(self.caller.trial, transform, source)
         transform = self._witnessed(transform)
         self._tasks_state = source.summary.state
         why_whole = ""
@@ -97,7 +97,7 @@ class FragmentRun(TapedRun):
 
     def _hold_trial(self, trial: RowTrial, transform: Transform, source: TapeReader) -> NoReturn:
         """Any stored row of the task may be the witness."""
-        self._mark_rules()
+        self.mark_rules()
         trial.begin_at(source.summary.stop)
         trial.take(transform, map(self._entered, source.rows(source.summary.stop, sys.maxsize)))
         trial.end()
@@ -169,7 +169,7 @@ class FragmentRun(TapedRun):
             self._purity.examine()
             self._purity.compare(self._tasks_state)
         self._look_after_progress()
-        return self._is_resumable
+        return self.is_resumable
 
     def _ends_early(self) -> bool:
         taping = self.taping
@@ -195,13 +195,13 @@ class FragmentRun(TapedRun):
             self._purity.verify()
 
     @property
-    def _is_resumable(self) -> bool:
+    def is_resumable(self) -> bool:
         return not self.taping.is_given_up and not (self._purity and self._purity.problem)
 
     @property
     def _goes_by_call(self) -> bool:
-        return self._is_resumable
+        return self.is_resumable
 
     @property
-    def _can_take_back(self) -> bool:
+    def can_take_back(self) -> bool:
         return True

@@ -24,12 +24,12 @@ from mapreduce.context import task
 from mapreduce.errors import BadValue
 from mapreduce.records.values.keeping import kept_pairs
 from mapreduce.tasks.attempts.skipped_records import Skipped
-from mapreduce.tasks.call_marks import AT, INSIDE, ROW, CallMark
-from mapreduce.tasks.calls.row_copies import RowCopies
-from mapreduce.tasks.calls.tries import Tries
+from mapreduce.tasks.call_marks import AT, INSIDE, ROW
+from mapreduce.tasks.calls.caller import Caller
 from mapreduce.tasks.division.call_counters import CallCounters
 from mapreduce.tasks.division.own_time import STALL_S
 from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, VALUE_COST_S, Pace
+from mapreduce.tasks.division.row_copies import RowCopies
 from mapreduce.tasks.division.tape_files import TapeWriter
 from mapreduce.tasks.division.tape_values import ResultPickler, small_copy
 from mapreduce.tasks.division.task_functions import RowFunction, StoredResults, Transform
@@ -46,16 +46,10 @@ MOST_HITS = 256
 
 
 class Judge(Protocol):
-    """Decides for a `Taping`."""
+    """Decides for a `Taping` where to stop."""
 
     def goes_on(self, row: object) -> bool:
         """Say whether to begin the call of this row. It is asked at each look, and after any news."""
-
-    def repeats(self, error: BaseException) -> bool:
-        """Say whether to repeat the call that has raised this. If so, it must have been taken back."""
-
-    def pause(self) -> None:
-        """Wait for that retry. The error is gone by then."""
 
 
 class Taping:
@@ -72,19 +66,18 @@ class Taping:
         is_quick: Even without a tape, following the calls costs too much. `results` ends at the next one.
         pace: It is told how long the calls take.
         skipped: So many rows on the tape are bad records.
-        listed: The function has called `task.report_skipped` so often.
     """
 
     # So many attributes would get a dict, which slows the loops.
     __slots__ = (
-        "_before_call", "_entered_at", "_gives_pairs", "_judge", "_left_at", "_mark", "_may_give_more",
-        "_multiple", "_pickler", "_report_skipped", "_stored", "_tape", "_tries", "_unfollowed", "_values_s",
-        "allowance_s", "check", "copies", "counters", "error", "first", "has_given", "held", "is_given_up",
-        "is_inside", "is_quick", "listed", "number", "pace", "skipped", "start",
+        "_before_call", "_caller", "_entered_at", "_gives_pairs", "_judge", "_left_at", "_mark",
+        "_may_give_more", "_multiple", "_pickler", "_report_skipped", "_stored", "_tape", "_unfollowed",
+        "_values_s", "allowance_s", "check", "copies", "counters", "error", "first", "has_given", "held",
+        "is_given_up", "is_inside", "is_quick", "number", "pace", "skipped", "start",
     )  # fmt: skip
 
     def __init__(
-        self, tape: TapeWriter, start: int, calls: RowFunction, tries: Tries, mark: CallMark, judge: Judge
+        self, tape: TapeWriter, start: int, calls: RowFunction, caller: Caller, judge: Judge
     ) -> None:
         self.allowance_s = inf
         self.check: Callable[[Any], None] | None = None
@@ -93,13 +86,13 @@ class Taping:
         self.held: list[Any] = []
         self.has_given = self.is_given_up = self.is_quick = self.is_inside = False
         self.error: Exception | None = None
-        self.skipped = self.listed = 0
+        self.skipped = 0
         self.counters = CallCounters()
         self.copies = RowCopies()
         self.pace = Pace(start, is_cached=calls.is_cached)
         self._tape = tape
-        self._tries = tries
-        self._mark = mark.numbers
+        self._caller = caller
+        self._mark = caller.setup.mark.numbers
         self._judge = judge
         self._multiple = calls.multiple
         self._stored = calls.stored
@@ -220,14 +213,14 @@ class Taping:
                 self._end_call()
                 return
             began_at = monotonic()
-            self._judge.pause()
+            self._caller.pause()
             self.pace.failed_s += monotonic() - began_at
             taken = chain(self.copies.again(), rows)
 
     def _passed(self, rows: Iterator[Any]) -> Iterator[Any]:
         """This runs for each row, so the usual case makes few calls."""
         self._leave()
-        tries = self._tries
+        tries = self._caller.tries
         mark = self._mark
         pace = self.pace
         for row in rows:
@@ -240,7 +233,7 @@ class Taping:
                     self.held.append(row)
                     break
                 if has_failed or tries.marks_all:
-                    row = tries.begin(self.number, row)
+                    row = self._caller.begin(self.number, row)
                 self.first = self.number
                 self._before_call = pace.function_s, self.counters.seen
                 mark[ROW] = self.number + 1.0
@@ -279,8 +272,8 @@ class Taping:
         call_s = pace.function_s - self._before_call[0]
         pace.calls_s += call_s
         pace.long_calls += call_s >= LONG_CALL_S
-        if self._tries.failures:
-            self._tries.end()
+        if self._caller.tries.failures:
+            self._caller.tries.end()
 
     def _is_repeated(self, error: BaseException) -> bool:
         if not self.is_inside:  # the reader has failed
@@ -291,7 +284,7 @@ class Taping:
         call_s = self.pace.function_s - self._before_call[0]
         self.pace.long_calls += call_s >= LONG_CALL_S
         began_at = self._left_at - call_s
-        repeats = self._judge.repeats(error)
+        repeats = self._caller.repeats(error)
         self.pace.failed_s += monotonic() - began_at
         return repeats
 
@@ -340,14 +333,13 @@ class Taping:
     def _cut_costs(self) -> None:
         if not self.is_given_up:
             self.give_up()
-        self.is_quick = not self._tries.earlier  # those rows are still to be named or skipped
+        self.is_quick = not self._caller.tries.earlier  # those rows are still to be named or skipped
         if self.is_quick:
             self.pace.look_at_s = 0.0
 
     def _note_skipped(self, reason: str) -> None:
         was_inside, self.is_inside = self.is_inside, False  # these files are no side effects of the user's
         self.has_given |= was_inside
-        self.listed += 1
         if was_inside and not self.is_given_up:
             try:
                 self._tape.add_entry(self.number, reason)

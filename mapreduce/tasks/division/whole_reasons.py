@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["DATASETS", "MRJOB", "STREAMING", "Advised", "interface_of", "is_ours", "undeclared"]
+__all__ = ["DATASETS", "JOBS", "MRJOB", "STREAMING", "Advised", "interface_of", "is_ours", "undeclared"]
 
 JOBS: Final = "jobs"
 DATASETS: Final = "datasets"

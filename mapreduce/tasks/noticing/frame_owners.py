@@ -45,6 +45,7 @@ EXAMPLES_FOLDER = "examples/"
 ROW_LOOPS = (
     "interfaces/datasets/keyed_rows.py",
     "interfaces/datasets/row_loops.py",
+    "tasks/calls/fallbacks.py",
     "tasks/calls/inner_calls.py",
 )
 COMMAND_LISTENER = "tasks/noticing/started_programs.py"

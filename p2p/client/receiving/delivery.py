@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
+from mapreduce.engines.protocol.fallback_counts import fallback_warnings
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.interfaces.sessions.job_ownership import is_owned
 from mapreduce.job import Job
@@ -100,6 +101,8 @@ def write_reports(
     for line in [*layout_warnings(view.counters), *damage_warnings(view.counters)]:
         tell(line)
     if not has_failed:  # else the count lacks the unfinished tasks
+        for line in fallback_warnings(view.counters):
+            tell(line)
         tell_retried_calls(view.totals.retried_calls, tell)
     if report is not None:
         write_report(report, handle.trace() if is_page(report) else handle.report(), has_failed=has_failed)

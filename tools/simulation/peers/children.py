@@ -20,7 +20,7 @@ from mapreduce.tasks import child, child_state
 from mapreduce.tasks import child_pool as executor
 from mapreduce.tasks.attempts import order_running
 from mapreduce.tasks.call_marks import Marked, mark_path, read_mark
-from mapreduce.tasks.calls import inner_calls, witnesses
+from mapreduce.tasks.calls import caller, inner_calls, witnesses
 from mapreduce.tasks.child_process import Child
 from mapreduce.tasks.division import divider, own_time, taped_run, taping
 from mapreduce.tasks.task_files import SharedRuns
@@ -312,13 +312,14 @@ class Children:
         interception.replace(executor, "Child", Simulated)
         interception.replace(divider, "monotonic", lambda: kernel.now)
         interception.replace(taped_run, "monotonic", lambda: kernel.now)
+        interception.replace(caller, "monotonic", lambda: kernel.now)
         interception.replace(inner_calls, "monotonic", lambda: kernel.now)
         interception.replace(taping, "monotonic", lambda: kernel.now)
         interception.replace(witnesses, "monotonic", lambda: kernel.now)
-        interception.replace(taped_run, "collect_cycles", lambda: None)  # all children share one heap
+        interception.replace(caller, "collect_cycles", lambda: None)  # all children share one heap
         interception.replace(order_running, "collect_cycles", lambda: None)
         interception.replace(own_time, "ran_and_waited_s", lambda: (1.0, 0.0))
-        interception.replace(taped_run, "_say", lambda _line: None)
+        interception.replace(caller, "_say", lambda _line: None)
         interception.replace(
             child_state, "mark_path", lambda folder, _pid: _mark_path(folder, kernel.current)
         )

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from mapreduce.context import MAX_COUNTERS
 from mapreduce.engines.protocol.change_kinds import Change, DropStages, Fail, Finish, OpenStage
 from mapreduce.engines.protocol.changes import changed
+from mapreduce.engines.protocol.fallback_counts import why_nothing_works
 from mapreduce.engines.protocol.key_columns import fitting_borders
 from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, JobRecord, StageKind, StageTallies
@@ -160,6 +161,8 @@ def _exceeded_limit(graph: StageGraph, record: JobRecord) -> Failure | None:
         return None
     stage = graph[record.stage]
     opened = record.stages[record.stage]
+    if opened.is_complete and (problem := why_nothing_works(record.counters)):
+        return Failure(kind="TaskFailed", message=problem)
     limit = graph.plan.steps[stage.step].skip_limit
     if stage.kind is not StageKind.MAP or not limit or not opened.is_complete:
         return None

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from mapreduce.engines.protocol.change_kinds import AddTapes, Commit
 from mapreduce.engines.protocol.config import JobsConfig
-from mapreduce.engines.protocol.failed_calls import FailedCalls
+from mapreduce.engines.protocol.failed_calls import FailedCalls, given_up_limit
 from mapreduce.engines.protocol.failures import (
     final_failure,
     is_for_lack_of_room,
@@ -111,7 +111,7 @@ class StageRun:
         self._calls = FailedCalls(
             self.pool,
             self._max_attempts,
-            plan.steps[stage.step].skip_limit,
+            given_up_limit(plan.steps[stage.step].skip_limit, plan.steps[stage.step].has_fallback),
             needs_witness=plan.level >= WITNESS_LEVEL,
             has_unseen_tasks=self.pool.committed_count > 0 or any(opened.tapes),
         )

@@ -14,10 +14,11 @@ from numbers import Real
 from typing import Any, Literal, TypedDict
 
 from mapreduce.errors import JobDefinitionError
+from mapreduce.instances import async_kind
 from mapreduce.interfaces.datasets import verb_functions
 from mapreduce.interfaces.datasets.api import verbs
 from mapreduce.interfaces.datasets.chains import Chain, RecordChain, Stage
-from mapreduce.interfaces.datasets.functions import Call, Definition, caller
+from mapreduce.interfaces.datasets.functions import Call, Definition, accepts, caller
 from mapreduce.interfaces.datasets.logical.nodes import Form, Grouped, Joined, Mapped, Node
 from mapreduce.interfaces.datasets.table_layouts import check_kept_rows
 from mapreduce.job import ARROW, STEP_NAME, Step, batch_kind
@@ -53,13 +54,14 @@ class StepOptions(TypedDict, total=False):
 
 
 class RowOptions(StepOptions, total=False):
-    """The options of functions of Python rows: those of `StepOptions`, a cache, threads and a rate."""
+    """The options of functions of Python rows: those of `StepOptions`, a cache, threads and more."""
 
     cache: str | None
     ignore_edits: bool | str
     redo: Callable[[Any], object] | None
     threads: bool
     per_minute: float | None
+    fallback: Callable[[Any, Any], Any] | None
 
 
 def mapped(parent: Node, method: str, f: Function, options: Mapping[str, Any]) -> Node:
@@ -72,7 +74,7 @@ def filtered(parent: Node, f: Function, options: Mapping[str, Any]) -> Node:
     call = Call.of("filter", f, awaits=True)
     settings = _settings("filter", options)
     declared = _declared(call, options)
-    if options.get("cache") is not None or declared.shares:  # these need Python rows
+    if options.get("cache") is not None or declared.shares or declared.fallback:  # these need Python rows
         return _with_stage(parent, Stage(call), options)
     return verbs.filtered(parent, declared, settings)
 
@@ -95,6 +97,8 @@ def mapped_tables(parent: Node, f: Function, options: Mapping[str, Any]) -> Node
     _refuse_skipping("map_tables", options)
     if options.get("cache") is not None:
         raise JobDefinitionError("map_tables: cache= stores the results of single rows; use map_batches")
+    if options.get("fallback") is not None:
+        raise JobDefinitionError("map_tables: fallback= is for Python rows; use map_batches")
     if options.get("threads") or options.get("per_minute") is not None:
         raise JobDefinitionError("map_tables: threads= and per_minute= are for Python rows; use map_batches")
     call = Call.of("map_tables", f, unpacks=False)
@@ -112,8 +116,8 @@ def _settings(method: str, options: Mapping[str, Any]) -> dict[str, Any]:
     of_cache = [name for name in ("ignore_edits", "redo") if settings.pop(name, False) is not False]
     if settings.pop("cache", None) is None and of_cache:
         raise JobDefinitionError(f"{method}: {of_cache[0]}= needs cache=NAME")
-    settings.pop("threads", None)
-    settings.pop("per_minute", None)
+    for name in ("threads", "per_minute", "fallback"):
+        settings.pop(name, None)
     if settings:
         check_step(method, Step(mapper=RecordChain(Chain()), **settings))
     # These go with the function, and end no step.
@@ -125,6 +129,8 @@ def _settings(method: str, options: Mapping[str, Any]) -> dict[str, Any]:
 def _declared(call: Call, options: Mapping[str, Any]) -> Call:
     """Return a call with its options. It has one share of its limits, until the plan deals them out."""
     call = replace(call, divisible=options.get("divisible"), concurrency=options.get("concurrency"))
+    if (fallback := options.get("fallback")) is not None:
+        call = _with_fallback(call, fallback)
     if _asks_for_threads(call, options.get("threads")):
         call = replace(call, overlap="threads")
     if call.overlap:
@@ -134,7 +140,7 @@ def _declared(call: Call, options: Mapping[str, Any]) -> Call:
                 f"{call.method}: {form} gets several rows at once, which divisible=False forbids; leave it "
                 "out, and pass concurrency=1 for one call at a time"
             )
-        if call.divisible is None:
+        if options.get("divisible") is None:
             _warn_of_gathering(call)
         limit = call.concurrency or DEFAULT_CONCURRENCY
         call = replace(call, divisible=True, concurrency=limit, shares=1, in_flight=limit)
@@ -144,6 +150,20 @@ def _declared(call: Call, options: Mapping[str, Any]) -> Call:
     if isinstance(rate, bool) or not (isinstance(rate, Real) and 0 < float(rate) < inf):
         raise JobDefinitionError(f"{call.method}: per_minute={short_repr(rate)}: expected a number above 0")
     return replace(call, shares=1, per_minute=float(rate))
+
+
+def _with_fallback(call: Call, fallback: Any) -> Call:
+    if not (callable(fallback) and accepts(fallback, 2)) or async_kind(fallback):
+        raise JobDefinitionError(
+            f"{call.method}: fallback={short_repr(fallback)}: expected a plain function of the row and the "
+            "error, such as lambda row, error: None"
+        )
+    if call.divisible is False:
+        raise JobDefinitionError(
+            f"{call.method}: fallback= repeats single calls, which divisible=False forbids; leave it out, or "
+            "catch the error in your function"
+        )
+    return replace(call, divisible=True, fallback=fallback)
 
 
 def _warn_of_gathering(call: Call) -> None:
@@ -176,7 +196,9 @@ def _with_stage(parent: Node, stage: Stage, options: Mapping[str, Any]) -> Node:
         settings.setdefault("backups", False)
     if options.get("cache") is not None:
         stage = _cached(stage, options["cache"], options.get("ignore_edits"), options.get("redo"))
-    definitions = (Definition(call.function, call.place),)
+    definitions = tuple(
+        Definition(one, call.place) for one in (call.function, call.fallback) if one is not None
+    )
     return Mapped(parents=(parent,), definitions=definitions, stage=stage, settings=settings)
 
 

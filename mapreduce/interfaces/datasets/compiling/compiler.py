@@ -235,7 +235,8 @@ class Compiler(LastSteps):
         step = node.step
         # A sort runs its mapper on a sample first, which would leave state behind, or pay for rows twice.
         is_sampled = isinstance(step.partitioner, TotalOrder)
-        if is_sampled and (flow.has_cache or verdict_of(Step(mapper=Chain(flow.stages))).changes_state):
+        is_costly = flow.has_cache or flow.has_fallback
+        if is_sampled and (is_costly or verdict_of(Step(mapper=Chain(flow.stages))).changes_state):
             flow = self.closed(flow)
         if any(stage.call.shares for stage in flow.stages):  # only a step without a shuffle can be dealt
             flow = self.closed(flow)

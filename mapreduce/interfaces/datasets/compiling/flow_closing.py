@@ -18,7 +18,7 @@ from mapreduce.interfaces.datasets.compiling.flows import (
     only_adds_paths,
 )
 from mapreduce.interfaces.datasets.compiling.step_table import StepTable
-from mapreduce.interfaces.datasets.divisibility import hinders_cache
+from mapreduce.interfaces.datasets.divisibility import hinders_cache, hinders_fallback
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.nodes import (
     Form,
@@ -72,9 +72,14 @@ class FlowClosing(StepTable):
         # Released programs rely on the parts of other methods; see `fused_reads`.
         joins_read = only_adds_paths(flow.stages) and stage.call.method in ("flat_map", "filter")
         is_other = flow.takes_tables != takes_tables or flow.settings or (settings and not joins_read)
-        if (flow.stages and (is_other or hinders_cache(flow.stages, stage))) or len(flow.stages) == MAX_FUSED:
+        if (flow.stages and (is_other or self._hinders(flow.stages, stage))) or len(flow.stages) == MAX_FUSED:
             flow = self.closed(flow)
         return replace(flow, stages=(*flow.stages, stage), takes_tables=takes_tables, settings=settings)
+
+    def _hinders(self, stages: tuple[Stage, ...], added: Stage) -> bool:
+        """`take` stops only the calls of its last step, and never names the row of a crash."""
+        has_fallback = any(one.call.fallback for one in (*stages, added)) and self._window is None
+        return hinders_cache(stages, added) or (has_fallback and hinders_fallback(stages, added))
 
     def _with_row_filters(self, flow: Flow) -> Flow:
         """Return a flow whose last filters take rows."""

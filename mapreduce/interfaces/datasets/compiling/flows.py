@@ -85,6 +85,11 @@ class Flow:
         return any(stage.cached for stage in self.stages)
 
     @property
+    def has_fallback(self) -> bool:
+        """Whether one of its functions has `fallback=`."""
+        return any(stage.call.fallback for stage in self.stages)
+
+    @property
     def has_tables(self) -> bool:
         """Whether its rows can be had as tables without turning them into Python values first."""
         if self.stages:

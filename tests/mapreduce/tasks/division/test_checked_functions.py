@@ -1,14 +1,12 @@
 """Quick tests of what undeclared functions and fragments see; `test_purity.py` uses real processes."""
 
 import sys
-from datetime import date
 
 import pytest
 import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.records.inputs.split_planning import one_split
-from mapreduce.tasks.calls.row_copies import NOT_KEPT, plain_copy
 from mapreduce.tasks.division.call_counters import added_since
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 from mapreduce.tasks.division.purity import HAS_STATE, Purity
@@ -75,13 +73,6 @@ def test_each_divided_row_sees_the_name_of_its_own_file(forced, tapes, tmp_path,
 
 def test_a_tape_has_only_the_counters_that_its_calls_have_touched():
     assert added_since({"read": 1, "own": 1}, {"read": 1, "own": 3, "new": 0}) == {"own": 2, "new": 0}
-
-
-def test_only_built_in_values_are_copied_between_two_functions():
-    row = {"day": date(2020, 1, 2), "id": 1, "tags": ["a"]}
-    assert plain_copy(row) == row
-    assert plain_copy(row)["tags"] is not row["tags"]
-    assert plain_copy([[object()]]) is NOT_KEPT
 
 
 def test_a_function_without_a_module_is_the_users():

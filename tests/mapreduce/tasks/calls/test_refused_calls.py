@@ -9,14 +9,13 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.tasks.call_marks import AT
-from mapreduce.tasks.calls import inner_calls, service_limits
-from mapreduce.tasks.calls.service_limits import interval_s
-from mapreduce.tasks.division import taped_run
+from mapreduce.tasks.calls import caller, rate_limits
+from mapreduce.tasks.calls.rate_limits import interval_s
+from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
+from tests.mapreduce.tasks.calls.test_retries import either as either  # noqa: PLC0414 - a fixture
+from tests.mapreduce.tasks.calls.test_retries import failing
+from tests.mapreduce.tasks.calls.test_statuses import refusal
 from tests.mapreduce.tasks.division.scenes import PAIRS, ROWS
-from tests.mapreduce.tasks.division.test_retries import busy as busy  # noqa: PLC0414 - a fixture
-from tests.mapreduce.tasks.division.test_retries import either as either  # noqa: PLC0414 - a fixture
-from tests.mapreduce.tasks.division.test_retries import failing
-from tests.mapreduce.tasks.division.test_service_limits import refusal
 
 
 def refusing(times, after="7"):
@@ -124,8 +123,8 @@ def starts(busy, monkeypatch):
     def sleep(seconds):
         busy.pause(max(seconds, 1e-9))
 
-    monkeypatch.setattr(taped_run.time, "sleep", sleep)
-    monkeypatch.setattr(inner_calls, "sleep", sleep)
+    monkeypatch.setattr(caller.time, "sleep", sleep)
+    monkeypatch.setattr(rate_limits, "monotonic", lambda: busy.now)
     return []
 
 
@@ -133,7 +132,7 @@ def gaps(starts):
     return [later - earlier for earlier, later in pairwise(starts)]
 
 
-EVEN = pytest.approx(interval_s(60), abs=2 * service_limits.CATCH_UP_S)
+EVEN = pytest.approx(interval_s(60), abs=2 * rate_limits.CATCH_UP_S)
 
 
 @pytest.mark.parametrize("form", ["alone", "chain", "whole", "skipping", "pairs", "generator"])
@@ -194,7 +193,7 @@ def test_a_wait_for_a_turn_does_not_count_against_the_time_limit(busy, starts):
     used_s = []
 
     def service(line):
-        used_s.append(busy.now - rr.task._wait.__self__._setup.mark.numbers[AT])
+        used_s.append(busy.now - rr.task._caller.setup.mark.numbers[AT])
 
     count(rr.read(busy.gzipped()).map(service, per_minute=1))
     assert max(used_s) < 0.001

@@ -7,12 +7,11 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.fragments import FailedCall
-from mapreduce.tasks.calls import failed_frames
+from mapreduce.tasks.calls import caller, failed_frames
 from mapreduce.tasks.calls.failed_frames import clear_frames
-from mapreduce.tasks.division import taped_run
+from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
+from tests.mapreduce.tasks.calls.test_retries import failing
 from tests.mapreduce.tasks.division.scenes import PAIRS, ROWS
-from tests.mapreduce.tasks.division.test_retries import busy as busy  # noqa: PLC0414 - a fixture
-from tests.mapreduce.tasks.division.test_retries import failing
 
 
 class Connection:
@@ -46,7 +45,7 @@ def test_what_a_failed_call_holds_is_released_before_the_pause(busy, monkeypatch
     opened = weakref.WeakSet()
     left_open = []
     monkeypatch.setattr(failed_frames._Collections, "spent_s", 0.0)
-    monkeypatch.setattr(taped_run.time, "sleep", lambda _: left_open.append(len(opened)))
+    monkeypatch.setattr(caller.time, "sleep", lambda _: left_open.append(len(opened)))
 
     def service(line):
         busy.call(line, 0.1)
@@ -82,13 +81,13 @@ def test_the_third_and_the_last_try_get_a_new_process():
 
 
 @pytest.mark.parametrize("is_batch", [False, True])
-def test_so_the_second_failure_ends_its_attempt(busy, is_batch):
+def test_so_the_second_failure_ends_its_attempt_unless_that_would_repeat_other_calls(busy, is_batch):
     busy.max_attempts = 8
     call = failing({50: 4})
     rows = rr.read(busy.gzipped()).map(lambda line: busy.call(line, 0.1) or call(line))
     with rr.session(inline=True, divisible=True) as session:
         assert (rows.map_batches(list, size=20) if is_batch else rows).count() == ROWS
-    assert session.reports[-1]["failed_attempts"] == 1
+    assert session.reports[-1]["failed_attempts"] == (not is_batch)
 
 
 @pytest.mark.parametrize("is_chain", [False, True])

@@ -9,10 +9,10 @@ import ringreduce as rr
 from mapreduce.fragments import FailedCall, Trial
 from mapreduce.tasks.call_marks import ROW, CallMark
 from mapreduce.tasks.calls.tries import Tries
+from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
+from tests.mapreduce.tasks.calls.test_retries import either as either  # noqa: PLC0414 - a fixture
+from tests.mapreduce.tasks.calls.test_retries import failing
 from tests.mapreduce.tasks.division.scenes import PAIRS, ROWS
-from tests.mapreduce.tasks.division.test_retries import busy as busy  # noqa: PLC0414 - a fixture
-from tests.mapreduce.tasks.division.test_retries import either as either  # noqa: PLC0414 - a fixture
-from tests.mapreduce.tasks.division.test_retries import failing
 
 
 def fatal(rows):
@@ -188,8 +188,8 @@ def test_a_skipped_row_has_not_succeeded_and_a_witness_is_of_one_row():
     earlier = [FailedCall(3, 3, True, True), FailedCall(4, 2, True, False, trial=Trial.WITNESSED)]
     tries = Tries(3, earlier, mark, str, str)
     for number in (3, 4):
-        tries.begin(number, "")
+        tries.begin(number)
         tries.end()
-    tries.begin(5, "")
+    tries.begin(5)
     mark.numbers[ROW] = 5 + 1
     assert (mark.failed_call().good_rows, mark.failed_call().trial) == (1, Trial.NONE)

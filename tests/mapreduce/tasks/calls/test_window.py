@@ -11,7 +11,7 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.tasks.attempts.attempt_input import AttemptInput
-from mapreduce.tasks.calls import service_limits, window, window_rules
+from mapreduce.tasks.calls import decisions, rate_limits, statuses, window
 from mapreduce.tasks.calls.window import Window
 from mapreduce.tasks.division import taping
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
@@ -85,7 +85,7 @@ def service(tmp_path, monkeypatch, tapes):
 
     monkeypatch.setattr(Window, "__init__", counting)
     monkeypatch.setattr(Window, "_mark", noting)
-    monkeypatch.setattr(window_rules, "pause_s", lambda *_: 0.0)
+    monkeypatch.setattr(decisions, "pause_s", lambda *_: 0.0)
     monkeypatch.setattr(
         JobRun,
         "_setup",
@@ -304,8 +304,8 @@ class Busy(Exception):
 
 
 def test_the_free_waits_of_a_row_end_and_so_do_its_tries_beside_good_calls(service, monkeypatch):
-    monkeypatch.setattr(service_limits, "SHORTEST_WAIT_S", 0.001)
-    monkeypatch.setattr(service_limits, "ROW_WAITS_S", 0.0025)
+    monkeypatch.setattr(statuses, "SHORTEST_WAIT_S", 0.001)
+    monkeypatch.setattr(statuses, "ASKED_WAITS_S", 0.0025)
 
     def call(number, tries):
         if number == 2 and tries < 9:
@@ -320,7 +320,7 @@ def test_the_free_waits_of_a_row_end_and_so_do_its_tries_beside_good_calls(servi
 def test_each_try_passes_the_gate(service, monkeypatch):
     answers = []
     monkeypatch.setattr(
-        service_limits.CallGate, "start", lambda *_: answers.append(len(answers) % 2 / 1e6) or answers[-1]
+        rate_limits.CallGate, "start", lambda *_: answers.append(len(answers) % 2 / 1e6) or answers[-1]
     )
     service.threaded(lambda number, tries: number != 5 or 1 / (tries - 1)).collect()
     assert answers.count(0) == ROWS + 1
@@ -343,7 +343,7 @@ def test_a_thread_that_outlasts_its_attempt_ends_the_process(service, monkeypatc
 
 
 def test_a_refusal_uses_no_attempt(service, monkeypatch):
-    monkeypatch.setattr(service_limits, "SHORTEST_WAIT_S", 0.001)
+    monkeypatch.setattr(statuses, "SHORTEST_WAIT_S", 0.001)
 
     def call(number, tries):
         if number < 4 and tries < 6:

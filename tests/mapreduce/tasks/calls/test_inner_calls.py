@@ -3,10 +3,9 @@
 import pytest
 import ringreduce as rr
 
-from mapreduce.tasks.calls.row_copies import contents_of, restore
+from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
+from tests.mapreduce.tasks.calls.test_retries import failing
 from tests.mapreduce.tasks.division.scenes import ROWS
-from tests.mapreduce.tasks.division.test_retries import busy as busy  # noqa: PLC0414 - a fixture
-from tests.mapreduce.tasks.division.test_retries import failing
 
 
 def test_it_sees_the_number_of_its_try(busy):
@@ -69,24 +68,3 @@ def test_a_retried_row_still_shares_what_it_shared_within_itself_and_with_other_
         texts = answered.map(lambda row: "".join(row["same"])).collect()
     assert ("50", 2) in busy.calls
     assert texts == ["l!", "l!h!", "l!h!s!"] * ROWS
-
-
-def test_a_row_is_restored_with_the_order_of_its_keys():
-    row = {"a": 1, "b": [2]}
-    contents = contents_of(row)
-    row["c"] = row["a"] = row.pop("a") + row["b"].pop()
-    restore(contents)
-    assert list(row.items()) == [("a", 1), ("b", [2])]
-
-
-def test_a_row_with_other_objects_cannot_be_restored():
-    assert contents_of({"a": [object()]}) is None
-
-
-def test_a_loop_over_a_restored_row_misses_no_key():
-    row = {"gone": 0, "a": 1, "b": 2}
-    del row["gone"]  # filling the dict anew would close this gap, and shift the loop
-    keys = iter(row)
-    next(keys)
-    restore(contents_of(row))
-    assert list(keys) == ["b"]

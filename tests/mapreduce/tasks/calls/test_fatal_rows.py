@@ -155,7 +155,7 @@ def test_of_many_calls_the_oldest_is_marked_with_its_start_and_is_not_skipped(tm
     mark.set_call(2, "line 4")
     mark.numbers[ROW], mark.numbers[INSIDE], mark.numbers[AT] = 4, 0, 50.0
     mark.set_oldest(7, 20.0)
-    assert read_mark(str(tmp_path / "mark")) == (FailedCall(7, 1, True, False), "", 20.0, True)
+    assert read_mark(str(tmp_path / "mark")) == (FailedCall(7, 1, True, False), "", 20.0, True, "")
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ from mapreduce.engines.local.local_fragments import LocalFragments
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.fragments import TapeExtent
 from tests.mapreduce.saving_swarm import SavingSwarm
-from tests.mapreduce.tasks.division.test_retries import failing
+from tests.mapreduce.tasks.calls.test_retries import failing
 from tests.python_lines import lines_run, outgrowing
 
 pytestmark = [pytest.mark.slow, pytest.mark.gate]

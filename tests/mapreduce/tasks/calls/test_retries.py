@@ -9,8 +9,9 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.fragments import RestRequest
-from mapreduce.tasks.calls.row_copies import RowCopies
-from mapreduce.tasks.calls.tries import FIRST_PAUSE_S, pause_s
+from mapreduce.tasks import function_state
+from mapreduce.tasks.calls.decisions import FIRST_PAUSE_S, pause_s
+from mapreduce.tasks.division.row_copies import RowCopies
 from mapreduce.tasks.division.saving import SavePoint, SavePoints
 from mapreduce.tasks.division.tape_files import TapeWriter
 from tests.mapreduce.tasks.division.scenes import PAIRS, ROWS
@@ -175,11 +176,15 @@ def test_each_function_of_a_chain_is_retried_by_itself(either, chained):
         assert rows.counters() == {"calls": ROWS}
 
 
-def test_a_row_has_three_tries_also_in_a_chain(busy):
+@pytest.mark.parametrize("holds_objects", [False, True])
+def test_in_a_chain_a_row_has_three_tries_and_one_in_a_new_process_if_that_may_help(
+    busy, monkeypatch, holds_objects
+):
+    monkeypatch.setattr(function_state, "may_hold_objects", lambda *_: holds_objects)
     call = failing({50: 9})
     with rr.session(inline=True, divisible=True), pytest.raises(rr.TaskFailed, match="3 of 3"):
         rr.read(busy.gzipped()).map(str).map(lambda line: busy.call(line, 0.1) or call(line)).collect()
-    assert len(busy.calls) == 50 + 3
+    assert len(busy.calls) == 50 + 3 + holds_objects
 
 
 def test_other_tasks_go_before_a_last_try(busy):
@@ -205,7 +210,7 @@ def test_the_error_of_an_undeclared_function_names_the_option_if_it_has_succeede
 
     with pytest.raises(rr.TaskFailed) as failed:
         busy.run(0.1, service, divisible=None)
-    assert ("divisible=True" in failed.value.details) == is_advised
+    assert ("divisible=True" in str(failed.value)) == is_advised
 
 
 def test_a_task_that_keeps_failing_divides_so_that_it_need_not_replay_each_time(busy, tapes):

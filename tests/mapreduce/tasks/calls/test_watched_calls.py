@@ -7,8 +7,8 @@ import pytest
 from mapreduce.reports.traces.live import unpack_live
 from mapreduce.reports.traces.sampler import Sampler
 from mapreduce.tasks.attempts import watching
-from mapreduce.tasks.division import taped_run
-from tests.mapreduce.tasks.division.test_retries import failing
+from mapreduce.tasks.calls import caller
+from tests.mapreduce.tasks.calls.test_retries import failing
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def watched(scene, monkeypatch):
     monkeypatch.setattr(watching, "monotonic", lambda: scene.now)
     monkeypatch.setattr(watching.AttemptWatch, "begin", begin)
     monkeypatch.setattr(Sampler, "end", lambda _: b"")
-    monkeypatch.setattr(taped_run, "time", SimpleNamespace(sleep=wait))
+    monkeypatch.setattr(caller, "time", SimpleNamespace(sleep=wait))
     return scene
 
 

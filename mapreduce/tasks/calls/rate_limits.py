@@ -1,6 +1,4 @@
-"""Keeps a function's calls within a service's limits: its `Retry-After`, and the user's `per_minute=`.
-
-A *refusal* is an error that asks for a wait. Within the bounds below the wait is *free*: it uses no attempt.
+"""Keeps a function's calls within the user's `per_minute=`.
 
 Each call asks its function's `CallGate` before it starts. That never sleeps, so it serves a slot as well as
 threads and coroutines. It says how long to wait, and the caller then asks again.
@@ -15,7 +13,7 @@ Why a job keeps its rate
    begins with a whole interval. So does a job, since an action such as `take` runs several in a row.
 4. *Idle time earns nothing*, beyond `CATCH_UP_S`, which is far less than `MARGIN` adds to a minute.
 
-Shell: only `gate_of` and the file of turns. Time is an argument.
+Shell: only `gate_of`, `spaced` and the file of turns. For a gate, time is an argument.
 """
 
 from __future__ import annotations
@@ -24,9 +22,9 @@ import fcntl
 import os
 import struct
 import threading
-from contextlib import suppress
-from datetime import UTC
-from math import floor, inf, isfinite
+from collections.abc import Callable
+from math import floor, inf
+from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
 from xxhash import xxh64_hexdigest
@@ -38,63 +36,14 @@ from mapreduce.tasks.noticing.hooks import unheard
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call
 
-__all__ = ["CallGate", "free_wait_s", "gate_of", "interval_s", "retry_after_s", "waiting_line"]
+__all__ = ["CallGate", "gate_of", "interval_s", "spaced"]
 
-REFUSING_STATUSES = (429, 503)
-# A service that keeps saying 0 must not be asked in a tight loop, and its row must reach its bound.
-SHORTEST_WAIT_S = 1.0
-# A longer wait means that a quota is used up, and the user should hear of that.
-LONGEST_WAIT_S = 300.0
-ROW_WAITS_S = 900.0
 # The service counts arrivals, which lie less evenly than starts.
 MARGIN = 1.03
 # A caller wakes a little late. The next start makes up for so much, or high rates would be out of reach.
 CATCH_UP_S = 0.01
 
 _TURN = struct.Struct("d")
-
-
-def retry_after_s(error: BaseException, unix_time: float) -> float | None:
-    """Return the wait that an error or its `response` asks for with status 429 or 503; else None."""
-    for holder in (error, _attribute(error, "response")):
-        with suppress(Exception):  # any library's object may be here, and any text
-            if (_attribute(holder, "status_code") or _attribute(holder, "status")) in REFUSING_STATUSES:
-                for name, value in holder.headers.items():  # type: ignore[union-attr]
-                    if name.lower() == "retry-after":
-                        return _seconds_of(value, unix_time)
-    return None
-
-
-def _attribute(holder: object, name: str) -> Any:
-    try:
-        return getattr(holder, name)
-    except Exception:  # a property may fail in any way
-        return None
-
-
-def _seconds_of(value: str, unix_time: float) -> float | None:
-    """Read seconds or a date (RFC 9110, 10.2.3). Some services give a fraction."""
-    with suppress(ValueError):
-        seconds = float(value)
-        return seconds if isfinite(seconds) and seconds >= 0 else None
-    from email.utils import parsedate_to_datetime
-
-    date = parsedate_to_datetime(value)
-    return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp() - unix_time)
-
-
-def free_wait_s(error: BaseException, waited_s: float, unix_time: float) -> float | None:
-    """Return the free wait of a row whose earlier ones add up to `waited_s`; None for an ordinary failure."""
-    asked_s = retry_after_s(error, unix_time)
-    if asked_s is None or asked_s > LONGEST_WAIT_S:
-        return None
-    wait_s = max(SHORTEST_WAIT_S, asked_s)
-    return wait_s if waited_s + wait_s <= ROW_WAITS_S else None
-
-
-def waiting_line(step: str, wait_s: float, reason: str) -> str:
-    """Return what the user is told at a stage's first free wait."""
-    return f"step {step!r} waits {wait_s:.0f} s, and whenever else its service asks (Retry-After): {reason}"
 
 
 def interval_s(per_minute: float) -> float:
@@ -120,7 +69,6 @@ class CallGate:
         self._job_s = job_s
         self._turns_path = turns_path
         self._turn_at = -inf
-        self._closed_until = -inf
         self._lock = threading.Lock()
 
     def take_over(self, now: float) -> None:
@@ -133,21 +81,13 @@ class CallGate:
     def start(self, now: float) -> float:
         """Return 0 if a call may start now, and count it as started. Else return when to ask again, in s."""
         with self._lock:
-            wait_s = max(self._turn_at, self._closed_until) - now
+            wait_s = self._turn_at - now
             if wait_s <= 0 and self._job_s:
                 wait_s = self._take_turn(now)
             if wait_s > 0:
                 return wait_s
             self._turn_at = _next_turn(self._turn_at, now, self._share_s)
             return 0.0
-
-    def refused(self, error: BaseException, waited_s: float, now: float, unix_time: float) -> float | None:
-        """Return the `free_wait_s` of a failed call. If it has one, no call starts before that is over."""
-        wait_s = free_wait_s(error, waited_s, unix_time)
-        if wait_s is not None:
-            with self._lock:
-                self._closed_until = max(self._closed_until, now + wait_s)
-        return wait_s
 
     def _take_turn(self, now: float) -> float:
         """Like `start`, among the processes of this machine, which share the monotonic clock."""
@@ -183,6 +123,22 @@ def gate_of(call: Call, now: float) -> CallGate:
         task._at_end.callback(_taken_over.remove, name)
         _gates[name].take_over(now)
     return _gates[name]
+
+
+def spaced(call: Call, function: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Return what stands for the function of a call with `per_minute`, beneath its retries and its cache.
+
+    Its waits count as the function's time, so a task that waits much divides, and uses the other shares.
+    """
+    gate = gate_of(call, monotonic())
+    wait = sleep if task._caller is None else task._caller.wait
+
+    def in_turn(row: Any) -> Any:
+        while wait_s := gate.start(monotonic()):
+            wait(wait_s)
+        return function(row)
+
+    return in_turn
 
 
 def _new_gate(name: str, per_minute: float | None, shares: int) -> CallGate:

@@ -1,0 +1,110 @@
+"""Connects an attempt with `mapreduce.tasks.calls`: gives it a caller, and answers that caller's questions.
+
+Shell: reads the clock, and looks at the user's functions.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from time import monotonic
+from typing import NamedTuple
+
+from mapreduce.concurrency import dataset_stages
+from mapreduce.errors import JobError
+from mapreduce.job import Step, batch_kind
+from mapreduce.packing.specs.whole_tasks import OF_STATE
+from mapreduce.records.shuffle.run_format import DamagedRun
+from mapreduce.tasks.attempts.attempt_sample import AttemptSample
+from mapreduce.tasks.attempts.task_errors import is_of_debugger
+from mapreduce.tasks.attempts.watching import taken_input
+from mapreduce.tasks.call_marks import CallMark
+from mapreduce.tasks.calls.caller import Caller, CallSetup
+from mapreduce.tasks.division.forcing import forcing
+from mapreduce.tasks.division.pace import LONG_CALL_S
+from mapreduce.tasks.orders import MapOrder, ReduceOrder, SampleOrder, TaskSaved, task_kind
+
+__all__ = ["AttemptCalls", "ParentLink"]
+
+SLOW_TASK_S = 0.1  # a shorter one may only have imported its reader
+
+
+class ParentLink(NamedTuple):
+    """How a running attempt marks its calls, hands in a save, and learns what it has used so far."""
+
+    mark: CallMark
+    tell: Callable[[TaskSaved], None]
+    uses: Callable[[], list[bytes] | None]
+
+
+class AttemptCalls(AttemptSample, ABC):
+    """A base of `mapreduce.tasks.attempts.attempt.Attempt`, which describes the arguments.
+
+    Attributes:
+        caller: It is there after `connect`.
+    """
+
+    link: ParentLink
+    caller: Caller
+
+    @abstractmethod
+    def row_place(self) -> str:
+        """See `CallingAttempt`."""
+
+    @abstractmethod
+    def crash_advice(self) -> str:
+        """See `CallingAttempt`."""
+
+    def connect(self, link: ParentLink) -> None:
+        """Give it its way to the parent, before it runs."""
+        self.link = link
+        order, setup = self._order, self._setup
+        step, whole = self._calling_step()
+        calls = (stage.call for stage in dataset_stages(step.mapper))
+        call_setup = CallSetup(
+            mark=self.link.mark,
+            stage_path=f"{setup.work_dir}/{setup.step}.{task_kind(order)}",
+            attempt=order.number or order.attempt,
+            max_attempts=setup.max_attempts,
+            failed_calls=() if isinstance(order, SampleOrder) else order.failed_calls,
+            limit_s=setup.task_timeout_s or 0.0,
+            calls=tuple(call for call in calls if not call.is_ours and call.method != "fold"),
+            declaration=None if step.is_declared_by_run and whole in OF_STATE else step.divisible,
+            is_lenient=isinstance(order, MapOrder | SampleOrder) and self._skips_errors,
+            is_forced=forcing(order.task, 0) is not None,
+        )
+        self.caller = Caller(call_setup, self)
+        self._calls_began_at = monotonic()
+
+    def may_pass(self, error: BaseException) -> bool:
+        """See `CallingAttempt`. Our own errors, and those of reading, have their rules."""
+        is_ours = isinstance(error, JobError | DamagedRun) or getattr(error, "is_of_job", False)
+        return not (is_ours or self._failed_reads or is_of_debugger(error))
+
+    def holds_objects(self) -> bool:
+        """See `CallingAttempt`."""
+        from mapreduce.tasks.function_state import may_hold_objects
+
+        return may_hold_objects(self._planned_step, task_kind(self._order))
+
+    @property
+    def _skips_errors(self) -> bool:
+        """Only a mapper of single records can leave one out."""
+        return self._step.skip_limit > 0 and batch_kind(self._mapping_step.mapper) is None
+
+    def _calling_step(self) -> tuple[Step, str]:
+        """Return the step whose mapper gets rows here, and the option that keeps the task whole."""
+        step = self._planned_step
+        if not isinstance(self._order, ReduceOrder):
+            return self._mapping_step, self._mapping_step.whole_maps
+        if step.then is None:
+            return Step(
+                divisible=step.divisible, is_declared_by_run=step.is_declared_by_run
+            ), step.whole_reduces
+        return step.then, step.whole_reduces or step.then.whole_maps
+
+    @property
+    def _has_slow_rows(self) -> bool:
+        """Whether it has passed several rows, and taken long for them."""
+        rows, took_s = taken_input(self)[0], monotonic() - self._calls_began_at
+        return rows > 1 and took_s >= max(SLOW_TASK_S, rows * LONG_CALL_S)

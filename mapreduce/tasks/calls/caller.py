@@ -1,0 +1,454 @@
+"""Serves the loops that make an attempt's calls: asks `decisions` for them, pauses, and tells the user.
+
+The stages of a dataset find it as `task._caller`.
+
+Shell: reads the clock, sleeps, writes the mark for the parent, and leaves files for the stage's other
+attempts.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import cached_property
+from time import monotonic
+from time import time as unix_time
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+
+from mapreduce.context import task
+from mapreduce.errors import InputError, TaskFailed
+from mapreduce.fragments import FailedCall, Trial
+from mapreduce.system.warning_lines import warn
+from mapreduce.tasks.attempts.task_errors import error_line
+from mapreduce.tasks.call_marks import AT, INSIDE, CallMark
+from mapreduce.tasks.calls.decisions import Decision, Failure, Then, decide
+from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
+from mapreduce.tasks.calls.statuses import UNAUTHORIZED, answer_in, waiting_line
+from mapreduce.tasks.calls.tries import Tried, Tries
+from mapreduce.tasks.starting.memory_limit import use_memory_reserve
+from mapreduce.tasks.task_files import stay_one
+
+if TYPE_CHECKING:
+    from mapreduce.interfaces.datasets.functions import Call
+    from mapreduce.tasks.calls.inner_calls import InnerCall
+    from mapreduce.tasks.calls.window import Window
+    from mapreduce.tasks.calls.witnesses import RowTrial, Witnesses
+    from mapreduce.tasks.division.taped_run import TapedRun
+
+__all__ = ["CANNOT_RESTORE", "HAS_YIELDED", "CallSetup", "Caller", "CallingAttempt"]
+
+DEFAULT_ATTEMPTS = 3
+# So many calls that have not proved slow are those of a quick function.
+QUICK_CALLS = 32
+
+CANNOT_RESTORE = (
+    "the function's row cannot be restored after a failure; pass it a path or other plain values, and open "
+    "files and iterators inside it"
+)
+HAS_YIELDED = "the function had yielded rows before it failed; return a list instead"
+
+
+class CallSetup(NamedTuple):
+    """What an attempt knows before its first call.
+
+    Attributes:
+        stage_path: The stage's attempts on this machine tell each other things by files that begin so.
+        attempt: A first try has this `task.attempt`.
+        max_attempts, failed_calls: See `StepSetup` and `MapOrder`.
+        limit_s: It is the time limit, or 0.
+        calls: They are the user's functions of rows, if the mapper is a dataset's.
+        declaration: It is True if all functions are declared divisible, and False if none counts as such.
+        is_lenient: The step skips a record for which a function raises an error.
+        is_forced: See `mapreduce.tasks.division.forcing`.
+    """
+
+    mark: CallMark
+    stage_path: str
+    attempt: int
+    max_attempts: int
+    failed_calls: tuple[FailedCall, ...] = ()
+    limit_s: float = 0.0
+    calls: tuple[Call, ...] = ()
+    declaration: bool | None = None
+    is_lenient: bool = False
+    is_forced: bool = False
+
+
+class CallingAttempt(Protocol):
+    """What a `Caller` asks of its attempt."""
+
+    def position(self) -> str:
+        """Say where the row comes from that it has passed on last."""
+
+    def row_place(self) -> str:
+        """The same, cheaply enough for every row."""
+
+    def may_pass(self, error: BaseException) -> bool:
+        """Whether an error of its function may be gone at the next try."""
+
+    def crash_advice(self) -> str:
+        """Say why a crash repeats its whole task, with the remedy; "" if it does not."""
+
+    def holds_objects(self) -> bool:
+        """Whether its functions have something, such as a connection, that a new process would make anew."""
+
+
+class Caller:
+    """The calls of one attempt.
+
+    Attributes:
+        run: It tapes them, if the task may be divided or its mapper is repeated as a whole.
+        witnesses: They are None unless a row that crashes or hangs may be given up.
+        trial: The attempt passes no row of its own, but seeks a witness for its first one.
+        windows, inner_calls: They belong to the functions of a dataset, by the id of their `Call`.
+        used_up: The running call's row has crashed or hung in all tries of this function, with this error.
+        why_repeats: It says why a failure of a declared function has ended the attempt, with the remedy.
+        finished: So many calls have returned here, of the functions that have a loop of their own.
+        limits_each_call: Such a function is declared, so the time limit does not count for the whole task.
+    """
+
+    def __init__(self, setup: CallSetup, attempt: CallingAttempt) -> None:
+        self.setup = setup
+        self.tries = Tries(
+            setup.max_attempts,
+            setup.failed_calls,
+            setup.mark,
+            attempt.position,
+            attempt.row_place,
+            setup.attempt,
+        )
+        self.run: TapedRun | None = None
+        self.witnesses: Witnesses | None = None
+        self.trial: RowTrial | None = None
+        self.windows: dict[int, Window] = {}
+        self.inner_calls: dict[int, InnerCall] = {}
+        self.used_up: tuple[object, TaskFailed] | None = None
+        self.why_repeats = ""
+        self.finished = 0
+        self.limits_each_call = False
+        self.position = attempt.position
+        self._attempt = attempt
+        self._is_slow = self._is_waiting = False
+        self._wait_s: float | None = None  # of the pause that is due
+        self._ending: tuple[Decision, FailedCall] | None = None
+        self._failed_call: FailedCall | None = None
+
+    # -- what the attempt and its tape ask -------------------------------------------------------------
+
+    def follow(self, run: TapedRun) -> None:
+        """The calls go on this tape."""
+        self.run = run
+        setup, calls = self.setup, run.function.calls
+        start = run.taping.start
+        setup.mark.set_good_from(start)
+        # A crash repeats the calls since the last save, and one attempt promises to repeat nothing.
+        if setup.max_attempts > 1 and (setup.is_lenient or any(call.fallback for call in setup.calls)):
+            self._begin_witnessing(calls.users, start, calls.multiple)
+        if calls.overlapped is not None:
+            from mapreduce.tasks.calls.window import Window
+
+            window = Window(calls.overlapped(), self)
+            self.windows[id(window.calls.call)] = window
+
+    def begin(self, number: int, row: Any) -> Any:
+        """A call on the tape begins with this row. Return the row, or `UsedUp` if it is to be skipped."""
+        if (used_up := self.tries.begin(number)) is None:
+            return row
+        assert self.tries.told is not None
+        assert self.witnesses is not None or self.setup.is_lenient
+        function = self.witnesses and self.witnesses.users[self.tries.told.function]
+        if any(call.function is function and call.fallback for call in self.setup.calls):
+            self.used_up = function, TaskFailed(str(used_up))
+            return row
+        if self.setup.is_lenient:
+            return used_up
+        raise TaskFailed(str(used_up))
+
+    def failed_call(self, error: BaseException) -> FailedCall | None:
+        """Return the call for which the error counts that has ended the attempt, if any."""
+        if self.trial is not None and self._attempt.may_pass(error):
+            return self.trial.report
+        return self._failed_call
+
+    @property
+    def is_pausing(self) -> bool:
+        """Whether it only waits before a call. Any thread may ask."""
+        return self._is_waiting or any(window.is_idle for window in list(self.windows.values()))
+
+    def _begin_witnessing(self, users: tuple[Any, ...], start: int, multiple: int) -> None:
+        from mapreduce.tasks.calls.witnesses import RowTrial, Witnesses
+
+        setup = self.setup
+        self.witnesses = Witnesses(
+            setup.stage_path, users, setup.mark, self.outside, multiple, is_chain=bool(setup.calls)
+        )
+        call = self.tries.earlier.get(start)
+        if call is None or call.trial != Trial.DUE:
+            return
+        if self.witnesses.has_one_for(call):
+            self.tries.earlier[start] = call._replace(trial=Trial.WITNESSED)
+        else:
+            self.trial = RowTrial(call, self.witnesses, setup.mark)
+
+    # -- what a dataset's stages ask -------------------------------------------------------------------
+
+    def place_of(self, call: Call) -> int:
+        """Return how many of the user's functions come before this one in its step."""
+        return next((at for at, one in enumerate(self.setup.calls) if one is call), 0)
+
+    def is_declared(self, call: Call) -> bool:
+        """Whether a function needs no earlier rows, by the user's word."""
+        declaration = self.setup.declaration
+        return bool(call.fallback or (call.divisible if declaration is None else declaration))
+
+    def has_inner_call(self, call: Call) -> bool:
+        """Whether a function needs a loop of its own, since that of the tape would not do."""
+        setup = self.setup
+        if call.fallback:
+            return True
+        if setup.max_attempts < 2 or setup.is_lenient:
+            return False
+        if self.run is None:
+            return self.is_declared(call)
+        return len(setup.calls) > 1 and (self.is_declared(call) or not self.run.taping.is_quick)
+
+    @cached_property
+    def generator_limit_s(self) -> float:
+        """A generator's results may take so long, or 0. The calls between them renew the time limit."""
+        calls = self.setup.calls
+        renews = len(calls) > 1 and any(one.overlap or self.has_inner_call(one) for one in calls)
+        return self.setup.limit_s if renews else 0.0
+
+    @contextmanager
+    def building(self) -> Iterator[None]:
+        """Enclose the building of a class within a call. If that crashes or hangs, no row is to blame."""
+        numbers = self.setup.mark.numbers
+        was_inside, numbers[INSIDE] = numbers[INSIDE], 0.0
+        try:
+            yield
+        finally:
+            self.renew_limit()
+            numbers[INSIDE] = was_inside
+
+    def outside(self) -> AbstractContextManager[None]:
+        """Enclose what is no work of the function's, in the middle of its call."""
+        is_inside = self.run is not None and self.run.taping.is_inside
+        return self.run.taping.interrupted() if self.run and is_inside else nullcontext()
+
+    # -- deciding --------------------------------------------------------------------------------------
+
+    @property
+    def row(self) -> int | None:
+        """The running call on the tape has begun at this row. It is None if no tape follows the calls."""
+        return None if self.run is None else self.run.taping.first
+
+    def untaped(self, place: int, number: int) -> Tried:
+        """Without a tape: return what a function's call with this number has been through."""
+        number = number * max(1, len(self.setup.calls)) + place
+        told = self.tries.earlier.pop(number, None)
+        return Tried(number) if told is None else Tried(number, failures=told.tries, ended=told.tries)
+
+    def may_repeat(self, error: BaseException) -> bool:
+        """Whether an error allows another try in this process."""
+        is_usual = isinstance(error, Exception | SystemExit) and not isinstance(error, MemoryError)
+        return is_usual and self._attempt.may_pass(error)
+
+    def decided(
+        self, error: BaseException, tried: Tried, known: Failure, *, may_wait: bool = True
+    ) -> Decision:
+        """Count a failure, and return what follows.
+
+        Args:
+            known: It has what the loop knows. Here `may_be_stale` only says that nothing speaks against it.
+            may_wait: The function needs no earlier rows, so a refusal is no failure.
+        """
+        most = max(1, self.tries.most)
+        answer = tried.answer = answer_in(error, unix_time())
+        may_wait &= most > 1 and (known.has_fallback or not self.setup.is_lenient)
+        wait_s = tried.waits.take(answer) if may_wait else 0.0
+        failures = tried.failures + 1
+        # A service that keeps refusing has been reached, and `skip:N` would take the error that ends a
+        # process.
+        may_move = not (tried.waits.are_guesses_over or (self.setup.is_lenient and known.has_fallback))
+        failure = known._replace(
+            failures=failures,
+            most=most,
+            ended=tried.ended,
+            name="" if self.setup.is_forced else f"{task.task_id}/{tried.number}",
+            wait_s=wait_s,
+            # The function may have renewed its token.
+            is_lasting=answer.is_lasting and (answer.status != UNAUTHORIZED or failures > 1),
+            is_alone=known.is_alone and may_move,
+            may_be_stale=known.may_be_stale and may_move and failures >= most and self._holds_objects,
+        )
+        decision = decide(failure)
+        tried.failures = decision.tries
+        if wait_s and decision.tries < most and self.is_first_with("refused"):
+            _say(waiting_line(task.step, wait_s, answer, error_line(error)))
+        return decision
+
+    @cached_property
+    def _holds_objects(self) -> bool:
+        return self._attempt.holds_objects()
+
+    def end_with(self, decision: Decision, number: int, function: int = 0) -> None:
+        """A loop beneath the tape has decided, and its error is to end the attempt."""
+        call = FailedCall(number, decision.tries, False, False, function=function)
+        if self.row is not None:
+            self._ending = decision, call
+        elif self.run is None and decision.then is not Then.FAIL_TASK:
+            self._failed_call = call
+            self._wait_s = decision.pause_s
+
+    def repeats(self, error: BaseException) -> bool:
+        """Say whether the tape's loop repeats the call that has raised this. If so, it is taken back."""
+        stay_one()
+        run, tries = self.run, self.tries
+        assert run is not None
+        assert self.row is not None
+        ending, self._ending = self._ending, None
+        if not tries.most or not self._attempt.may_pass(error):
+            return False
+        lacks_memory = isinstance(error, MemoryError)
+        if lacks_memory:
+            use_memory_reserve()
+            decision = Decision(Then.MAKE_AGAIN, tries.failures + 1)
+        else:
+            decision = self._decided_for_tape(run, error) if ending is None else ending[0]
+        if decision.then is Then.FAIL_TASK:
+            return False
+        stays = decision.then in (Then.WAIT, Then.RETRY)
+        call = self.setup.mark.failed_call()._replace(tries=decision.tries, failed_at=monotonic())
+        if stays:
+            clear_frames(error)  # their finalizers may count
+        run.take_back(pause_s=decision.pause_s if stays else None)
+        if decision.then is not Then.WAIT and decision.tries < tries.most and not lacks_memory:
+            self.tell_retry(error_line(error))
+        self._wait_s = decision.pause_s
+        if decision.then is Then.RETRY:
+            tries.again()
+        elif not stays:
+            call = call._replace(is_resumable=run.is_resumable, may_skip=lacks_memory and run.may_skip)
+            if ending is not None and self.setup.calls:
+                call = call._replace(function=ending[1].function)
+            has_raised = self.witnesses is not None and not (self.setup.is_lenient or lacks_memory)
+            self._failed_call = call._replace(trial=Trial.RAISED) if has_raised else call
+        return stays
+
+    def _decided_for_tape(self, run: TapedRun, error: BaseException) -> Decision:
+        assert self.row is not None
+        run.note_pace()
+        is_slow = self.is_worth_a_retry(self.tries.failures, run.taping.number // run.function.calls.multiple)
+        goes_by_call = (is_slow or answer_in(error, unix_time()).is_refusal) and run.goes_by_call()
+        known = Failure(
+            is_slow=is_slow and goes_by_call,
+            can_stay=not self.windows and run.can_take_back and run.taping.copies.are_complete,
+            is_alone=run.is_resumable,
+            may_be_stale=not self.windows,
+        )
+        if not known.can_stay and not self.why_repeats:
+            self.why_repeats = CANNOT_RESTORE if run.can_take_back else HAS_YIELDED
+        return self.decided(error, self.tries.tried(self.row), known, may_wait=goes_by_call)
+
+    def is_worth_a_retry(self, failures: int, calls: int) -> bool:
+        """Whether a function may be slow, after so many calls. One that always fails has a mistake."""
+        is_young = calls <= QUICK_CALLS or (self.run is not None and self.run.function.calls.is_cached)
+        expects_outages = self.tries.most > DEFAULT_ATTEMPTS and is_young
+        return bool(self.setup.is_forced or failures or expects_outages or self.has_succeeded)
+
+    @property
+    def has_succeeded(self) -> bool:
+        """Whether slow calls of the step have returned, in this task or in another on this machine."""
+        is_known = self._is_slow or (self.run is not None and self.run.taping.start > 0)
+        return is_known or os.path.exists(f"{self.setup.stage_path}.slow")
+
+    def note_slow(self) -> None:
+        """Slow calls have returned. A task that begins in an outage must know that they can."""
+        if not self._is_slow:
+            self._is_slow = True
+            with self.outside():
+                self.is_first_with("slow")
+                if self.tries.marks_all:
+                    self.setup.mark.set_advice(self._attempt.crash_advice())
+
+    # -- pausing ---------------------------------------------------------------------------------------
+
+    def pause(self, wait_s: float | None = None) -> None:
+        """Wait so long, or else before the retry that is due, if any. The error must have been dropped."""
+        if wait_s is None:
+            wait_s, self._wait_s = self._wait_s, None
+        if wait_s is None:
+            return
+        if self.run is not None:
+            self.run.mark_rules()
+        self.renew_limit(wait_s)
+        collect_cycles()
+        self.wait(wait_s)
+
+    def wait(self, wait_s: float) -> None:
+        """Sleep. The time limit begins anew afterwards, and the attempt does not look stuck."""
+        self.renew_limit(wait_s)
+        until = monotonic() + wait_s
+        self._is_waiting = True
+        try:
+            time.sleep(wait_s)
+        except Exception:  # the failed call has left its alarm set
+            time.sleep(max(0.0, until - monotonic()))
+        self._is_waiting = False
+
+    def limit_each_call(self) -> None:
+        """A declared function has got a loop of its own."""
+        self.limits_each_call = True
+        self.setup.mark.limit_calls()
+        self.renew_limit()
+
+    def renew_limit(self, after_s: float = 0.0) -> None:
+        """Have the time limit count from so long after now."""
+        self.setup.mark.numbers[AT] = monotonic() + after_s
+
+    # -- telling ---------------------------------------------------------------------------------------
+
+    def tell_retry(self, reason: str) -> None:
+        """Announce the stage's first retry on this machine."""
+        if not self.setup.is_forced and self.is_first_with("failed"):
+            _say(f"step {task.step!r} retries the call at {self.position()}: {reason}")
+
+    def advise_fallback(self, error: Exception) -> None:
+        """`skip:N` has left out a record for this error."""
+        declared = (call for call in self.setup.calls if self.is_declared(call) and not call.fallback)
+        if not isinstance(error, InputError) and (call := next(declared, None)) is not None:
+            warn(
+                f"skip:N leaves out a row at the first error of {call.place}, so an outage would drop good "
+                "rows; fallback= retries first, and then lets you keep or drop the row"
+            )
+
+    def tell_earlier(self, call: FailedCall) -> None:
+        """This call has ended an attempt, whose window may have held the results of many others."""
+        self.tell_retry(call.reason)
+        assert self.run is not None
+        if not self.windows or self.run.function.calls.is_cached or not self.is_first_with("repeats"):
+            return
+        advice = "cache= would keep their results"
+        if self.setup.limit_s and all(one.overlap != "async" for one in self.setup.calls):
+            advice += ", and your client's own timeout= stops a call without that loss"
+        _say(
+            f"step {task.step!r} goes on in another process at {self.position()} ({call.reason}), "
+            f"so calls that had finished may run again; {advice}"
+        )
+
+    def is_first_with(self, news: str) -> bool:
+        """Leave news for the stage's attempts on this machine; return False if one has done so before."""
+        try:
+            open(f"{self.setup.stage_path}.{news}", "xb").close()
+        except OSError:
+            return False
+        return True
+
+
+def _say(line: str) -> None:
+    """Tell the user at once, in the way of a task's printed lines."""
+    with suppress(OSError, ValueError):  # user code may have closed it
+        print(line, file=sys.stderr, flush=True)

@@ -1,0 +1,336 @@
+"""Remembers what a row holds, since a call may change it and then fail, or give the same object again.
+
+A snapshot notes the contents of each *part* of the row that can change:
+
+===================================================  ====================  ================================
+a part is                                            it is restored        a copy of the row has
+===================================================  ====================  ================================
+text, a number, a date, a function or the like       needs nothing         the part itself
+a list, dict, set, deque or NumPy array              in place              a copy
+a dataclass, or another object that is only its      in place              a copy
+attributes
+anything else that can be pickled, as a data frame   only if unchanged     a copy, from its pickle
+anything else, as an open file or a generator        never                 the part itself
+===================================================  ====================  ================================
+
+Restoring in place keeps what rows share. An object that compares by identity, such as a sentinel, is copied
+only if it has changed. Keys and the elements of sets are taken to stay as they are.
+
+Shell: runs the pickling code of the user's objects, and opens its own pickles.
+"""
+
+from __future__ import annotations
+
+import copyreg
+import sys
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from enum import Enum
+from functools import lru_cache
+from operator import is_
+from types import BuiltinFunctionType, FunctionType, ModuleType, SimpleNamespace
+from typing import Any, NamedTuple
+
+from mapreduce.errors import BadValue
+from mapreduce.records.readers.rows import Row
+from mapreduce.tasks.division.tape_values import SCALARS, opened, pickle_of_row
+
+__all__ = ["Snapshot", "can_change", "held", "is_flat", "released"]
+
+MAX_DEPTH = 50  # a part below it is pickled
+
+_UNCHANGING = (*SCALARS, complex, range, frozenset, type, Enum, FunctionType, BuiltinFunctionType, ModuleType)
+# By name, so that none of these modules is imported.
+_UNCHANGING_BASES = frozenset(
+    {
+        *("datetime.date", "datetime.time", "datetime.timedelta", "datetime.tzinfo", "decimal.Decimal"),
+        *("fractions.Fraction", "pathlib.PurePath", "re.Pattern", "uuid.UUID", "builtins.ellipsis"),
+        *("numpy.number", "numpy.bool", "numpy.bool_", "numpy.datetime64", "numpy.dtype"),
+        *("pyarrow.lib._PandasConvertible", "pyarrow.lib.Scalar", "pyarrow.lib.Schema"),
+    }
+)
+_DICTS = (dict, OrderedDict, defaultdict)
+_SEQUENCES = (list, tuple, deque)
+_IMMUTABLE_TYPE = 1 << 8  # Py_TPFLAGS_IMMUTABLETYPE: no class statement makes such a type
+_PICKLING = ("__reduce_ex__", "__reduce__", "__getstate__")
+_UNSET = object()
+
+
+class _Layout(NamedTuple):
+    """How the objects of a class hold their contents.
+
+    Attributes:
+        base: It is their built-in type; None if only a pickle can tell.
+        is_unique: An unchanged one needs no copy.
+    """
+
+    base: Any
+    slots: tuple[str, ...] = ()
+    has_dict: bool = False
+    is_unique: bool = False
+
+
+class _Part(NamedTuple):
+    """`content` is a shallow copy or a pickle. `fields` has the slots' values, and then the `__dict__`."""
+
+    value: Any
+    layout: _Layout
+    content: Any
+    fields: list[Any]
+
+
+class Snapshot:
+    """What a row holds now.
+
+    Attributes:
+        is_complete: Each of its parts can be restored or copied.
+    """
+
+    __slots__ = ("_parts", "is_complete", "row")
+
+    def __init__(self, row: Any) -> None:
+        self.row = row
+        self.is_complete = True
+        self._parts: dict[int, _Part] = {}
+        if type(row) not in SCALARS:
+            self._note(row, 0)
+
+    @property
+    def has_changed(self) -> bool:
+        """Whether the row holds something else by now."""
+        return not all(map(_is_as_before, self._parts.values()))
+
+    @property
+    def has_unique_parts(self) -> bool:
+        """Whether a copy depends on when it is made."""
+        return any(part.layout.is_unique and (part.fields or part.content) for part in self._parts.values())
+
+    def restore(self) -> bool:
+        """Undo the row's changes in place, as far as possible. Return whether that was all of them."""
+        changed = [part for part in self._parts.values() if not _is_as_before(part)]
+        return all([_put_back(part) for part in changed]) and self.is_complete  # noqa: C419 - all must run
+
+    def restored(self) -> Any:
+        """Return the row as it was: the row itself, unless only a copy can be that."""
+        return self.row if self.restore() or not self.is_complete else self.copy()
+
+    def copy(self) -> Any:
+        """Return the row as it was."""
+        return self._copy_of(self.row, {})
+
+    def _note(self, value: Any, depth: int) -> None:
+        layout = _layout_of(type(value))
+        if layout is None or id(value) in self._parts:
+            return
+        if depth > MAX_DEPTH or (layout.base is _array_type() and value.dtype.hasobject):
+            layout = layout._replace(base=None)
+        try:
+            part = self._parts[id(value)] = _Part(value, layout, *_contents(value, layout))
+        except (BadValue, MemoryError):
+            self.is_complete = False
+            return
+        inner = _inner(part)
+        if not SCALARS.issuperset(map(type, inner)):
+            for one in inner:
+                if type(one) not in SCALARS:
+                    self._note(one, depth + 1)
+
+    def _copy_of(self, value: Any, copies: dict[int, Any]) -> Any:
+        part = self._parts.get(id(value))
+        if part is None or id(value) in copies:
+            return copies.get(id(value), value)
+        _, layout, content, fields = part
+        if layout.is_unique and not self._has_changed_within(part):
+            return value
+        if layout.base is None or layout.base is _array_type():
+            copies[id(value)] = opened(content) if layout.base is None else content.copy("K")
+            return copies[id(value)]
+        if layout.base is tuple:
+            copy = copies[id(value)] = tuple.__new__(type(value), self._copies_of(content, copies))
+        else:
+            copy = copies[id(value)] = _empty_like(value, layout.base)
+            if layout.base in _DICTS:
+                content = dict(zip(content, self._copies_of(content.values(), copies), strict=True))
+            elif layout.base in _SEQUENCES:
+                content = self._copies_of(content, copies)
+            _fill(copy, layout.base, content)
+        if fields:
+            _set_fields(copy, layout, self._copies_of(fields, copies))
+        return copy
+
+    def _copies_of(self, values: Any, copies: dict[int, Any]) -> Any:
+        if SCALARS.issuperset(map(type, values)):
+            return values
+        return [self._copy_of(value, copies) for value in values]
+
+    def _has_changed_within(self, first: _Part) -> bool:
+        parts, seen = [first], {id(first.value)}
+        for part in parts:
+            if not _is_as_before(part):
+                return True
+            below = self._parts.keys() & map(id, _inner(part))
+            parts += [self._parts[key] for key in below - seen]
+            seen |= below
+        return False
+
+
+def is_flat(row: Any) -> bool:
+    """Whether it is a dict of text and numbers, of which a shallow copy is a snapshot."""
+    return (type(row) is dict or type(row) is Row) and SCALARS.issuperset(map(type, row.values()))
+
+
+def can_change(value: object) -> bool:
+    """Whether a snapshot has anything to note of it."""
+    return _layout_of(type(value)) is not None
+
+
+def held(result: Any) -> Any:
+    """Return what stands for a result until it is `released`. Its function may change it meanwhile."""
+    if type(result) in SCALARS:
+        return result
+    if is_flat(result):
+        return type(result)(result)
+    snapshot = Snapshot(result)
+    return snapshot if snapshot.has_unique_parts else snapshot.copy()
+
+
+def released(results: Iterable[Any]) -> list[Any]:
+    """Return `held` results as they were."""
+    return [one.copy() if type(one) is Snapshot else one for one in results]
+
+
+def _array_type() -> Any:
+    return getattr(sys.modules.get("numpy"), "ndarray", _UNSET)
+
+
+def _new_layout(kind: Any) -> _Layout | None:
+    """Return None for a class whose objects cannot change."""
+    names = {f"{one.__module__}.{one.__name__}" for one in kind.__mro__}
+    if kind is object or issubclass(kind, _UNCHANGING) or not names.isdisjoint(_UNCHANGING_BASES):
+        return None
+    if kind is _array_type():
+        return _Layout(kind)
+    options = getattr(kind, "__dataclass_params__", None)
+    is_unique = kind.__eq__ is object.__eq__ or (options is not None and options.frozen)
+    base = next(one for one in kind.__mro__ if one.__flags__ & _IMMUTABLE_TYPE)
+    if base is object:
+        # A class that pickles itself has attributes that are not its state, such as caches and handles.
+        is_known = options is not None or all(getattr(kind, one) is getattr(object, one) for one in _PICKLING)
+        is_known &= kind.__basicsize__ == _size_of_fields(kind)
+    else:
+        is_known = base in (*_DICTS, *_SEQUENCES, set, bytearray, SimpleNamespace)
+    if not is_known:
+        return _Layout(None, is_unique=is_unique)
+    return _Layout(base, _slots_of(kind), kind.__dictoffset__ != 0, is_unique)
+
+
+_layout_of: Callable[[type], _Layout | None] = lru_cache(maxsize=1024)(_new_layout)
+
+
+def _slots_of(kind: type) -> tuple[str, ...]:
+    return tuple(copyreg._slotnames(kind))  # type: ignore[attr-defined]
+
+
+def _size_of_fields(kind: type) -> int:
+    """Return the size that its objects have unless compiled code keeps more in them."""
+    pointers = len(_slots_of(kind)) + (kind.__dictoffset__ > 0) + (kind.__weakrefoffset__ > 0)
+    return object.__basicsize__ + pointers * tuple.__itemsize__
+
+
+def _contents(value: Any, layout: _Layout) -> tuple[Any, list[Any]]:
+    base = layout.base
+    if base is None:
+        return pickle_of_row(value), []
+    fields = [_slot(value, name) for name in layout.slots]
+    if layout.has_dict:
+        fields.append(vars(value))
+    if base in _DICTS:
+        return dict(base.items(value)), fields
+    if base in _SEQUENCES:
+        return list(base.__iter__(value)), fields
+    if base is object or base is SimpleNamespace:
+        return None, fields
+    return base.copy(value, "K") if base is _array_type() else base.copy(value), fields
+
+
+def _slot(value: object, name: str) -> object:
+    try:
+        return object.__getattribute__(value, name)
+    except AttributeError:
+        return _UNSET
+
+
+def _inner(part: _Part) -> Any:
+    """Return the values that a part held."""
+    base = part.layout.base
+    values = part.content.values() if base in _DICTS else part.content if base in _SEQUENCES else ()
+    return [*values, *part.fields] if part.fields else values
+
+
+def _is_as_before(part: _Part) -> bool:
+    value, layout, content, fields = part
+    base = layout.base
+    if base is _array_type():
+        is_alike = value.shape == content.shape and value.dtype == content.dtype
+        return bool(is_alike and value.tobytes() == content.tobytes())
+    try:
+        content_now, fields_now = _contents(value, layout)
+    except (BadValue, MemoryError):
+        return False
+    if not _are_same(fields, fields_now):
+        return False
+    if base in _DICTS:
+        return _are_same(content, content_now) and _are_same(content.values(), content_now.values())
+    return _are_same(content, content_now) if base in _SEQUENCES else bool(content == content_now)
+
+
+def _are_same(left: Any, right: Any) -> bool:
+    return len(left) == len(right) and all(map(is_, left, right))
+
+
+def _put_back(part: _Part) -> bool:
+    value, layout, content, fields = part
+    if layout.base is None:
+        return False
+    if layout.base is _array_type():
+        if value.shape != content.shape or value.dtype != content.dtype or not value.flags.writeable:
+            return False
+        value[...] = content
+    elif layout.base is not tuple:
+        _fill(value, layout.base, content)
+    _set_fields(value, layout, fields)
+    return True
+
+
+def _empty_like(value: Any, base: Any) -> Any:
+    empty = base.__new__(type(value))
+    if base is deque:
+        deque.__init__(empty, (), value.maxlen)
+    elif base is defaultdict:
+        empty.default_factory = value.default_factory
+    return empty
+
+
+def _fill(value: Any, base: Any, content: Any) -> None:
+    """Give a container these contents, without a call of its subclass's methods."""
+    if base in _DICTS:
+        if not _are_same(list(base.__iter__(value)), content):  # an earlier function may be looping over it
+            base.clear(value)
+        for key, item in content.items():
+            base.__setitem__(value, key, item)
+    elif content is not None:
+        base.clear(value)
+        (base.update if base is set else base.extend)(value, content)
+
+
+def _set_fields(value: Any, layout: _Layout, fields: list[Any]) -> None:
+    for name, field in zip(layout.slots, fields, strict=False):
+        if field is not _UNSET:
+            object.__setattr__(value, name, field)
+        else:
+            with suppress(AttributeError):
+                object.__delattr__(value, name)
+    if layout.has_dict and vars(value) is not fields[-1]:
+        vars(value).clear()
+        vars(value).update(fields[-1])

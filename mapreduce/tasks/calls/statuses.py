@@ -1,0 +1,183 @@
+"""Reads what a service has answered from its client's error, and says how long to wait.
+
+A *refusal* is an answer that asks for a wait. Within the bounds below the wait is *free*: it uses no attempt.
+
+======================================  =========================================================
+the status is                           the row
+======================================  =========================================================
+429, 503 or 529, with `Retry-After`     waits as long as that says
+429 or 529 without it                   waits 1 s, and then twice as long each time
+any other from 400 to 499               is *lasting*, unless its meaning is that it may pass
+======================================  =========================================================
+
+Clients keep the status in their error or in its response. Users and libraries wrap that error in others.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC
+from math import isfinite
+from typing import Any, NamedTuple
+
+__all__ = ["Answer", "Waits", "answer_in", "waiting_line"]
+
+REFUSING = (429, 503, 529)
+BUSY = (429, 529)
+UNAUTHORIZED, UNPAID = 401, 402
+# A timeout, a conflict, a lock, "too early", and a request that a proxy has dropped.
+MAY_PASS = (408, 409, 423, 425, 429, 499)
+# A service that keeps saying 0 must not be asked in a tight loop, and its row must reach its bound.
+SHORTEST_WAIT_S = 1.0
+# A longer wait means that a quota is used up, and the user should hear of that.
+LONGEST_WAIT_S = 300.0
+ASKED_WAITS_S = 900.0
+GUESSED_WAITS_S = 120.0
+MAX_ERRORS = 1_000  # that one error may wrap
+
+# AWS and Google say "too many requests" with 400, 403 or 503 and a code.
+_THROTTLING = re.compile(
+    r"(?i)throttl|toomanyrequests|(rate|request)limitexceeded|throughputexceeded|slowdown"
+)
+_OF_URLLIB3 = re.compile(r"too many (\d{3}) error responses")
+
+
+class Answer(NamedTuple):
+    """A status, or 0 if there is none, and the wait that it asks for, if any."""
+
+    status: int = 0
+    asked_s: float | None = None
+
+    @property
+    def is_refusal(self) -> bool:
+        """See the module's table."""
+        return self.status in BUSY or (self.status in REFUSING and self.asked_s is not None)
+
+    @property
+    def is_lasting(self) -> bool:
+        """See the module's table."""
+        return 400 <= self.status < 500 and self.status not in MAY_PASS and self.asked_s is None
+
+
+@dataclass(slots=True)
+class Waits:
+    """How long one call has waited for free: as its service has asked, and without such a header."""
+
+    asked_s: float = 0.0
+    guessed_s: float = 0.0
+
+    @property
+    def are_guesses_over(self) -> bool:
+        """Whether refusals without a header are ordinary failures by now."""
+        return self.guessed_s >= GUESSED_WAITS_S
+
+    def take(self, answer: Answer) -> float:
+        """Return the free wait for this answer, and count it; 0 if it is an ordinary failure."""
+        if not answer.is_refusal:
+            return 0.0
+        if answer.asked_s is None:
+            wait_s = min(self.guessed_s + SHORTEST_WAIT_S, GUESSED_WAITS_S - self.guessed_s)
+            self.guessed_s += wait_s
+            return wait_s
+        wait_s = max(SHORTEST_WAIT_S, answer.asked_s)
+        if wait_s > LONGEST_WAIT_S or self.asked_s + wait_s > ASKED_WAITS_S:
+            return 0.0
+        self.asked_s += wait_s
+        return wait_s
+
+
+def waiting_line(step: str, wait_s: float, answer: Answer, reason: str) -> str:
+    """Return what the user is told at a stage's first free wait."""
+    if answer.asked_s is None:
+        return f"step {step!r} waits {wait_s:.0f} s, and longer while its service refuses: {reason}"
+    return f"step {step!r} waits {wait_s:.0f} s, and whenever else its service asks (Retry-After): {reason}"
+
+
+def answer_in(error: BaseException, unix_time: float) -> Answer:
+    """Return the longest refusal in an error or those that it wraps; else the status that has caused it."""
+    answers = (_own_answer(one, unix_time) for one in _wrapped(error))
+    if refusals := [answer for answer in answers if answer.is_refusal]:
+        return max(refusals, key=lambda answer: -1.0 if answer.asked_s is None else answer.asked_s)
+    return _cause_of(error, unix_time, MAX_ERRORS)
+
+
+def _wrapped(error: BaseException) -> Iterator[BaseException]:
+    errors, seen = [error], {id(error)}
+    for one in errors:
+        yield one
+        behind = one.__cause__ or (None if one.__suppress_context__ else one.__context__)
+        for other in (behind, *(one.exceptions if isinstance(one, BaseExceptionGroup) else ())):
+            if other is not None and id(other) not in seen and len(seen) < MAX_ERRORS:
+                seen.add(id(other))
+                errors.append(other)
+
+
+def _cause_of(error: BaseException, unix_time: float, most: int) -> Answer:
+    """An error that was only being handled is no cause: after a 404, a mirror may have timed out."""
+    for _ in range(most):
+        if (answer := _own_answer(error, unix_time)).status:
+            return answer
+        if isinstance(error, BaseExceptionGroup):
+            each = most // (len(error.exceptions) + 1)
+            answers = (_cause_of(one, unix_time, each) for one in error.exceptions)
+            return min(answers, key=lambda answer: answer.is_lasting)
+        if error.__cause__ is None:
+            break
+        error = error.__cause__
+    return Answer()
+
+
+def _own_answer(error: BaseException, unix_time: float) -> Answer:
+    answer = Answer()
+    for holder in (error, _attribute(error, "response"), _attribute(error, "resp")):
+        with suppress(Exception):  # any library's object may be here, and any text
+            status, headers = _status_and_headers(holder)
+            if isinstance(status, int) and 400 <= status < 600 and answer.asked_s is None:
+                answer = Answer(int(status))
+                answer = answer._replace(asked_s=_asked_s(headers, unix_time))
+    with suppress(Exception):
+        if type(error).__name__ == "ResponseError" and (found := _OF_URLLIB3.fullmatch(str(error))):
+            return Answer(int(found[1]))
+        if answer.status and _THROTTLING.search(_code_of(error)):
+            return answer._replace(status=BUSY[0])
+    return answer
+
+
+def _status_and_headers(holder: Any) -> tuple[object, Any]:
+    if isinstance(holder, Mapping) and "ResponseMetadata" in holder:  # botocore
+        return holder["ResponseMetadata"]["HTTPStatusCode"], holder["ResponseMetadata"].get("HTTPHeaders")
+    status = _attribute(holder, "status_code") or _attribute(holder, "status")
+    if type(holder).__module__.startswith("google.") and not isinstance(status, int):
+        status = _attribute(holder, "code")
+    headers = _attribute(holder, "headers")
+    return status, holder if headers is None and isinstance(holder, Mapping) else headers  # as in httplib2
+
+
+def _code_of(error: BaseException) -> str:
+    response, details = _attribute(error, "response"), _attribute(error, "error_details")
+    if isinstance(response, Mapping):
+        return str(response["Error"]["Code"])
+    return " ".join(str(one.get("reason")) for one in details or ())
+
+
+def _attribute(holder: object, name: str) -> Any:
+    try:
+        return getattr(holder, name)
+    except Exception:  # a property may fail in any way
+        return None
+
+
+def _asked_s(headers: Any, unix_time: float) -> float | None:
+    """Read milliseconds, or else seconds or a date (RFC 9110, 10.2.3). Some services give a fraction."""
+    values = {name.lower(): value for name, value in headers.items()}
+    for name, unit_s in (("retry-after-ms", 0.001), ("retry-after", 1.0)):
+        with suppress(KeyError, TypeError, ValueError):
+            if isfinite(asked_s := float(values[name]) * unit_s) and asked_s >= 0:
+                return asked_s
+    from email.utils import parsedate_to_datetime
+
+    date = parsedate_to_datetime(values["retry-after"])
+    return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp() - unix_time)

@@ -1,0 +1,5 @@
+"""The fixtures of divided tasks serve here too."""
+
+from tests.mapreduce.tasks.division.conftest import scene, tapes
+
+__all__ = ["scene", "tapes"]

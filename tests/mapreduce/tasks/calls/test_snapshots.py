@@ -1,0 +1,173 @@
+"""A snapshot restores and copies any row, and keeps the identity of what compares by it."""
+
+import enum
+import io
+import threading
+from collections import Counter, OrderedDict, defaultdict, deque, namedtuple
+from dataclasses import dataclass, field
+from decimal import Decimal
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+
+from mapreduce.records.readers.rows import Row
+from mapreduce.tasks.calls.snapshots import MAX_DEPTH, Snapshot, held, released
+
+Pair = namedtuple("Pair", "left right")
+
+
+@dataclass
+class Page:
+    links: list = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class Slotted:
+    size: int = 0
+    late: int = field(init=False, repr=False, compare=False)
+
+
+@dataclass(frozen=True)
+class Frozen:
+    name: str
+
+
+class Plain:
+    def __init__(self):
+        self.items = [1]
+
+    def __repr__(self):
+        return repr(vars(self))
+
+
+class Handle:
+    """Only its pickle tells its state."""
+
+    def __init__(self, size=0):
+        self.size = size
+
+    def __reduce__(self):
+        return Handle, (self.size,)
+
+    def __repr__(self):
+        return f"Handle({self.size})"
+
+
+def scaled(array):
+    array *= 2
+
+
+CHANGES = {
+    "list": (lambda: [1, [2]], lambda row: row[1].append(3)),
+    "dict": (lambda: {"a": 1, "b": 2}, lambda row: row.update(a=row.pop("a"))),
+    "equal value": (lambda: {"a": 1}, lambda row: row.update(a=True)),
+    "CSV row": (lambda: Row({"Home City": "Oslo"}), lambda row: row.clear()),
+    "set": (lambda: {1, 2}, lambda row: row.add(3)),
+    "deque": (lambda: deque([1, 2], 2), lambda row: row.append(3)),
+    "bytearray": (lambda: bytearray(b"ab"), lambda row: row.reverse()),
+    "OrderedDict": (lambda: OrderedDict(a=1, b=2), lambda row: row.move_to_end("a")),
+    "defaultdict": (lambda: defaultdict(list, a=[1]), lambda row: row["b"]),
+    "Counter": (lambda: Counter("ab"), lambda row: row.update("a")),
+    "named tuple": (lambda: Pair(Decimal(1), []), lambda row: row.right.append(1)),
+    "namespace": (lambda: SimpleNamespace(a=1), lambda row: setattr(row, "b", 2)),
+    "dataclass": (Page, lambda row: row.links.append("a")),
+    "slots": (Slotted, lambda row: setattr(row, "size", 1)),
+    "object": (Plain, lambda row: row.items.clear()),
+    "array": (lambda: np.arange(6.0).reshape(2, 3).T, scaled),
+}
+
+
+@pytest.mark.parametrize("kind", CHANGES)
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_changed_row_is_copied_and_restored_as_it_was(kind, is_nested):
+    make, change = CHANGES[kind]
+    part = make()
+    row = ("key", {"part": part}) if is_nested else part
+    before, snapshot = repr(row), Snapshot(row)
+    assert not snapshot.has_changed
+    change(part)
+    assert snapshot.has_changed
+    copy = snapshot.copy()
+    assert (repr(copy), type(copy)) == (before, type(row))
+    change(copy[1]["part"] if is_nested else copy)
+    assert snapshot.restore()
+    assert repr(row) == before
+
+
+def test_a_slot_that_was_empty_is_emptied():
+    snapshot = Snapshot(row := Slotted())
+    row.late = 1
+    assert snapshot.restore()
+    assert not hasattr(row, "late")
+
+
+@pytest.mark.parametrize(
+    "sentinel", [object(), Plain(), Frozen("skip"), Handle(), enum.Enum("E", "A").A, len]
+)
+def test_a_copy_has_the_very_object_that_compares_by_identity(sentinel):
+    row = {"value": sentinel, "others": []}
+    for copy in (Snapshot(row).copy(), *released([held(row)])):
+        assert copy["value"] is sentinel
+        assert copy["others"] is not row["others"]
+
+
+def test_such_an_object_is_copied_once_it_has_changed():
+    box, results = Plain(), []
+    for number in range(3):
+        box.items[0] = number
+        results.append(held(box))
+    assert [one.items for one in released(results)] == [[0], [1], [2]]
+
+
+def test_a_copy_shares_and_refers_to_itself_as_its_row_does():
+    shared = []
+    row = {"a": shared, "b": shared}
+    row["self"] = row
+    copy = Snapshot(row).copy()
+    assert copy["a"] is copy["b"] is not shared
+    assert copy["self"] is copy
+
+
+@pytest.mark.parametrize(
+    ("part", "change"),
+    [
+        (Handle(), lambda one: setattr(one, "size", 1)),
+        (iter([1, 2]), next),
+        (io.BytesIO(b"ab"), io.BytesIO.read),
+    ],
+)
+def test_a_part_that_only_its_pickle_shows_is_replaced_if_it_has_changed(part, change):
+    snapshot = Snapshot([part])
+    assert snapshot.restored()[0] is part
+    change(part)
+    assert not snapshot.restore()
+    assert snapshot.restored()[0] is not part
+
+
+@pytest.mark.parametrize("part", [threading.Lock(), (one for one in "ab")])
+def test_a_row_with_what_cannot_be_pickled_is_never_restored(part):
+    snapshot = Snapshot({"part": part})
+    assert not snapshot.is_complete
+    assert not snapshot.restore()
+    assert snapshot.copy()["part"] is part
+
+
+def test_a_deep_row_is_copied_too():
+    row = innermost = []
+    for _ in range(3 * MAX_DEPTH):
+        row = [row]
+    before, snapshot = repr(row), Snapshot(row)
+    innermost.append(1)
+    assert repr(snapshot.restored()) == before
+
+
+def test_a_loop_over_a_restored_row_misses_no_key():
+    row = {"gone": 0, "a": 1, "b": 2}
+    del row["gone"]  # filling the dict anew would close this gap, and shift the loop
+    keys = iter(row)
+    next(keys)
+    snapshot = Snapshot(row)
+    row["a"] = 3
+    snapshot.restore()
+    assert list(keys) == ["b"]
