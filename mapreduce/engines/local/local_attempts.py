@@ -248,8 +248,7 @@ class LocalAttempts:
             tried = stage.dividing().ended(error.task, error.attempt, has_failed=True)
         elif error.restart is not None:
             slots = min(self.slots, getattr(self.executor, "slots", self.slots))
-            counts = stage.streak.failed(error.task, error.restart, slots, time.monotonic())
-            tried = stage.failed(error.task, child.pid, counts=counts)
+            tried = stage.restarted(error.task, child.pid, error.restart, slots, time.monotonic())
         else:
             tried = stage.failed(error.task, child.pid)
         if tried and (final := final_error(stage, error, tried, stage.setup.max_attempts)):

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, cast
 from mapreduce.engines.protocol.failure_streaks import FailureStreak
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.errors import Cause, JobError, RanTooLong, error_named
-from mapreduce.fragments import FailedCall
+from mapreduce.fragments import FailedCall, Restart
 from mapreduce.plan import task_name
 from mapreduce.reports.report.progress import Progress
 from mapreduce.tasks.orders import (
@@ -154,6 +154,12 @@ class LocalStage:
         failures = self.pool.failed(task, cast("NodeId", str(child)), counts=counts, resume_at=resume_at)
         self._resume_retries()
         return failures
+
+    def restarted(self, task: int, child: int, restart: Restart, slots: int, now: float) -> int:
+        """Like `failed`, for a failure that has cost a process."""
+        # With a limit no task may overtake the failed one, or the first records would be others.
+        counts = self._is_limited or self.streak.failed(task, restart, slots, now)
+        return self.failed(task, child, counts=counts)
 
     def call_failed(self, error: TaskError, call: FailedCall, now: float) -> int:
         """Like `failed`, for a failure that counts for one row. The error may get an explanation."""

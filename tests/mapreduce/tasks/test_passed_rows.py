@@ -3,6 +3,7 @@
 import gzip
 import os
 import sqlite3
+import time
 from dataclasses import replace
 from functools import cache
 
@@ -194,6 +195,22 @@ def test_a_function_that_renews_a_token_and_raises_finishes_with_one_warning(row
     job = rr.Job(lambda row: [(row, 1)], ask, partitions=2) if is_reducer else rr.Job(lambda row: ask(row))  # noqa: PLW0108
     assert len(list(job.run(rows, workers=2))) == (5 if is_reducer else 10)
     assert capfd.readouterr().err.count("twice in one process") == 1
+
+
+def test_a_limit_takes_the_first_records_although_their_task_fails_twice(tmp_path):
+    (path := tmp_path / "rows").write_text("a\nb\nc\nd\n")
+    (failures := tmp_path / "failures").mkdir()
+    seen = []
+
+    def mapper(row):
+        seen.append(row)
+        if row == "b" and (count := len(os.listdir(failures))) < 2:
+            os.mkdir(failures / str(count))
+            time.sleep(0.2)  # so that the time of its last attempt has not come yet
+            raise ConnectionError
+        yield row, 1
+
+    assert dict(rr.Job(mapper).run(path, split_bytes=4, limit=2)) == {"a": 1, "b": 1}
 
 
 @pytest.mark.parametrize("word", ["whole_files", "one partition", "divisible"])
