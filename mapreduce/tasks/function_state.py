@@ -24,12 +24,14 @@ Shell: looks at the user's functions.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from mapreduce.concurrency import dataset_stages
 from mapreduce.job import Step
 from mapreduce.packing.specs.whole_tasks import OF_STATE
 from mapreduce.packing.user_code.state.row_state import may_change_state
+from mapreduce.records.readers.binary import FunctionReader
 from mapreduce.tasks.division.task_functions import calls_of
 from mapreduce.tasks.division.whole_reasons import DATASETS, JOBS, interface_of, is_ours
 
@@ -74,9 +76,20 @@ def _sides(step: Step, kind: str) -> Iterator[tuple[Step, list[_Function], str]]
     for one in (step, *(step.sides or {}).values()):
         shuffling = _users(one.combiner, one.partitioner, one.sort_values)
         functions = _users(one.mapper) + [_Function(user.function, gets_rows=False) for user in shuffling]
-        if one.reader is not None and not is_ours(type(one.reader)):
-            functions.append(_Function(one.reader))
         yield one, functions + hooks, one.whole_maps
+        # A dataset's step is declared by its functions, which do not speak for its reader.
+        is_of_functions = one.divisible and not one.is_declared_by_run and dataset_stages(one.mapper)
+        yield replace(one, divisible=None) if is_of_functions else one, list(_readers(one)), one.whole_maps
+
+
+def _readers(step: Step) -> Iterator[_Function]:
+    """Yield the user's code that reads a step's files. A join has a reader for each side."""
+    sides = getattr(step.reader, "sides", ()) if is_ours(type(step.reader)) else ()
+    for reader in sides or (step.reader,):
+        if isinstance(reader, FunctionReader):
+            yield _Function(reader.function)
+        elif reader is not None and not is_ours(type(reader)):
+            yield _Function(reader)
 
 
 def _users(*functions: Any) -> list[_Function]:

@@ -118,6 +118,8 @@ def whole():
         (lambda: rr.read("in").map(has_state, divisible=True).map(has_none), {}, False),
         (lambda: rr.read("in").map(has_state), {"divisible": True}, False),
         (lambda: rr.read("in").map(has_none, divisible=False), {"divisible": True}, True),
+        (lambda: rr.read("in", rr.reader(has_state)).map(has_none, divisible=True), {}, True),
+        (lambda: rr.read("in", rr.reader(has_none)).map(has_state, divisible=True), {}, False),
         (lambda: rr.read("in").sort(has_state), {}, True),
         (lambda: rr.read("in").flat_map(has_none).group(remembers), {}, True),
         (lambda: rr.read("in").flat_map(has_none).reduce_by_key(lambda a, b: seen.add(a) or b), {}, True),
@@ -141,3 +143,21 @@ def test_what_cannot_be_read_may_have_state():
 
 def test_a_container_that_was_empty_when_the_job_was_submitted_is_state():
     assert may_have_state(rr.Step(mapper=has_none, empty_names=("NAMES",)), "map")
+
+
+class Remembering:
+    def batches(self, split, _batch_bytes):
+        seen.add(split.name)
+
+
+@pytest.mark.parametrize(
+    ("reader", "expected"),
+    [(rr.reader(has_state), True), (rr.reader(has_none), False), (Remembering(), True), (rr.Text(), False)],
+)
+def test_a_users_reader_is_one_of_its_functions(reader, expected):
+    assert may_have_state(rr.Step(mapper=has_none, reader=reader), "map") == expected
+
+
+def test_so_is_the_reader_of_either_file_of_a_join():
+    job = rr.steps.join("a", "b", "key", reader=rr.Csv(), right_reader=rr.reader(has_state))
+    assert may_have_state(job.steps[job.last_step], "map")
