@@ -161,3 +161,10 @@ def test_a_users_reader_is_one_of_its_functions(reader, expected):
 def test_so_is_the_reader_of_either_file_of_a_join():
     job = rr.steps.join("a", "b", "key", reader=rr.Csv(), right_reader=rr.reader(has_state))
     assert may_have_state(job.steps[job.last_step], "map")
+
+
+@pytest.mark.parametrize("function", [has_state, has_none])
+def test_a_task_also_runs_the_functions_of_its_follower_and_its_sides(function):
+    other = rr.Step(mapper=function)
+    assert may_have_state(rr.Step(reducer=adds, then=other), "reduce") == (function is has_state)
+    assert may_have_state(rr.Step(reducer=adds, sides={"left": other}), "map") == (function is has_state)

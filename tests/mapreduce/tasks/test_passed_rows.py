@@ -10,6 +10,7 @@ from functools import cache
 import pytest
 import ringreduce as rr
 
+from mapreduce.fragments import Fragment
 from mapreduce.tasks.child_pool import ChildDied
 from mapreduce.tasks.orders import SampleOrder, TaskDone, TaskError
 from mapreduce.tasks.passed_rows import PassedRows
@@ -75,6 +76,28 @@ def test_a_task_that_has_ended_with_a_tape_goes_on_in_its_process(place):
         assert passed.would_show(pool.setup(), order)
 
 
+def test_a_fragment_does_not_repeat_its_task(place):
+    with Pool(place, counting()) as pool:
+        passed, order = PassedRows(pool.job), pool.order(0)
+        passed.note(pool.job.last_step, order, is_whole=True)
+        assert not passed.would_show(pool.setup(), replace(order, fragment=Fragment(0, 1)))
+
+
+def test_a_process_without_state_may_repeat_a_task(place):
+    with Pool(place, stateless) as pool:
+        passed, order = PassedRows(pool.job), pool.order(0)
+        passed.note(pool.job.last_step, order, is_whole=True)
+        assert not passed.would_show(pool.setup(), order)
+
+
+def test_new_code_is_judged_anew(place):
+    with Pool(place, stateless) as pool, Pool(place, counting({("a", 1)})) as other:
+        run(pool, pool.order(0, "bad\n"))
+        (child,) = pool.executor.children
+        pool.executor.submit(child, pool.order(1), other.load())
+        assert [error.is_spent for error in pool.until(TaskError, 2)] == [False, True]
+
+
 def test_a_process_without_state_goes_on(place):
     with Pool(place, stateless) as pool:
         error, done = run(pool, pool.order(0, "bad\n"), pool.order(1))
@@ -138,6 +161,18 @@ def test_no_other_attempt_runs_again_in_its_process(place, fails_at, is_last_try
         orders = [pool.order(1, "c\n")] * warms_up + [pool.order(0, "a\nb\n", is_last_try=is_last_try)]
         error = run(pool, *orders)[-1]
     assert (type(error), error.restart.was_warm) == (TaskError, warms_up or len(fails_at) == 2)
+
+
+def test_nor_does_one_whose_mapper_has_not_raised(place):
+    seen = []
+
+    def mapper(line):
+        seen.append(line)
+        return [(line, 1)] if len(seen) > 1 else 1
+
+    with Pool(place, mapper) as pool:
+        (error,) = run(pool, pool.order(0, is_last_try=True))
+    assert (type(error), error.is_at_first_row) == (TaskError, False)
 
 
 # -- whole jobs ---------------------------------------------------------------------------------------------

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -105,3 +106,13 @@ def test_a_raised_exception_uses_no_attempt_even_if_user_code_swallows_it(monkey
     with pytest.raises(hook.ChaosError):
         next(rows)
     assert unpack_report(hook.reporting(pack_report(TaskDone(3, 7)))).kind == FailureKind.DISCARDED
+
+
+@pytest.mark.parametrize("shares_files", [False, True])
+def test_an_attempt_runs_again_in_its_process_unless_it_shares_files(monkeypatch, shares_files: bool) -> None:
+    monkeypatch.setattr(hook, "_tell", lambda *_words, **_: hook.GO_ON)
+    monkeypatch.setattr(hook, "impose", lambda _: None)
+    monkeypatch.setattr(hook._Process, "setup", SimpleNamespace(may_divide=not shares_files))
+    monkeypatch.setattr(hook._Process, "rows", 3)
+    monkeypatch.setattr(hook._Process, "raises_after", 2)
+    assert hook.retries_here() != shares_files

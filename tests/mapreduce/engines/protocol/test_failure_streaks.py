@@ -6,8 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from mapreduce.engines.local.stage import LocalStage
-from mapreduce.engines.protocol.failure_streaks import HOLD_S, UNKNOWN_TURNS_S
+from mapreduce.engines.protocol.failure_streaks import HOLD_S, UNKNOWN_TURNS_S, FailureStreak
 from mapreduce.engines.protocol.record import Failure, JobStatus
+from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.fragments import Restart
 from mapreduce.plan import Split
 from mapreduce.tasks.orders import MapOrder, TaskDone
@@ -107,6 +108,30 @@ def test_other_tasks_wait_only_briefly_for_a_slow_scout():
     run = play(lambda *_: True, call_s=0.001, load_s=60.0)
     (_, scout_at), (_, next_at) = run.begun[4:6]
     assert next_at - scout_at == pytest.approx(HOLD_S, abs=0.1)
+
+
+def scouting():
+    """Return a pool and its streak, in which three tasks have failed in new processes. Task 0 scouts."""
+    pool = TaskPool([""] * 40)
+    streak = FailureStreak(pool, max_attempts=3)
+    for task in range(3):
+        streak.failed(task, Restart(1.0, was_warm=False), slots=2, now=0.0)
+    return pool, streak
+
+
+def test_a_scout_has_one_attempt_at_a_time():
+    pool, streak = scouting()
+    assert streak.first == (0,)
+    pool.grant(0, 1, "", 0, 0.0)
+    assert streak.first == ()
+
+
+def test_only_one_last_attempt_of_a_streak_does_not_count():
+    pool, streak = scouting()
+    pool.failures[0] = 2
+    assert not streak.failed(0, Restart(1.0, was_warm=True), slots=2, now=1.0)
+    late = streak.next_deadline + 100
+    assert streak.failed(0, Restart(late, was_warm=True), slots=2, now=late)  # however far the deadline moves
 
 
 def failing_ring(peers, fails):
