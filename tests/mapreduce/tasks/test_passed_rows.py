@@ -3,12 +3,14 @@
 import gzip
 import os
 import sqlite3
+import time
 from dataclasses import replace
 from functools import cache
 
 import pytest
 import ringreduce as rr
 
+from mapreduce.fragments import Fragment
 from mapreduce.tasks.child_pool import ChildDied
 from mapreduce.tasks.orders import SampleOrder, TaskDone, TaskError
 from mapreduce.tasks.passed_rows import PassedRows
@@ -72,6 +74,28 @@ def test_a_task_that_has_ended_with_a_tape_goes_on_in_its_process(place):
         assert not passed.would_show(pool.setup(), order)
         passed.note(pool.job.last_step, order, is_whole=True)
         assert passed.would_show(pool.setup(), order)
+
+
+def test_a_fragment_does_not_repeat_its_task(place):
+    with Pool(place, counting()) as pool:
+        passed, order = PassedRows(pool.job), pool.order(0)
+        passed.note(pool.job.last_step, order, is_whole=True)
+        assert not passed.would_show(pool.setup(), replace(order, fragment=Fragment(0, 1)))
+
+
+def test_a_process_without_state_may_repeat_a_task(place):
+    with Pool(place, stateless) as pool:
+        passed, order = PassedRows(pool.job), pool.order(0)
+        passed.note(pool.job.last_step, order, is_whole=True)
+        assert not passed.would_show(pool.setup(), order)
+
+
+def test_new_code_is_judged_anew(place):
+    with Pool(place, stateless) as pool, Pool(place, counting({("a", 1)})) as other:
+        run(pool, pool.order(0, "bad\n"))
+        (child,) = pool.executor.children
+        pool.executor.submit(child, pool.order(1), other.load())
+        assert [error.is_spent for error in pool.until(TaskError, 2)] == [False, True]
 
 
 def test_a_process_without_state_goes_on(place):
@@ -139,6 +163,18 @@ def test_no_other_attempt_runs_again_in_its_process(place, fails_at, is_last_try
     assert (type(error), error.restart.was_warm) == (TaskError, warms_up or len(fails_at) == 2)
 
 
+def test_nor_does_one_whose_mapper_has_not_raised(place):
+    seen = []
+
+    def mapper(line):
+        seen.append(line)
+        return [(line, 1)] if len(seen) > 1 else 1
+
+    with Pool(place, mapper) as pool:
+        (error,) = run(pool, pool.order(0, is_last_try=True))
+    assert (type(error), error.is_at_first_row) == (TaskError, False)
+
+
 # -- whole jobs ---------------------------------------------------------------------------------------------
 
 
@@ -194,6 +230,22 @@ def test_a_function_that_renews_a_token_and_raises_finishes_with_one_warning(row
     job = rr.Job(lambda row: [(row, 1)], ask, partitions=2) if is_reducer else rr.Job(lambda row: ask(row))  # noqa: PLW0108
     assert len(list(job.run(rows, workers=2))) == (5 if is_reducer else 10)
     assert capfd.readouterr().err.count("twice in one process") == 1
+
+
+def test_a_limit_takes_the_first_records_although_their_task_fails_twice(tmp_path):
+    (path := tmp_path / "rows").write_text("a\nb\nc\nd\n")
+    (failures := tmp_path / "failures").mkdir()
+    seen = []
+
+    def mapper(row):
+        seen.append(row)
+        if row == "b" and (count := len(os.listdir(failures))) < 2:
+            os.mkdir(failures / str(count))
+            time.sleep(0.2)  # so that the time of its last attempt has not come yet
+            raise ConnectionError
+        yield row, 1
+
+    assert dict(rr.Job(mapper).run(path, split_bytes=4, limit=2)) == {"a": 1, "b": 1}
 
 
 @pytest.mark.parametrize("word", ["whole_files", "one partition", "divisible"])
