@@ -23,7 +23,7 @@ Shell: looks at the user's functions.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple
 
@@ -39,7 +39,7 @@ from mapreduce.tasks.calls.snapshots import can_change
 from mapreduce.tasks.division.task_functions import calls_of
 from mapreduce.tasks.division.whole_reasons import DATASETS, JOBS, interface_of, is_ours
 
-__all__ = ["may_have_state", "may_hold_objects"]
+__all__ = ["may_have_state", "may_hold_objects", "may_remember_rows"]
 
 
 class _Function(NamedTuple):
@@ -63,10 +63,28 @@ def may_have_state(step: Step, kind: str) -> bool:
                 return True
             if not one.divisible:
                 unclear.append(function)
-    try:
-        return bool(unclear) and may_change_state(unclear, once_empty=step.empty_names)
-    except Exception:  # any object may have a class that raises anything
-        return True
+    return _may_change_state(unclear, step)
+
+
+def may_remember_rows(step: Step, calls: Mapping[int, int], *, is_first_record: bool) -> bool:
+    """Whether the state of a dataset's map task may hold more than one row of a function.
+
+    Args:
+        calls: It says how often the mapper's functions were called, up to 2, by the id of their `Call`.
+            One that is missing may have got each record.
+        is_first_record: The task has read no more than one record.
+    """
+    users = [stage.call for stage in dataset_stages(step.mapper) if not stage.call.is_ours]
+    # A batch has many rows, but only a container can remember them.
+    is_single = {id(one): one.method != "map_batches" or not step.empty_names for one in users}
+    others = [
+        one for one in users if calls.get(id(one), 1 if is_first_record else 2) > 1 or not is_single[id(one)]
+    ]
+    if step.divisible is False or step.whole_maps in OF_STATE:
+        return not is_first_record or bool(others)
+    functions = [one.function for one in others if not one.divisible]
+    functions += [] if is_first_record else [one.function for one in _readers(step)]
+    return _may_change_state(functions, step)
 
 
 def may_hold_objects(step: Step, kind: str) -> bool:
@@ -79,6 +97,13 @@ def may_hold_objects(step: Step, kind: str) -> bool:
         values = (named.value for named in reach(functions, through_data=False).named)
         of_libraries = (one for one in values if type(one).__module__ not in ("builtins", "logging"))
         return any(one is not task and can_change(one) for one in of_libraries) or may_change_state(functions)
+    except Exception:  # any object may have a class that raises anything
+        return True
+
+
+def _may_change_state(functions: list[Any], step: Step) -> bool:
+    try:
+        return bool(functions) and may_change_state(functions, once_empty=step.empty_names)
     except Exception:  # any object may have a class that raises anything
         return True
 

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from mapreduce.engines.engine import Engine, Ring, RunsJobs
-from mapreduce.errors import UsageError
+from mapreduce.errors import BadKey, BadValue, JobDefinitionError, TaskFailed, UsageError
 from mapreduce.job import Job
 from mapreduce.packing.specs.bundling import bundle
 from mapreduce.packing.specs.configuring import check_call, configured, for_swarm
@@ -194,7 +194,13 @@ class Swarm(Ring):
             if isinstance(handle, DeliveringHandle):
                 handle._warn_unwritten.detach()  # a successor may write its files
             download.follow(handle)
-            return run_to_end(handle, work, parts, may_release=not why_only_once(job, options))
+            try:
+                return run_to_end(handle, work, parts, may_release=not why_only_once(job, options))
+            except (TaskFailed, BadKey, BadValue, JobDefinitionError) as error:
+                from mapreduce.reports.report.lost_calls import name_lost_calls
+
+                name_lost_calls(error, job, handle.trace)
+                raise
 
         work = WorkDirectory(options["temp_dir"])
         parts: FetchedParts | Callable[[], list[str]] = FetchedParts(work.path, options["on_part"])

@@ -22,7 +22,14 @@ from mapreduce.engines.local.local_limits import task_resources
 from mapreduce.engines.local.notebook import shown_in_notebook
 from mapreduce.engines.local.results import LocalResult
 from mapreduce.engines.protocol.fallback_counts import fallback_warnings
-from mapreduce.errors import ClusterUnavailable, EnvironmentFailed, InputError, UsageError, describe_os_error
+from mapreduce.errors import (
+    ClusterUnavailable,
+    EnvironmentFailed,
+    InputError,
+    JobError,
+    UsageError,
+    describe_os_error,
+)
 from mapreduce.job import Job
 from mapreduce.packing.specs.configuring import configured
 from mapreduce.packing.specs.options import (
@@ -212,6 +219,11 @@ def _run_in(
             )
         try:
             report, parts = engine.run(sources)
+        except JobError as error:
+            from mapreduce.reports.report.lost_calls import name_lost_calls
+
+            name_lost_calls(error, job, engine.recorder.trace)
+            raise
         finally:
             secrets = variables_of(options["env"] or {}).values()
             engine.recorder.publish(options, [*engine.params.values(), *secrets], tell)

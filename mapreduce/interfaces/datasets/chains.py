@@ -170,6 +170,8 @@ class Stage:
             rows = caller.witnesses.reaching(users, rows, is_called=True)
         if call.method == "map_batches":
             rows = self.batched(rows)
+        if caller is not None and caller.passed is not None and not call.is_ours:
+            rows = chain(caller.counted(self.call, rows := iter(rows)), rows)
         if inner is None:
             return self.results_of(call, function, rows)
         rows = iter(rows)

@@ -24,6 +24,7 @@ from mapreduce.records.readers.rows import Row as CsvRow
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keeping import own_record
 from mapreduce.stored_by_name import stored_by_name
+from mapreduce.tasks.calls.inner_calls import inner_call
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -50,6 +51,8 @@ class Filtered:
 
         table = _arrow(given)
         function = self.call.prepared()
+        if (inner := inner_call(self.call, function)) is not None and inner.is_followed:
+            function = inner
 
         def is_kept(row: Row) -> bool:
             verdict = function(row)

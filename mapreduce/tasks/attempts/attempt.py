@@ -157,13 +157,14 @@ class Attempt(AttemptDivision):
         self._done.measures = self.measures()
         return self._done
 
-    def measures(self) -> bytes:
+    def measures(self, *, has_failed: bool = False) -> bytes:
         """Return what the attempt has read, written and used so far, for the job's trace."""
         done = self._done
         order = self._order
         bytes_in = order.size_bytes if isinstance(order, ReduceOrder) else self._bytes_read
         cpu_s = done.cpu_s or time.process_time() - self._cpu_before_s
-        records = self._records_read or done.records_in, self._pairs_mapped or done.records_out
+        records_in = self.passed_records if has_failed else self._records_read or done.records_in
+        records = records_in, self._pairs_mapped or done.records_out
         return self._meter.packed(cpu_s, *records, bytes_in, done.bytes_out)
 
     # -- map -------------------------------------------------------------------------------------------

@@ -6,6 +6,7 @@ Shell: reads the clock, and looks at the user's functions.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Callable
 from time import monotonic
 from typing import NamedTuple
@@ -74,6 +75,8 @@ class AttemptCalls(AttemptSample, ABC):
             is_forced=forcing(order.task, 0) is not None,
         )
         self.caller = Caller(call_setup, self)
+        if order.is_last_try and call_setup.calls:
+            self.caller.passed = Counter()
         self._calls_began_at = monotonic()
 
     def may_pass(self, error: BaseException) -> bool:
@@ -86,6 +89,24 @@ class AttemptCalls(AttemptSample, ABC):
         from mapreduce.tasks.function_state import may_hold_objects
 
         return may_hold_objects(self._planned_step, task_kind(self._order))
+
+    @property
+    def passed_records(self) -> int:
+        """How many records its functions have got. A window's calls are ahead of the reader's position."""
+        if isinstance(self._order, ReduceOrder):
+            return self._done.records_in
+        behind = sum(window.finished_ahead for window in self.caller.windows.values())
+        return (taken_input(self)[0] or self._records_read) + behind
+
+    @property
+    def is_at_first_row(self) -> bool:
+        """Whether no function that may have state has got more than one row, or else one batch."""
+        from mapreduce.tasks.function_state import may_remember_rows
+
+        passed = self.caller.passed
+        if passed is None or not isinstance(self._order, MapOrder):
+            return super().is_at_first_row
+        return not may_remember_rows(self._mapping_step, passed, is_first_record=super().is_at_first_row)
 
     @property
     def _skips_errors(self) -> bool:

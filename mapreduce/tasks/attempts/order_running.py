@@ -132,7 +132,7 @@ def run_order(
             on_error(error)
         report = describe(attempt, setup.memory_bytes, order, error, inline=on_error is not None)
         if attempt is not None:
-            report.measures = attempt.measures()
+            report.measures = attempt.measures(has_failed=True)
             report.is_at_first_row = report.kind == "UserCode" and attempt.is_at_first_row
             _blame(report, attempt, error, setup.max_attempts)
         if on_error is None:  # otherwise the user may debug them

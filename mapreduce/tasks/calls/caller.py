@@ -11,9 +11,11 @@ from __future__ import annotations
 import os
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import cached_property
+from itertools import islice
 from time import monotonic
 from time import time as unix_time
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -28,6 +30,7 @@ from mapreduce.tasks.calls.decisions import Decision, Failure, Then, decide
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
 from mapreduce.tasks.calls.statuses import UNAUTHORIZED, answer_in, waiting_line
 from mapreduce.tasks.calls.tries import Tried, Tries
+from mapreduce.tasks.division.pace import LOOK_EVERY_S
 from mapreduce.tasks.starting.memory_limit import use_memory_reserve
 from mapreduce.tasks.task_files import stay_one
 
@@ -106,8 +109,9 @@ class Caller:
         windows, inner_calls: They belong to the functions of a dataset, by the id of their `Call`.
         used_up: The running call's row has crashed or hung in all tries of this function, with this error.
         why_repeats: It says why a failure of a declared function has ended the attempt, with the remedy.
-        finished: So many calls have returned here, of the functions that have a loop of their own.
-        limits_each_call: Such a function is declared, so the time limit does not count for the whole task.
+        passed: If it is set, it counts the calls of a dataset's functions, by the id of their `Call`.
+        limits_each_call: A declared function has its own loop, so the time limit does not count for the whole
+        task.
     """
 
     def __init__(self, setup: CallSetup, attempt: CallingAttempt) -> None:
@@ -127,7 +131,8 @@ class Caller:
         self.inner_calls: dict[int, InnerCall] = {}
         self.used_up: tuple[object, TaskFailed] | None = None
         self.why_repeats = ""
-        self.finished = 0
+        self.passed: Counter[int] | None = None
+        self.long_calls = 0
         self.limits_each_call = False
         self.position = attempt.position
         self._attempt = attempt
@@ -197,7 +202,19 @@ class Caller:
 
     def place_of(self, call: Call) -> int:
         """Return how many of the user's functions come before this one in its step."""
-        return next((at for at, one in enumerate(self.setup.calls) if one is call), 0)
+        # A filter of tables is a call of ours, which holds the user's.
+        calls = (
+            getattr(one.function, "call", one) if one.method == "per_row" else one for one in self.setup.calls
+        )
+        return next((at for at, one in enumerate(calls) if one is call), 0)
+
+    def counted(self, call: Call, arguments: Iterator[Any]) -> Iterator[Any]:
+        """Pass a function's rows or batches on, and add to `passed` until it has had two."""
+        assert self.passed is not None
+        self.passed[id(call)] += 0
+        for argument in islice(arguments, 2):
+            self.passed[id(call)] += 1
+            yield argument
 
     def is_declared(self, call: Call) -> bool:
         """Whether a function needs no earlier rows, by the user's word."""
@@ -364,6 +381,12 @@ class Caller:
         """Whether slow calls of the step have returned, in this task or in another on this machine."""
         is_known = self._is_slow or (self.run is not None and self.run.taping.start > 0)
         return is_known or os.path.exists(f"{self.setup.stage_path}.slow")
+
+    def note_long_call(self, took_s: float) -> None:
+        """Such a call of a function with its own loop has returned. One alone may have waited for a core."""
+        self.long_calls += 1
+        if self.long_calls > 1 or took_s >= LOOK_EVERY_S:
+            self.note_slow()
 
     def note_slow(self) -> None:
         """Slow calls have returned. A task that begins in an outage must know that they can."""

@@ -53,8 +53,9 @@ class _Pace:
         self.calls = self.long_calls = 0
         self.took_s = 0.0
 
-    def is_slow(self, long_calls: int) -> bool:
-        return self.calls > 0 and self.long_calls >= long_calls and self.took_s >= self.calls * SLOW_ROW_S
+    @property
+    def is_slow(self) -> bool:
+        return self.long_calls > 0 and self.took_s >= self.calls * SLOW_ROW_S
 
 
 _paces: dict[int, _Pace] = {}  # of the running step, by the function's place in it
@@ -166,13 +167,12 @@ class InnerCall:
         """The snapshot may only have waited for a core, so one call cannot use up the allowance."""
         caller, pace = self._caller, self._pace
         caller.renew_limit()
-        caller.finished += 1
         pace.calls += 1
         pace.took_s += took_s
         if took_s >= LONG_CALL_S:
             pace.long_calls += 1
-            if pace.is_slow(long_calls=2):
-                caller.note_slow()
+            if pace.is_slow:
+                caller.note_long_call(took_s)
             if self._is_declared and copying_s <= took_s:  # a large array is worth its copy
                 copying_s = 0.0
         for reason in listed:
@@ -230,7 +230,7 @@ class InnerCall:
         with caller.outside():
             if run is not None:
                 run.note_pace()
-            if took_s >= LONG_CALL_S and self._pace.is_slow(long_calls=1):
+            if took_s >= LONG_CALL_S and (caller.long_calls or self._pace.is_slow):
                 caller.note_slow()
             if not (self._is_declared or (run is not None and run.goes_by_call())):
                 return None
@@ -277,7 +277,7 @@ class InnerCall:
             return caller.is_worth_a_retry(tried.failures + tried.ended, self._calls)
         if caller.setup.is_forced or took_s >= LONG_CALL_S:
             return True
-        return self._pace.is_slow(long_calls=1) if self._pace.calls else not isinstance(error, _MISTAKES)
+        return self._pace.is_slow if self._pace.calls else not isinstance(error, _MISTAKES)
 
     def _failures_of_remade_row(self, *, is_counted: bool) -> int:
         """Only a tape counts the tries of such a row. Elsewhere those of its task stand in for them."""

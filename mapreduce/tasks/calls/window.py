@@ -150,11 +150,13 @@ class Window:
 
     Attributes:
         is_idle: No try is running, and the attempt waits for a pause or the gate. Any thread may ask.
+        finished_ahead: The calls of so many rows have returned, and were dropped before their turn.
     """
 
     def __init__(self, calls: StageCalls, caller: Caller, limit: int | None = None) -> None:
         self.calls = calls
         self.is_idle = False
+        self.finished_ahead = 0
         self._caller = caller
         self._limit = limit
         self._place = caller.place_of(calls.call)
@@ -524,7 +526,6 @@ class Window:
             self._weigh(call, [held.row if type(held) is Snapshot else held for held in one.results])
         call.snapshot = self._refused = None
         self._leave_place(call, _State.DONE)
-        self._caller.finished += 1
         self._caller.note_slow()  # ready results look quick to the tape
         self._good_from, self._good_until = max(self._good_from, one.began_at), monotonic()
         doubted, self._doubted = self._doubted, []
@@ -669,6 +670,7 @@ class Window:
             for one in self._running:
                 loop_of_process().cancel(one)
             self._await_running(wait_s)
+        self.finished_ahead += sum(len(call.read) for call in self._waiting if call.state is _State.DONE)
         self._room_bytes += sum(call.weight_bytes for call in self._waiting)
         for calls in (self._waiting, self._ready, self._pausing, self._doubted, self._sharing):
             calls.clear()

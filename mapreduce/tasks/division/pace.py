@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from mapreduce.tasks.division.own_time import Stalls
 
-__all__ = ["COST_SHARE", "LONG_CALL_S", "SLOW_ROW_S", "VALUE_COST_S", "Pace"]
+__all__ = ["COST_SHARE", "LONG_CALL_S", "LOOK_EVERY_S", "SLOW_ROW_S", "VALUE_COST_S", "Pace"]
 
 # What taping a row or a result costs. It is not measured: one wait for a core would outweigh thousands.
 VALUE_COST_S = 2.5e-6

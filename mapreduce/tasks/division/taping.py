@@ -70,10 +70,10 @@ class Taping:
 
     # So many attributes would get a dict, which slows the loops.
     __slots__ = (
-        "_before_call", "_caller", "_entered_at", "_gives_pairs", "_judge", "_left_at", "_mark",
-        "_may_give_more", "_multiple", "_pickler", "_report_skipped", "_stored", "_tape", "_unfollowed",
-        "_values_s", "allowance_s", "check", "copies", "counters", "error", "first", "has_given", "held",
-        "is_given_up", "is_inside", "is_quick", "number", "pace", "skipped", "start",
+        "_before_call", "_caller", "_entered_at", "_gives_pairs", "_judge", "_left_at", "_listed",
+        "_mark", "_may_give_more", "_multiple", "_pickler", "_report_skipped", "_stored", "_tape",
+        "_unfollowed", "_values_s", "allowance_s", "check", "copies", "counters", "error", "first",
+        "has_given", "held", "is_given_up", "is_inside", "is_quick", "number", "pace", "skipped", "start",
     )  # fmt: skip
 
     def __init__(
@@ -87,6 +87,7 @@ class Taping:
         self.has_given = self.is_given_up = self.is_quick = self.is_inside = False
         self.error: Exception | None = None
         self.skipped = 0
+        self._listed: list[str] = []
         self.counters = CallCounters()
         self.copies = RowCopies()
         self.pace = Pace(start, is_cached=calls.is_cached)
@@ -148,7 +149,7 @@ class Taping:
     @contextmanager
     def interrupted(self) -> Iterator[None]:
         """Enclose what we do about an error in the middle of a call."""
-        self._leave()
+        self._leave(passes_on=False)
         try:
             yield
         finally:
@@ -278,6 +279,7 @@ class Taping:
     def _is_repeated(self, error: BaseException) -> bool:
         if not self.is_inside:  # the reader has failed
             return False
+        self._listed.clear()
         self._leave()
         if self.first is None:  # the function's class could not be built
             return False
@@ -338,16 +340,22 @@ class Taping:
             self.pace.look_at_s = 0.0
 
     def _note_skipped(self, reason: str) -> None:
-        was_inside, self.is_inside = self.is_inside, False  # these files are no side effects of the user's
-        self.has_given |= was_inside
-        if was_inside and not self.is_given_up:
-            try:
-                self._tape.add_entry(self.number, reason)
-            except OSError as error:
-                self.give_up(error)
-        if self._report_skipped is not None:
+        """A function's record waits for its next result or row, so that a failure can take it back."""
+        if self.is_inside:
+            self._listed.append(reason)
+        elif self._report_skipped is not None:
             self._report_skipped(reason)
-        self.is_inside = was_inside
+
+    def _pass_on_listed(self) -> None:
+        self.has_given = self.first is not None
+        listed, self._listed = self._listed, []
+        for reason in listed:
+            if not self.is_given_up:
+                try:
+                    self._tape.add_entry(self.number, reason)
+                except OSError as error:
+                    self.give_up(error)
+            self._note_skipped(reason)
 
     def _enter(self) -> None:
         if type(task.counters) is not Counter or task.counters:
@@ -362,7 +370,7 @@ class Taping:
         self.is_inside = True
         self._mark[INSIDE] = 1.0
 
-    def _leave(self) -> None:
+    def _leave(self, *, passes_on: bool = True) -> None:
         self._left_at = monotonic()
         self.is_inside = False
         self._mark[INSIDE] = 0.0
@@ -377,3 +385,5 @@ class Taping:
             counts = readable_counters()
             self.counters.leave(counts)
             self._values_s += COUNTER_COST_S * len(counts)
+        if self._listed and passes_on:
+            self._pass_on_listed()
