@@ -16,6 +16,7 @@ from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.system.awake_waits import wait_awake
+from mapreduce.system.timed_queues import next_within
 
 if TYPE_CHECKING:
     from mapreduce.engines.local.results import Part
@@ -76,7 +77,7 @@ class FlowingJob:
 
     def _receive(self, timeout_s: float) -> bool:
         try:
-            arrived = self._arriving.get(timeout=timeout_s)
+            arrived = next_within(self._arriving, timeout_s)
         except Empty:
             return False
         self._has_ended = arrived is None

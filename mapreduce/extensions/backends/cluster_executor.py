@@ -75,6 +75,7 @@ from mapreduce.records.readers import bad_records
 from mapreduce.reports.traces.journal import MEASURES
 from mapreduce.system.excerpts import LEFT_OUT
 from mapreduce.system.machine import current_directory
+from mapreduce.system.timed_queues import next_within
 from mapreduce.tasks.child_output import Logged, Printed
 from mapreduce.tasks.child_pool import ChildDied, Event
 from mapreduce.tasks.orders import (
@@ -300,7 +301,7 @@ class ClusterExecutor:
         self._had_workers = self._cores > 0
         yield from self._read_statuses()
         try:
-            ended = self._finished.get(timeout=timeout_s)
+            ended = next_within(self._finished, timeout_s)
         except queue.Empty:
             return
         if ended is not None:  # else it was a merge

@@ -49,6 +49,7 @@ from mapreduce.interfaces.sessions.session import Session
 from mapreduce.job import Job, Keep
 from mapreduce.packing.specs.step_inputs import Items, OwnInputs
 from mapreduce.reports.report.progress import Progress
+from mapreduce.system.timed_queues import next_within
 from mapreduce.system.warning_lines import ReuseLine
 from mapreduce.tasks import child_output
 from mapreduce.tasks.orders import CallReport
@@ -139,7 +140,7 @@ class JobSites:
         limits_s = [limit_s for limit_s in (timeout_s, pause_s) if limit_s is not None]
         events: list[Event] = []
         with suppress(Empty):
-            events += self._events.get(timeout=min(limits_s, default=None))
+            events += next_within(self._events, min(limits_s, default=None))
             while True:
                 events += self._events.get_nowait()
         return events

@@ -120,13 +120,17 @@ def listing(work_dir: str, path: str | os.PathLike[str] | None) -> Iterator[None
         raise OutputError(f"{os.fspath(path)}: {reason}") from None
     folder = os.path.join(work_dir, FOLDER)
     os.mkdir(folder)
+    has_failed = True
     try:
         yield
+        has_failed = False
     finally:
         import shutil  # it brings all kinds of compression, and tasks import this module
 
         with open(path, "w", encoding="utf-8") as target:
-            for name in _files(os.listdir(folder)):
+            # What only a failed attempt has left out is in the result.
+            names = (name for name in os.listdir(folder) if has_failed or not _NAME.fullmatch(name))
+            for name in _files(names):
                 with open(os.path.join(folder, name), encoding="utf-8") as source:
                     shutil.copyfileobj(source, target)
 

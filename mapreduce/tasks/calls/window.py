@@ -68,6 +68,7 @@ from typing import TYPE_CHECKING, Any
 
 from mapreduce.context import task
 from mapreduce.records.values.memory_sizes import weight_of
+from mapreduce.system.timed_queues import next_within
 from mapreduce.tasks.attempts.task_errors import error_line
 from mapreduce.tasks.calls.call_runners import Try, loop_of_process, own_contexts, threads_of_step
 from mapreduce.tasks.calls.caller import CANNOT_RESTORE, Caller
@@ -493,7 +494,7 @@ class Window:
     def _collect(self, wait_s: float) -> None:
         if wait_s > 0:
             try:
-                one = self._ended.get(timeout=None if wait_s == inf else wait_s)
+                one = next_within(self._ended, None if wait_s == inf else wait_s)
             except Empty:
                 return
             self._take_in(one)

@@ -46,6 +46,7 @@ from mapreduce.system import difference_rule
 from mapreduce.system.difference_rule import Difference
 from mapreduce.system.next_command import without_ring
 from mapreduce.system.sharing.lazy_share import Progress
+from mapreduce.system.timed_queues import next_within
 from mapreduce.system.warning_lines import warn
 
 __all__ = ["DepartingDispatcher", "Fallback", "OnEnd"]
@@ -100,7 +101,7 @@ class _NoSites:
 
     def wait(self, timeout_s: float | None) -> list[Event]:
         with suppress(Empty):
-            event = self._events.get(timeout=timeout_s)
+            event = next_within(self._events, timeout_s)
             return [] if event is None else [event]
         return []
 

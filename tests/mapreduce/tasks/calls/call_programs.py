@@ -345,7 +345,8 @@ class Program:
         """Run it in a plain loop. Only where batches begin is taken from the engine."""
         found = Expected([(str(number), (number + 1) * self.has_state) for number in range(ROWS)])
         for number, function in enumerate(self.functions):
-            batches = {keys[0]: len(keys) for keys in self.logged(folder, number) if not is_mended}
+            logged = [] if is_mended else sorted(self.logged(folder, number), key=len)  # a witness is alone
+            batches = {keys[0]: len(keys) for keys in logged}
             rows, found.rows = found.rows, []
             while rows:
                 size = batches.get(rows[0][0], 1)

@@ -103,13 +103,15 @@ def test_errors_and_refusals_repeat_only_their_own_calls(seed, inline):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 1800)))
+@pytest.mark.parametrize(
+    "seed", seeds(range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 1800), found_bugs=[412])
+)
 def test_so_they_do_in_many_programs(seed, inline):
     inline(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(FIRST_SEED, FIRST_SEED + 150)))
+@pytest.mark.parametrize("seed", seeds(range(FIRST_SEED, FIRST_SEED + 150), found_bugs=[143]))
 def test_crashes_hangs_and_state_leave_the_rows_of_a_plain_loop(seed, tmp_path, monkeypatch):
     monkeypatch.setenv(FORCE_VARIABLE, str(seed))  # so every function counts as slow
     program = Program.drawn(seed, has_workers=True)
